@@ -23,15 +23,14 @@ fn compare(config: &Path) -> (Option<i32>, Value) {
     (code, read.unwrap_or_else(|error| panic!("{error}: {code:?} {out}{err}")))
 }
 
-/// A comparison in which all members took part, except for the `silent` one. A member that stalls can miss the index,
-/// or be busy with the leader's own comparison.
+/// A comparison in which all members took part, except for the `silent` one. A member that stalls can miss the index.
 fn compare_all(config: &Path, silent: Option<u64>) -> (Option<i32>, Value) {
     wait_for("comparison of all members", || {
         let (code, found) = compare(config);
         let mut missing = found["missing"].as_array().unwrap().clone();
         missing.retain(|member| member["node"].as_u64() != silent);
         for why in missing.iter().map(|member| member["why"].as_str().unwrap()) {
-            assert!(why.contains("that index") || why.contains("another comparison"), "{found}");
+            assert!(why.contains("that index"), "{found}");
         }
         let is_whole = missing.is_empty();
         // States that differ are never compared again.
@@ -49,6 +48,12 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
     let (code, idle) = compare_all(&files.config, None);
     assert_eq!((code, &idle["verdict"]), (Some(0), &json!("equal")), "{idle}");
     assert_eq!(idle["states"][0]["nodes"], json!([1, 2, 3]));
+    // Concurrent commands wait for each other.
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| assert_eq!(compare_all(&files.config, None).0, Some(0)));
+        }
+    });
     let ends = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

@@ -20,6 +20,7 @@ use raft_core::ids::LogIndex;
 
 use super::http::{Answer, Request, Status};
 use super::routes::{Routes, json, unavailable};
+use crate::admin_client::compare::BUSY;
 use crate::admin_client::responses::StateHash;
 use crate::ffi;
 use crate::questions::{ApplicationQuestion, State, View, Wanted};
@@ -59,7 +60,7 @@ impl Routes {
         let Hashing { one, quiet_until } = &self.hashing;
         let _one = match one.try_lock() {
             Err(TryLockError::WouldBlock) => {
-                return later("another comparison is in progress on this node");
+                return later(BUSY);
             }
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Ok(one) => one,

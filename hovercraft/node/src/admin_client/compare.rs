@@ -22,6 +22,9 @@ use super::{AdminError, ask_each, get, names};
 use crate::hex;
 use crate::report::NodeStatus;
 
+/// A node hashes one state at a time. Released nodes refuse a second request with this text.
+pub(crate) const BUSY: &str = "another comparison is in progress on this node";
+
 /// The maximum number of attempts.
 const TRIES: u32 = 6;
 

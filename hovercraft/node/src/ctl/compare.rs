@@ -1,13 +1,15 @@
 //! `hovercraft-ctl compare`: checks that all members have the same state at one log index.
 
 use core::time::Duration;
+use std::thread;
+use std::time::Instant;
 
 use clap::Args;
 use hovercraft_config::Durability;
 use stdio::eprintln;
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, say};
-use crate::admin_client::compare::{Verdict, compare};
+use crate::admin_client::compare::{BUSY, Comparison, Verdict, compare};
 use crate::admin_client::survey::survey;
 
 /// The default timeout for hashing the states.
@@ -29,6 +31,11 @@ impl CompareArgs {
     }
 }
 
+/// Whether a member was busy, for example with the leader's periodic comparison. A difference is always final.
+fn was_blocked(compared: &Comparison) -> bool {
+    compared.states.len() <= 1 && compared.missing.iter().any(|member| member.why.contains(BUSY))
+}
+
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
     let seen = survey(cli.group, cli.timeout);
@@ -39,14 +46,21 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
         return NO_LEADER;
     };
     let members: Vec<_> = best.members.iter().map(|member| (member.id, member.admin)).collect();
-    let compared =
+    let started = Instant::now();
+    let compared = loop {
+        let attempt = Instant::now();
         match compare(leader, &members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
-            Ok(compared) => compared,
+            // The pause is random, so that two commands do not keep blocking each other.
+            Ok(compared) if was_blocked(&compared) && started.elapsed() < args.time() => {
+                thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
+            }
+            Ok(compared) => break compared,
             Err(error) => {
                 eprintln!("cannot get the commit index from the leader: {error}");
                 return NO_LEADER;
             }
-        };
+        }
+    };
     if args.json {
         let text = serde_json::to_string(&compared).unwrap_or_else(|error| error.to_string());
         say(&format!("{text}\n"));

@@ -113,14 +113,10 @@ pub(crate) fn ctl(config: &Path, args: &[&str]) -> Output {
     Command::new(CTL).arg("--config").arg(config).args(args).output().unwrap()
 }
 
-/// Asserts that `hovercraft-ctl compare` finds equal states. It waits while the leader's own comparison is running.
+/// Asserts that `hovercraft-ctl compare` finds equal states.
 #[track_caller]
 pub(crate) fn assert_compares_equal(files: &Files) {
-    let (code, out, err) = wait_for("comparison of all members", || {
-        let result = said(&ctl(&files.config, &["compare"]));
-        let is_busy = result.0 == Some(3) && result.1.contains("another comparison");
-        (!is_busy).then_some(result)
-    });
+    let (code, out, err) = said(&ctl(&files.config, &["compare"]));
     assert_eq!(code, Some(0), "{out}{err}");
 }
 
