@@ -120,7 +120,7 @@ fn the_labs_page_can_be_typed() {
         let Some(first) = first else { continue };
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
         let commands = &block[first..last.map_or(block.len(), |last| last + 1)];
-        if commands[0].contains("--faults") && !crate::support::has_dpdk() {
+        if commands[0].contains("--faults") && !support::has_dpdk() {
             continue;
         }
         let (said, all) = Apart::new().run(commands);

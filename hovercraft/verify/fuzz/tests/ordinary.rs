@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::env;
-use std::time::Instant;
 
 use hovercraft_fuzz::{TARGETS, ordinary};
 
@@ -17,10 +16,10 @@ fn hc13_no_bytes_do_harm() {
     assert!(TARGETS.iter().any(|target| chosen(target.name)), "FUZZ_TARGET names no target");
     for target in TARGETS.iter().filter(|target| chosen(target.name)) {
         let runs = number("FUZZ_RUNS").unwrap_or(target.runs);
-        let (seed, start) = (number("FUZZ_SEED").unwrap_or(1).into(), Instant::now());
+        let seed = number("FUZZ_SEED").unwrap_or(1).into();
         print!("{:12} ", target.name);
         let tally = ffi::with_allocation_limit(|| ordinary::run(target, seed, runs));
-        println!("{tally:?} in {:.2?}", start.elapsed());
+        println!("{tally:?}");
         assert_eq!(tally.runs, runs);
         let needed = u64::from(runs) * u64::from(target.useful) / 1_000;
         assert!(u64::from(tally.useful) >= needed, "{}: {tally:?} tries too little", target.name);
