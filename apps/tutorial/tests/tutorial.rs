@@ -54,6 +54,7 @@ fn the_other_listings_are_parts_of_the_order_book() {
 
 #[test]
 fn a_python_program_is_a_deterministic_service() {
+    testing::needs!("python3");
     let program = Path::new(CRATE).join("examples/socket/tickets.py");
     let mut cluster = Harness::new(move || remote::Remote::start(Command::new(&program)), 1);
     let session = cluster.open_session().unwrap();
