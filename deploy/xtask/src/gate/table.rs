@@ -20,7 +20,7 @@ pub(super) const STEPS: &[Step] = &[
     // Incremental builds, for use while editing.
     step("quick-tests", r#"CARGO_INCREMENTAL=1 build_tests quick --cargo-profile quick "${PURE[@]}" --tests; nextest quick -P quick"#)
         .after("setup").modes(&[Quick]),
-    background("quick-lint", r#"CARGO_INCREMENTAL=1 clippy --workspace --features "$FEATURES" --all-targets"#)
+    background("quick-lint", r#"CARGO_INCREMENTAL=1 clippy --target-dir "$TARGET/quick-lint" --workspace --features "$FEATURES" --all-targets"#)
         .lane(Lane::Lint).modes(&[Quick]),
 
     // Tests in real time. Most of them wait for their clusters more than they compute.
