@@ -33,6 +33,7 @@ for argument; do
 done
 cd "$here/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+names=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl)
 if [ -n "${HOVERCRAFT_PROGRAMS-}" ]; then
     programs=$HOVERCRAFT_PROGRAMS
 elif [ -n "$plain" ]; then
@@ -40,6 +41,7 @@ elif [ -n "$plain" ]; then
         -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy
     programs=$target/dist
 else
+    for program in "${names[@]}"; do release+=(--bin "$program"); done
     # Standard output is for the id of the image.
     "${release[@]}" >&2
     programs=$target/tuned/release
@@ -49,7 +51,7 @@ trap 'rm -rf "$context"' EXIT
 cp deploy/containers/Dockerfile deploy/containers/rates.sh "$context"
 deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy >"$context/copyright"
 mkdir "$context/bin"
-for program in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl; do
+for program in "${names[@]}"; do
     strip -o "$context/bin/$program" "$programs/$program"
 done
 docker build --quiet --build-arg "PACKAGES=$packages" --tag "${tag:-$name}" "$context"

@@ -75,6 +75,8 @@ oldest=2.31
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml)
 export SOURCE_DATE_EPOCH
 mkdir -p "$target" "$output"
+programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl)
+dpdk_programs=(--bin hovercraft-node --bin hovercraft-switch)
 # The location of the programs inside a target directory.
 built=tuned/release
 [ -z "$plain" ] || built=dist
@@ -114,21 +116,22 @@ build() {
         printf 'package.sh: cannot download the C library of Debian 11, so the packages require the glibc version of this machine\n' >&2
         oldest=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
     fi
-    # The profile does not cover these two.
-    local crates=(-p manual -p hovercraft-c)
+    # The profile does not cover the C client.
+    local crates=(-p hovercraft-c) program selected=()
+    for program in "${programs[@]}"; do selected+=(--bin "$program"); done
     if [ -n "$plain" ]; then
         crates+=(-p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy)
     elif [ -z "$only" ]; then
-        CARGO_TARGET_DIR=$target deploy/release.sh
+        CARGO_TARGET_DIR=$target deploy/release.sh "${selected[@]}"
     elif [ "$only" != pack ]; then
-        CARGO_TARGET_DIR=$target exec deploy/release.sh --stage "$only"
+        CARGO_TARGET_DIR=$target exec deploy/release.sh "${selected[@]}" --stage "$only"
     fi
     CARGO_TARGET_DIR=$target cargo build --locked --profile dist "${crates[@]}"
     deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy hovercraft-c >"$target/copyright"
     unset CC "$linker"
+    # It depends on all programs, and only writes their manual pages, so it is not optimized.
+    CARGO_TARGET_DIR=$target CARGO_INCREMENTAL=0 cargo build --locked --profile quick -p manual
 }
-
-programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl)
 
 # put MODE FROM TO: copies a file into a package. packages.sh redefines `install`.
 put() { command install -D -m "$1" "$2" "$3"; }
@@ -138,7 +141,7 @@ stage() {
     local root=$1 program page manual
     manual=$target/manual
     rm -rf "$root" "$manual"
-    "$target/dist/manual" "$manual"
+    "$target/quick/manual" "$manual"
     for program in "${programs[@]}"; do
         put 755 "$target/$built/$program" "$root/usr/bin/$program"
         # Symbols stay, for backtraces.
@@ -182,7 +185,7 @@ pack() {
     dpkg-deb --build --root-owner-group -Zxz "$root" "$output/${name}_${version}_$architecture.deb" >/dev/null
 }
 
-[[ $only != dpdk-* ]] || CARGO_TARGET_DIR=$target/dpdk exec deploy/release.sh --dpdk --stage "${only#dpdk-}"
+[[ $only != dpdk-* ]] || CARGO_TARGET_DIR=$target/dpdk exec deploy/release.sh --dpdk "${dpdk_programs[@]}" --stage "${only#dpdk-}"
 build
 root=$target/root/hovercraft-$version
 stage "$root"
@@ -234,9 +237,9 @@ libraries() {
 if [ -n "$dpdk" ]; then
     if [ -n "$plain" ]; then
         CARGO_TARGET_DIR=$target/dpdk cargo build --locked --profile dist -p hovercraft-node --features hovercraft-node/dpdk \
-            --bin hovercraft-node --bin hovercraft-switch
+            "${dpdk_programs[@]}"
     elif [ -z "$only" ]; then
-        CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk
+        CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk "${dpdk_programs[@]}"
     fi
     root=$target/root/hovercraft-dpdk
     rm -rf "$root"

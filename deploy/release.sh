@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds the programs with profile-guided optimization (PGO). Overflow checks and assertions stay enabled.
 #
-#   deploy/release.sh [--native] [--dpdk | --features FEATURES] [--stage profile|optimize]
+#   deploy/release.sh [--native] [--dpdk | --features FEATURES] [--bin PROGRAM]... [--stage profile|optimize]
 #
 #   --native      optimize for this processor; on an older one the programs fail with "Illegal instruction"
 #   --dpdk        enable DPDK in every program, so that the profile covers that back end too
 #   --features    Cargo features, for example hovercraft-node/dpdk,lancet-rs/dpdk
+#   --bin         optimize only this program; can be repeated
 #   --stage       only collect the profile, or only build with the profile that was collected last
 #
 # The programs are written to target/tuned/release. The build takes about 70 CPU-minutes.
@@ -13,7 +14,7 @@
 # llvm-tools, then Debian's package, which it installs when run as root.
 set -euo pipefail
 
-features=() stage=''
+features=() programs=() stage=''
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help)
@@ -27,6 +28,14 @@ while [ $# -gt 0 ]; do
     --dpdk)
         features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
         shift
+        ;;
+    --bin)
+        [[ ${2:-} =~ ^(hovercraft-(node|ctl|switch|redis|proxy|lab|bench)|lancet|kvctl)$ ]] || {
+            printf 'release.sh: --bin needs the name of a program, such as hovercraft-node; see --help\n' >&2
+            exit 2
+        }
+        programs+=(--bin "$2")
+        shift 2
         ;;
     --stage)
         [[ ${2:-} =~ ^(profile|optimize)$ ]] || {
@@ -92,20 +101,21 @@ has() { [[ ${features[*]} == *"$1"* ]]; }
 examples=()
 ! has /dpdk || need_dpdk
 ! has lancet-rs/dpdk || examples=(--example rings)
+[ "${#programs[@]}" -gt 0 ] || programs=(--bins)
 built=$target/building/$host/dist
 
-# build FLAG
+# build FLAG TARGET_OPTION...: both builds name the same packages and examples. They select features, which change symbol names.
 build() {
     local where=(--locked --profile dist --target "$host" --target-dir "$target/building")
     cargo clean --quiet --workspace "${where[@]}"
-    RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" --bins "${examples[@]}" \
+    RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" "${@:2}" "${examples[@]}" \
         -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
 }
 
 if [ "$stage" != optimize ]; then
     rm -f "$target/counts.profdata"
     printf '== 1 of 3: building instrumented programs\n'
-    build "-Cprofile-generate=$target/counts"
+    build "-Cprofile-generate=$target/counts" --bin={hovercraft-{node,lab,bench},lancet}
 
     printf '== 2 of 3: collecting a profile under load\n'
     bench=("$built/hovercraft-bench" --no-instructions --nodes 3 --reply 8 --ops 20000 --rounds 1)
@@ -127,7 +137,7 @@ fi
 [ -e "$target/counts.profdata" ] || missing 'there is no profile: run the stage that collects it first'
 
 printf '== 3 of 3: building optimized programs\n'
-build "-Cprofile-use=$target/counts.profdata"
+build "-Cprofile-use=$target/counts.profdata" "${programs[@]}"
 mkdir -p "$target/release"
 for program in "$built"/* "$built/examples/rings"; do
     [ -f "$program" ] && [ -x "$program" ] && cp -f "$program" "$target/release/"
