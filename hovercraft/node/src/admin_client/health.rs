@@ -121,8 +121,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
         safety::forbid_restarts(&mut members);
     }
     let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
-    releases::too_early(&mut members);
-    machines::find_missing_version(&mut members);
+    releases::find_outdated(&mut members);
     let mut cluster = judge(group, seen, &members, on_disk);
     if let Some(blocking) = blocking {
         // The remedies of these findings are for members that are down.

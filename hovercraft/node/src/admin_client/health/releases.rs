@@ -1,11 +1,13 @@
 //! Findings about members on different releases, and the progress of an upgrade (design HC14).
 
-use super::{Finding, Verdict};
+use super::{Finding, Verdict, machines};
 use crate::admin_client::names;
 use crate::report::NodeStatus;
 
-/// Finds members whose release is too old for the cluster's log. Such a node only waits, and reports no problem itself.
-pub(super) fn too_early(members: &mut [Verdict]) {
+/// Finds members whose program is too old for the cluster's log. Such a node only waits, and reports no problem itself.
+pub(super) fn find_outdated(members: &mut [Verdict]) {
+    // An old release usually lacks the service's version too. The release is then the cause, and replaces this finding.
+    machines::find_missing_version(members);
     let in_force = rules(members).map_or(1, |(in_force, _)| in_force);
     for member in members {
         if member.status.as_ref().is_some_and(|status| status.protocol < in_force) {
@@ -52,6 +54,8 @@ fn rules(members: &[Verdict]) -> Option<(u16, u16)> {
 mod tests {
     use super::*;
     use crate::admin_client::fixtures::status;
+    use crate::admin_client::responses::Noticed;
+    use crate::machine::MachineReport;
     use crate::report::RulesStatus;
 
     fn member(id: u8, protocol: u16, rules: Option<(u16, u16)>) -> Verdict {
@@ -61,11 +65,28 @@ mod tests {
     }
 
     #[test]
+    fn an_old_release_is_reported_instead_of_its_service_version() {
+        let mut members = [member(1, 3, Some((3, 3))), member(2, 3, None), member(3, 2, None)];
+        for member in &mut members {
+            member.noticed = Some(Noticed::default());
+        }
+        members[0].noticed = Some(Noticed {
+            machine: Some(MachineReport { supports: (0, 1), version: 1, settings: String::new() }),
+            service_versions: Some((0, 1)),
+            ..Noticed::default()
+        });
+        find_outdated(&mut members);
+        let findings = members.iter().flat_map(|member| &member.findings);
+        let checks: Vec<&str> = findings.map(|finding| finding.check.as_str()).collect();
+        assert_eq!(checks, ["service-version", "release"]);
+    }
+
+    #[test]
     fn hc14_an_upgrade_is_told_step_by_step() {
         let old = |id| member(id, 1, None);
         let new = |id, in_force| member(id, 2, Some((in_force, 2)));
         let told = |mut members: [Verdict; 3]| {
-            too_early(&mut members);
+            find_outdated(&mut members);
             let well = members.iter().all(|member| member.well);
             (note(&members).unwrap_or_default(), well)
         };
