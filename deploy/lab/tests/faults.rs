@@ -244,6 +244,10 @@ fn every_fault_is_what_it_says(wire: Wire) {
     running.wait(Some(Duration::from_secs(3)), &mut |_| {}, &|| false).unwrap();
     running.stop(&|| false).unwrap();
     holds(&mut auditor, &cluster, &running);
+    // A restarted switch accepts a fault at once.
+    cluster.act(&Action::Restart { node: Target::Switch });
+    cluster.partition("1>2".to_owned(), false);
+    assert_ne!(cluster.way(1, 2).cut, cluster.way(2, 1).cut);
     cluster.lab.down().unwrap();
 }
 

@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
@@ -10,10 +12,14 @@ use super::{Lab, View, tail};
 use crate::admin::{self, Answer};
 use crate::network::{Namespaces, Network};
 use crate::process::Identity;
+use crate::slowdown::stretched;
 use crate::state::{Directory, State};
 
 /// The error for a lab without a switch.
 const NO_SWITCH: &str = "this lab has no switch: start it with --wire vhost or --faults";
+
+/// A switch that has not opened its ports after this time hangs.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl View {
     /// The switch's process, which may have exited.
@@ -99,7 +105,7 @@ impl Lab {
         Ok(format!("killed {name}"))
     }
 
-    /// Starts or restarts the switch.
+    /// Starts or restarts the switch. If the lab has packet faults, a restart waits until the switch accepts them.
     ///
     /// # Errors
     ///
@@ -126,6 +132,17 @@ impl Lab {
         }
         let started = self.spawn(&mut command, Some(namespace), "switch.log")?;
         self.view.state.switch = Some(started);
-        self.directory.record(&self.view.state)
+        self.directory.record(&self.view.state)?;
+        if switch.is_some() && faults.is_some() { self.wait_for_fault_table() } else { Ok(()) }
+    }
+
+    fn wait_for_fault_table(&self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + stretched(START_TIMEOUT);
+        while let Err(error) = self.view.ways() {
+            self.check_switches()?;
+            ensure!(Instant::now() < deadline, "the restarted switch does not answer: {error:#}");
+            thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
     }
 }
