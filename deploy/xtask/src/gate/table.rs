@@ -61,7 +61,7 @@ pub(super) const STEPS: &[Step] = &[
     // The long steps. These run all cases of the tests.
     long("full-node", "in_full nextest debug -E 'package(hovercraft-node)'").after("build").programs("chromium curl"),
     long("full-servers", "install_servers; in_full nextest debug -E 'package(server-tests)'").after("build"),
-    long("full-fuzz", "in_full nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
+    long("full-fuzz", "FUZZ_SCALE=30 FUZZ_SEED=$SEED nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
     long("full-rest", "in_full nextest debug -E 'not package(/^(hovercraft-(node|lab|fuzz)|server-tests)$/)'").after("build"),
     long("full-api", "deploy/api.sh --all").only_with(&[DPDK]).programs("jq"),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),

@@ -1,4 +1,4 @@
-//! Every fuzz target, bounded. `FUZZ_RUNS=n` gives each so many inputs, `FUZZ_SEED=n` others; `FUZZ_TARGET=name` takes one.
+//! Runs every fuzz target with seeded inputs. docs/internals/fuzzing.md describes the environment variables.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::env;
@@ -15,7 +15,7 @@ fn hc13_no_bytes_do_harm() {
     let chosen = |name: &str| only.as_ref().is_none_or(|only| only == name);
     assert!(TARGETS.iter().any(|target| chosen(target.name)), "FUZZ_TARGET names no target");
     for target in TARGETS.iter().filter(|target| chosen(target.name)) {
-        let runs = number("FUZZ_RUNS").unwrap_or(target.runs);
+        let runs = number("FUZZ_RUNS").unwrap_or(target.runs * number("FUZZ_SCALE").unwrap_or(1));
         let seed = number("FUZZ_SEED").unwrap_or(1).into();
         print!("{:12} ", target.name);
         let tally = ffi::with_allocation_limit(|| ordinary::run(target, seed, runs));
