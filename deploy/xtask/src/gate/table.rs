@@ -152,7 +152,8 @@ pub(super) const STEPS: &[Step] = &[
     long("package-dpdk-profile", "deploy/package.sh --dpdk --stage dpdk-profile").only_with(&[ROOT]),
     long("package-dpdk-optimize", "deploy/package.sh --dpdk --stage dpdk-optimize").after("package-dpdk-profile"),
     long("package-pack", "deploy/package.sh --dpdk --stage pack").after("package-optimize package-dpdk-optimize"),
-    long("package-test", r#"deploy/tests/package.sh "$TARGET/package/out""#).after("package-pack").programs("debootstrap"),
+    long("package-test", r#"deploy/tests/package.sh "$TARGET/package/out""#).after("package-pack")
+        .programs("debootstrap jq systemd-nspawn:systemd-container"),
 ];
 
 const ALL: &[Mode] = &[Quick, Ordinary, Long];
