@@ -45,16 +45,16 @@ health_says() {
     fail "health does not say \"$1\" after $try checks: $(cat "$work/health")"
 }
 
-# A member gives no hash during the leader's own comparison. A difference is final, and is never retried.
-compare() {
+log_says() {
     local try
-    for try in {1..100}; do
-        ctl compare --json >"$work/comparison" && return
-        ! grep -q '"verdict":"different"' "$work/comparison" || fail "the states differ: $(cat "$work/comparison")"
-        sleep 0.2
+    for try in {1..300}; do
+        ! lab exec -- grep -Eq "$2" "node-$1.log" || return 0
+        sleep 0.1
     done
-    fail "no complete comparison in $try tries: $(cat "$work/comparison")"
+    fail "node $1 has not logged \"$2\" after $try checks: $(lab exec -- tail "node-$1.log")"
 }
+
+compare() { ctl compare >"$work/comparison" || fail "compare: $(cat "$work/comparison")"; }
 
 # replace N FOLDER: stops a node as its operator would, and starts that release in its place.
 replace() {
@@ -99,10 +99,16 @@ node 3 "$new"
 if [ "$new_rules" = true ]; then
     grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
     ctl upgrade >/dev/null
-    # A node of the earlier release cannot follow any more. The advice is to start the new one.
+    # After this, node 3 has applied the upgrade.
+    compare
+    # A node of the earlier release can neither read the new log entries from its disk nor follow. The new one can.
     replace 3 "$earlier"
-    health_says 'Install the release of the other nodes'
-    node 3 "$new"
+    if [ "$durability" = disk ]; then
+        log_says 3 'ERROR.*its bytes are no entry of a log'
+    else
+        health_says 'Install the release of the other nodes'
+    fi
+    lab restart --node 3 --node-program "$new/hovercraft-node" >/dev/null
 fi
 sleep 1
 well
