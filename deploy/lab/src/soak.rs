@@ -1,7 +1,7 @@
 //! `hovercraft-lab soak`: a long run under load and faults that fails if a node's resource use grows.
 //!
 //! ```text
-//!   rest-before |--- all-alive: load, faults ---| kill the leader |--- one-dead: load, faults ---| settle | rest-after
+//!   rest-before | fill |-- all-alive: load, faults --| kill the leader |-- one-dead: load, faults --| settle | rest-after
 //! ```
 //!
 //! The chaos test ([`crate::torment`]) restarts nodes, and a restart hides a leak. The soak test injects only faults
@@ -46,10 +46,13 @@ const SETTLE: Duration = Duration::from_secs(10);
 /// How long the nodes may disagree on the leader, or on the applied index after the load.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The store keeps 16 MiB of changes for watches. The workload fills that history with about 550,000 entries.
+const FILL_ENTRIES: u64 = 700_000;
+
 const HELP: &str = "\
 Two load generators share the load: one uses sessions, the other is a standard R2P2 client. Faults follow one another
 and last 1 to 4 seconds each: packet loss, a link down, a paused node, a killed generator, and on vhost a killed switch.
-At half time the leader is killed and stays dead.
+At half time the leader is killed and stays dead. Before the test, a closed loop fills the store's watch history.
 
 Nodes are sampled every 10 seconds, or every 2 seconds in a run of under 5 minutes. Slopes are fitted to the last two
 thirds of each half, because bounded tables are still filling in the first third. Nodes run with --small-tables, which
@@ -181,6 +184,7 @@ struct Soak {
 impl Soak {
     fn run(&mut self) -> anyhow::Result<()> {
         self.sample(Phase::RestBefore);
+        self.fill_history()?;
         self.generators.start_missing(&self.lab)?;
         self.run_half(Phase::AllAlive)?;
         self.kill_leader()?;
@@ -192,6 +196,21 @@ impl Soak {
         self.check_agreement()?;
         self.sample(Phase::RestAfter);
         Ok(())
+    }
+
+    /// At the test's own rate, the history would grow for ten minutes and look like a leak.
+    fn fill_history(&self) -> anyhow::Result<()> {
+        eprintln!("filling the store's history with {FILL_ENTRIES} entries");
+        let mut load = self.generators.start_closed_loop(&self.lab)?;
+        let view = &self.lab.view;
+        let slowest = || view.nodes().map(|node| Some(view.status(node).ok()?.applied)).min()?;
+        let mut applied = 0;
+        while applied < FILL_ENTRIES {
+            sleep(TICK)?;
+            applied = wait_for(|| slowest().filter(|&now| now > applied))?
+                .with_context(|| format!("a node stalled at entry {applied}, before any fault"))?;
+        }
+        load.stop(&is_interrupted)
     }
 
     /// Injects faults and takes samples for half of the test.

@@ -44,6 +44,12 @@ impl Generators {
         Self { program: program.to_owned(), arguments, running: Default::default() }
     }
 
+    /// Starts another generator, which sends the same workload as fast as the cluster answers.
+    pub(super) fn start_closed_loop(&self, lab: &Lab) -> anyhow::Result<Load> {
+        let arguments = "--open 64 --duration 3600s --workload kv --idle sleep";
+        Load::start_unrecorded(lab, &self.program, "fill", arguments)
+    }
+
     /// Starts every generator that is not running.
     pub(super) fn start_missing(&mut self, lab: &Lab) -> anyhow::Result<()> {
         for index in 0..COUNT {
