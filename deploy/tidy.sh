@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Checks the rules that no compiler checks: file length, unsafe code, wording, licenses and scripts. Writes nothing.
+# With --edited, it does not run shellcheck if there are uncommitted changes and none is in a directory with scripts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=deploy/testing/skip.sh
 . deploy/testing/skip.sh
+. deploy/testing/edited.sh
 
 failed=0
 complain() {
@@ -79,7 +81,9 @@ done < <(files '*Cargo.toml')
 for script in .ci/run deploy/*.sh; do
     [ "$(head -c 2 "$script")" != '#!' ] || [ -x "$script" ] || complain "$script cannot be executed"
 done
-if command -v shellcheck >/dev/null; then
+if [ "${1:-}" = --edited ] && [ -n "$(edited_files)" ] && [ -z "$(edited_files .ci deploy ':!*.rs')" ]; then
+    skip 'shell scripts, which have no uncommitted changes' 'runs without --quick'
+elif command -v shellcheck >/dev/null; then
     shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/{nics,rdma,upgrade}/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck reports problems in the scripts"
 else
     skip 'shell scripts' 'shellcheck is not installed'

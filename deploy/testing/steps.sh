@@ -5,6 +5,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 . deploy/packages.sh
+. deploy/testing/edited.sh
 . deploy/testing/skip.sh
 . deploy/testing/tools.sh
 
@@ -70,6 +71,13 @@ clippy() { cargo clippy --locked --keep-going "$@" -- -D warnings; }
 
 # The test target and the bindings keep the features of external crates as they are in the step `lint`, whose work is reused.
 lint_without_dpdk() { clippy --workspace --features dpdk-sys/bindings --lib --bins --test links; }
+
+lint_edited() {
+    local selection
+    mapfile -t selection < <(select_edited "$FEATURES")
+    [ "${selection[0]}" = --workspace ] || skip 'the lints of crates without uncommitted changes' 'runs without --quick'
+    CARGO_INCREMENTAL=1 clippy --target-dir "$TARGET/quick-lint" "${selection[@]}" --all-targets
+}
 
 simulated_figures() {
     "$DEBUG/hovercraft-lab" figures --simulated --quick --setting paper --only hovercraft-11,hovercraft-12 \

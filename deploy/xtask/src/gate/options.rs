@@ -11,7 +11,7 @@ usage: deploy/test.sh [--quick | --long] [OPTION]...
 
 Without --quick or --long, this is the ordinary run, which CI starts on each push.
 
-  --quick        formatting, lints and the tests of the pure crates, for use while editing
+  --quick        formatting, the lints of uncommitted changes, and the tests of the pure crates
   --long         all steps, with new seeds and release builds. It continues after a failure
   --list         show the selected steps and their commands. With no other option, show all steps
   --only NAMES   run these steps and their prerequisites. Separate names with commas. 'chaos-*' selects by prefix

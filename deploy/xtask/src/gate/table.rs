@@ -13,15 +13,15 @@ pub(super) const STEPS: &[Step] = &[
 
     // Checks of the source text.
     background("format", "cargo fmt --all -- --check").modes(ALL),
-    background("tidy", "deploy/tidy.sh").modes(ALL),
+    background("tidy", "deploy/tidy.sh"),
     background("python", "deploy/python.sh").only_with(&[PYTHON]).modes(ALL),
     background("bpf", "deploy/bpf.sh --check").programs("clang llvm-strip:llvm").modes(ALL),
 
     // Incremental builds, for use while editing.
     step("quick-tests", r#"CARGO_INCREMENTAL=1 build_tests quick --cargo-profile quick "${PURE[@]}" --tests; nextest quick -P quick"#)
         .after("setup").modes(&[Quick]),
-    background("quick-lint", r#"CARGO_INCREMENTAL=1 clippy --target-dir "$TARGET/quick-lint" --workspace --features "$FEATURES" --all-targets"#)
-        .lane(Lane::Lint).modes(&[Quick]),
+    lint("quick-lint", "lint_edited").modes(&[Quick]),
+    background("quick-tidy", "deploy/tidy.sh --edited").modes(&[Quick]),
 
     // Tests in real time. Most of them wait for their clusters more than they compute.
     step("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup").lane(Lane::Build),
@@ -54,6 +54,7 @@ pub(super) const STEPS: &[Step] = &[
     background("instructions", "instructions debug reference-debug.json --batch 16").after("build").programs("valgrind"),
     background("host-script", "deploy/tests/host.sh").programs("jq"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
+    background("edited-script", "deploy/tests/edited.sh").programs("git"),
     background("benchmark-script", "deploy/tests/benchmark.sh").programs("jq"),
     background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
     background("workflows", "actionlint .github/workflows/*.yml").only_with(&[ACTIONLINT]),
