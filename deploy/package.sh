@@ -10,7 +10,8 @@
 #   --output DIR   the output directory (default: target/package/out)
 #   --dpdk         also build hovercraft-dpdk, the node and switch with DPDK, for this machine's Debian release
 #   --plain        use the Cargo profile dist without the profile-guided optimization of deploy/release.sh
-#   --stage NAME   run one stage: profile, optimize, dpdk-profile, dpdk-optimize or pack. Each needs the earlier ones
+#   --stage NAME   run one stage: instrument, profile, optimize, the same three with the prefix dpdk-, or pack.
+#                  Run them in this order
 #
 # The default build takes about 90 CPU-minutes. The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
 # They are linked against Debian 11's C library, which apt downloads from this machine's mirror. If the mirror lacks it,
@@ -43,7 +44,7 @@ while [ $# -gt 0 ]; do
         shift
         ;;
     --stage)
-        [[ ${2:-} =~ ^((dpdk-)?(profile|optimize)|pack)$ ]] || {
+        [[ ${2:-} =~ ^((dpdk-)?(instrument|profile|optimize)|pack)$ ]] || {
             printf 'package.sh: --stage needs the name of a stage; see --help\n' >&2
             exit 2
         }

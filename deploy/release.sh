@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Builds the programs with profile-guided optimization (PGO). Overflow checks and assertions stay enabled.
 #
-#   deploy/release.sh [--native] [--dpdk | --features FEATURES] [--bin PROGRAM]... [--stage profile|optimize]
+#   deploy/release.sh [--native] [--dpdk | --features FEATURES] [--bin PROGRAM]... [--stage NAME]
 #
 #   --native      optimize for this processor; on an older one the programs fail with "Illegal instruction"
 #   --dpdk        enable DPDK in every program, so that the profile covers that back end too
 #   --features    Cargo features, for example hovercraft-node/dpdk,lancet-rs/dpdk
 #   --bin         optimize only this program; can be repeated
-#   --stage       only collect the profile, or only build with the profile that was collected last
+#   --stage       instrument: stop when the instrumented node is built
+#                 profile: stop when the profile is collected
+#                 optimize: build with the profile that was collected last
 #
 # The programs are written to target/tuned/release. The build takes about 70 CPU-minutes.
 # It needs an llvm-profdata that matches the compiler's LLVM. The script tries $LLVM_PROFDATA, then rustup's component
@@ -38,8 +40,8 @@ while [ $# -gt 0 ]; do
         shift 2
         ;;
     --stage)
-        [[ ${2:-} =~ ^(profile|optimize)$ ]] || {
-            printf 'release.sh: --stage needs profile or optimize; see --help\n' >&2
+        [[ ${2:-} =~ ^(instrument|profile|optimize)$ ]] || {
+            printf 'release.sh: --stage needs instrument, profile or optimize; see --help\n' >&2
             exit 2
         }
         stage=$2
@@ -93,6 +95,10 @@ rm -rf "$target/probe" "$target/probing" "$target/counts"
 # therefore adds the PGO flag without Cargo's knowledge. It applies to the workspace only, and dependencies are built once.
 cat >"$target/rustc.sh" <<'WRAPPER'
 #!/bin/sh
+# The instrumented lab only starts the other programs, and it would take the longest to optimize.
+case $CARGO_PKG_NAME,$HOVERCRAFT_PROFILE in
+hovercraft-lab,-Cprofile-generate=* | figures,-Cprofile-generate=*) set -- "$@" -Copt-level=0 -Cdebuginfo=0 ;;
+esac
 exec "$@" "$HOVERCRAFT_PROFILE"
 WRAPPER
 chmod +x "$target/rustc.sh"
@@ -107,12 +113,19 @@ built=$target/building/$host/dist
 # build FLAG TARGET_OPTION...: both builds name the same packages and examples. They select features, which change symbol names.
 build() {
     local where=(--locked --profile dist --target "$host" --target-dir "$target/building")
-    cargo clean --quiet --workspace "${where[@]}"
+    # Cargo notices neither another flag nor another profile, so only an instrumented build can be continued.
+    if [[ $1 == -Cprofile-use=* ]] || ! grep -qsxF -- "$1" "$target/flag"; then
+        cargo clean --quiet --workspace "${where[@]}"
+        printf '%s\n' "$1" >"$target/flag"
+    fi
     RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" "${@:2}" "${examples[@]}" \
         -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
 }
 
-if [ "$stage" != optimize ]; then
+if [ "$stage" = instrument ]; then
+    build "-Cprofile-generate=$target/counts" --bin hovercraft-node
+    exit 0
+elif [ "$stage" != optimize ]; then
     rm -f "$target/counts.profdata"
     printf '== 1 of 3: building instrumented programs\n'
     build "-Cprofile-generate=$target/counts" --bin={hovercraft-{node,lab,bench},lancet}

@@ -148,9 +148,11 @@ pub(super) const STEPS: &[Step] = &[
     long("dist-instructions", "instructions dist reference.json").after("dist-build").programs("valgrind"),
     long("dist-instructions-rdma", r#"deploy/tests/rdma.sh "$TARGET/dist" instructions"#).after("dist-build").only_with(&[DPDK]).programs("jq valgrind"),
     release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#).programs("jq valgrind"),
-    long("package-profile", "deploy/package.sh --stage profile").only_with(&[ROOT]),
+    long("package-instrument", "deploy/package.sh --stage instrument").only_with(&[ROOT]),
+    long("package-profile", "deploy/package.sh --stage profile").after("package-instrument"),
     long("package-optimize", "deploy/package.sh --stage optimize").after("package-profile"),
-    long("package-dpdk-profile", "deploy/package.sh --dpdk --stage dpdk-profile").only_with(&[ROOT]),
+    long("package-dpdk-instrument", "deploy/package.sh --dpdk --stage dpdk-instrument").only_with(&[ROOT]),
+    long("package-dpdk-profile", "deploy/package.sh --dpdk --stage dpdk-profile").after("package-dpdk-instrument"),
     long("package-dpdk-optimize", "deploy/package.sh --dpdk --stage dpdk-optimize").after("package-dpdk-profile"),
     long("package-pack", "deploy/package.sh --dpdk --stage pack").after("package-optimize package-dpdk-optimize"),
     long("package-test", r#"deploy/tests/package.sh "$TARGET/package/out""#).after("package-pack")
