@@ -26,10 +26,22 @@ folder=target/sanitize/$sanitizer
 # A stable toolchain accepts the sanitizer flags only with this variable.
 export RUSTC_BOOTSTRAP=1 RUSTFLAGS=$flags
 export TSAN_OPTIONS="suppressions=$PWD/deploy/sanitize-thread.supp"
-run() { cargo test --locked --target "$target" --target-dir "$folder" "$@"; }
+# Every run selects the same crates, so that their dependencies are built once.
+cargo_test() { cargo test --locked --profile quick --target "$target" --target-dir "$folder" --package={dataplane,hovercraft,hovercraft-node} "$@"; }
 
-run -p dataplane --lib -- waker net::table
-run -p hovercraft --lib -- trace spans
-run -p hovercraft-node --lib -- link board node::tests::threads --test-threads 1
-run -p hovercraft-node --test nodes -- serves_in_both_thread_forms --test-threads 1
+# run TARGET_OPTION FILTER...
+run() {
+    local tests filter
+    tests=$(cargo_test "$1" -- --list)
+    for filter in "${@:2}"; do
+        [[ $tests == *"$filter"* ]] || {
+            printf 'sanitize.sh: no test matches %s\n' "$filter" >&2
+            exit 1
+        }
+    done
+    cargo_test "$1" -- --test-threads 1 "${@:2}"
+}
+
+run --lib waker net::table trace spans link board node::tests::threads
+run --test=nodes serves_in_both_thread_forms
 printf '%s sanitizer: nothing found\n' "$sanitizer"

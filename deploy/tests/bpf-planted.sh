@@ -18,7 +18,7 @@ mkdir -p "$copy"
 git ls-files -z | xargs -0 cp --parents -t "$copy"
 cd "$copy"
 
-run() { cargo test --locked --config 'profile.dev.package.hovercraft.opt-level=0' "$@" >"$log" 2>&1; }
+run() { cargo test --locked --profile quick "$@" >"$log" 2>&1; }
 deputy() { run -p switch-conformance --test kernel deputy:: -- --skip g1_; }
 copies() { run -p dataplane --features xdp --test backend_contract copies::; }
 fail() {
