@@ -267,11 +267,16 @@ impl Door {
     }
 
     fn accept(&mut self) {
+        let refuses = self.refuses_clients();
         let accepted = self.listener.accept(|socket, is_sentinel| {
             self.ids += 1;
             let sentinel = self.house.sentinel.as_ref().filter(|_| is_sentinel);
-            let one = Connection::new(self.ids, socket).map(|one| welcome(one, sentinel));
-            self.connections.extend(one.map(|one| (self.ids, one)));
+            let Ok(one) = Connection::new(self.ids, socket) else { return };
+            let mut one = welcome(one, sentinel);
+            if refuses {
+                one.conversation.deny_access(users::DENIED);
+            }
+            self.connections.insert(self.ids, one);
             self.stirred.push(self.ids);
         });
         if let Err(error) = &accepted

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use redis_machine::resp::Value;
 use sha2::{Digest, Sha256};
 
+pub(crate) mod admission;
 mod rules;
 
 pub(crate) use rules::{hash, hex, without_passwords};
@@ -18,8 +19,8 @@ pub(crate) use rules::{hash, hex, without_passwords};
 #[derive(Clone, Debug, Default, clap::Args)]
 #[non_exhaustive]
 pub struct UserOptions {
-    /// A users.acl file in the format of Redis, for ACL LOAD and ACL SAVE. It is also loaded at startup if the cluster's
-    /// users have never been changed.
+    /// A users.acl file in the format of Redis, for ACL LOAD and ACL SAVE. It is also loaded whenever the proxy
+    /// connects to a cluster whose users have never been changed.
     #[arg(long, value_name = "FILE")]
     pub acl_file: Option<PathBuf>,
     /// Replace the cluster's users with those of --acl-file at startup in any case. Use it once, to regain access.
@@ -37,8 +38,11 @@ pub(crate) struct Users {
     /// Increases whenever any user may have changed.
     pub(crate) changes: u64,
     pub(crate) file: Option<PathBuf>,
-    /// The result of loading the file at startup.
+    /// The last result of loading the file since the proxy registered.
     pub(crate) load_reply: Option<Value>,
+    /// Whether a client without a password had all permissions at the last report.
+    pub(crate) is_default_unrestricted: bool,
+    pub(crate) admission: admission::Admission,
 }
 
 impl Users {
@@ -70,7 +74,15 @@ pub(crate) fn size_error(name: &str, len: usize) -> Option<String> {
 /// Reads an ACL file into the lines of [`redis_machine::users::LOAD`].
 pub(crate) fn read_file(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let bytes = fs::read(path).map_err(|error| format!("cannot read the ACL file: {error}"))?;
-    rules::parse_file(&bytes)
+    let lines = rules::parse_file(&bytes)?;
+    if lines.iter().all(Vec::is_empty) {
+        return Err(
+            "the ACL file defines no user. To admit every client without a password, add the line \
+                    `user default on nopass ~* &* +@all`"
+                .to_owned(),
+        );
+    }
+    Ok(lines)
 }
 
 /// Replaces the ACL file with the lines of `ACL LIST`. Only its owner can read the new file.

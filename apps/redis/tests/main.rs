@@ -5,6 +5,7 @@ mod commands;
 mod connecting;
 mod determinism;
 mod door;
+mod lost_users;
 mod memory;
 mod migration;
 mod reads;

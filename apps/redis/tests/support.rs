@@ -2,8 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
 use hovercraft_redis::arguments::ProxyOptions;
 use hovercraft_redis::{Door, Settings};
+use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 use redis_machine::resp::{self, Value};
 use redis_service::Redis;
 
@@ -18,6 +19,52 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn server() -> TestServer {
     TestServer::start(Mode::Raft, Box::new(Redis::start().unwrap().into_machine()), 4_096)
+}
+
+/// A server that a test can upgrade, restore or replace between two requests.
+#[derive(Clone)]
+pub(crate) struct SharedRedis(Arc<Mutex<Redis>>);
+
+impl SharedRedis {
+    /// It starts with version 0 of the service.
+    pub(crate) fn serve() -> (Self, TestServer) {
+        let redis = Self(Arc::new(Mutex::new(Redis::start().unwrap())));
+        (redis.clone(), TestServer::start(Mode::Raft, Box::new(redis), 4_096))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Redis> {
+        self.0.lock().unwrap()
+    }
+
+    /// Loses all state, as a restart of all nodes in memory mode does.
+    pub(crate) fn restart(&self) {
+        let mut empty = Redis::start().unwrap();
+        empty.upgrade();
+        *self.lock() = empty;
+    }
+}
+
+impl Service for SharedRedis {
+    fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        self.lock().execute(context, request, reply)
+    }
+
+    fn query(
+        &self,
+        context: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        self.lock().query(context, request, reply)
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        self.lock().snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        self.lock().restore(snapshot)
+    }
 }
 
 pub(crate) struct Running(SocketAddr, Arc<AtomicBool>, Option<JoinHandle<()>>);

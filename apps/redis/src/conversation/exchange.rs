@@ -129,7 +129,18 @@ impl Conversation {
             Phase::Ready => "commands without a reply were not executed",
             Phase::Idle => "subscriptions and watches are lost",
         };
-        resp::put_error(&mut self.output, &format!("CLUSTERDOWN {why}; {outcome}"));
+        self.end_with(&format!("CLUSTERDOWN {why}; {outcome}"));
+    }
+
+    /// Fails a client of which the cluster knows nothing (D4). The Sentinel port has its own password.
+    pub(crate) fn deny_access(&mut self, error: &str) {
+        if self.sentinel.is_none() {
+            self.end_with(error);
+        }
+    }
+
+    fn end_with(&mut self, error: &str) {
+        resp::put_error(&mut self.output, error);
         *self = Self { output: mem::take(&mut self.output), is_over: true, ..Self::new(self.id) };
     }
 }

@@ -46,8 +46,8 @@ impl Door {
         let has_write = !self.queues[1].is_empty();
         let uses_at = self.house.memory.get_mut().forward(&mut self.control, has_write, now);
         self.control.advance();
-        let own = &mut self.control.conversation;
-        enqueue(&mut self.queues, own, &mut self.link, now, VecDeque::push_back);
+        let push = if self.holds_clients() { VecDeque::push_front } else { VecDeque::push_back };
+        enqueue(&mut self.queues, &mut self.control.conversation, &mut self.link, now, push);
         let due = uses_at.map_or(self.second_at, |at| at.min(self.second_at));
         if has_events { due.min(self.wakeups.due) } else { due }
     }
@@ -56,7 +56,7 @@ impl Door {
     /// were sent under an earlier name get no reply.
     fn on_registered(&mut self, now: Instant) {
         self.wakeups.due = now;
-        self.control.send(users::USERS, &[users::USERS], true);
+        self.check_users();
         self.restart_heartbeat();
     }
 
@@ -66,6 +66,9 @@ impl Door {
             trim(&mut connection.conversation.output);
         }
         self.send_heartbeat();
+        if self.refuses_clients() && !self.control.awaits(users::USERS) {
+            self.check_users();
+        }
         if self.house.rules < rules::OF_VERSION_1 && !self.control.awaits(RULES) {
             self.control.send_command(RULES, &["config", "get", rules::SETTING], false);
         }
@@ -76,7 +79,8 @@ impl Door {
             // Nodes without rules 3 echo an internal step.
             _ if matches!(reply, Value::Line(INTERNAL, _)) => self.is_downgraded = true,
             users::USERS => self.on_users_state(reply),
-            users::LOAD => self.house.users.load_reply = Some(reply.clone()),
+            users::MAY => self.house.users.is_default_unrestricted = reply.bytes() == b"1",
+            users::LOAD => self.on_file_loaded(reply),
             // Only a cluster with users denies the command, and users need rules 3.
             RULES if [&b"NOAUTH"[..], b"NOPERM"].iter().any(|it| reply.bytes().starts_with(it)) => {
                 self.house.rules = rules::OF_VERSION_1;

@@ -108,7 +108,8 @@ impl Door {
         let (queue, open) = (&self.queues[usize::from(writes)], self.link.open_of(writes));
         // A read that waits long at a node is retried and executed again, so reads queue here instead.
         let open_max = if writes { WRITES_MAX } else { OPEN_FREELY * (self.house.nodes + 1) };
-        if !self.link.has_room() || open >= open_max {
+        let is_held = self.holds_clients() && queue.clients.front() != Some(&PROXY_ITSELF);
+        if !self.link.has_room() || open >= open_max || is_held {
             None
         } else if !queue.clients.is_empty() {
             let is_full = queue.bytes >= REQUEST_BYTES || queue.weight >= READ_WEIGHT;
@@ -133,9 +134,11 @@ impl Door {
     }
 
     fn send(&mut self, writes: bool, now: Instant) {
+        let holds_clients = self.holds_clients();
         let (queue, max) = (&mut self.queues[usize::from(writes)], self.link.steps_max);
         let (mut cargo, mut weights) = (self.link.cargo(), 0);
         while let Some(&id) = queue.clients.front()
+            && (id == PROXY_ITSELF || !holds_clients)
             && let Some(talk) = conversation(&mut self.connections, &mut self.control, id)
         {
             let (bytes, weight) = talk.size();
@@ -219,6 +222,15 @@ impl Door {
         }
     }
 
+    /// The clients must have dropped their jobs. The proxy's own job is queued again later.
+    pub(super) fn clear_queues(&mut self) {
+        for queue in &mut self.queues {
+            queue.clients.clear();
+            (queue.bytes, queue.weight) = (0, 0);
+        }
+        self.control.conversation.is_queued = false;
+    }
+
     /// D3.
     fn abandon(&mut self, why: &str, now: Instant) {
         if !core::mem::replace(&mut self.is_cut_off, true) {
@@ -229,10 +241,8 @@ impl Door {
             one.conversation.abandon(why);
             self.stirred.push(*id);
         }
-        for queue in &mut self.queues {
-            queue.clients.clear();
-            (queue.bytes, queue.weight) = (0, 0);
-        }
+        self.end_logins();
+        self.clear_queues();
         self.control = Control::new();
         self.wakeups.close();
         self.link.begin_anew(now);

@@ -1,5 +1,6 @@
-//! Follows changes to the cluster's users, and loads the ACL file at startup.
+//! Follows changes to the cluster's users, loads the ACL file, and refuses clients if the users are lost (D4).
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -10,7 +11,11 @@ use stdio::eprintln;
 
 use super::Door;
 use crate::conversation::Conversation;
+use crate::users::admission::{Protection, State};
 use crate::users::{UserOptions, read_file};
+
+/// The error for the clients of a proxy in [`State::Refusing`].
+pub(super) const DENIED: &str = "DENIED the cluster has lost its access rules, so the proxy refuses all clients. See the proxy's log";
 
 impl Door {
     /// Whether the cluster's `default` user had a password or was off when the proxy connected.
@@ -30,9 +35,7 @@ impl Door {
             let option = || format!("--acl-file {}", file.display());
             ensure!(has_users, rules::needs_upgrade(&option()).replacen("ERR ", "", 1));
             let mode = if options.replace_users { "" } else { IF_UNUSED };
-            let mut step = vec![LOAD.into(), mode.into()];
-            step.extend(read_file(file).map_err(|error| anyhow!(error)).with_context(option)?);
-            self.control.send(LOAD, &step, true);
+            self.load_file(file, mode).map_err(|error| anyhow!(error)).with_context(option)?;
         }
         let (mut events, end) = (Vec::with_capacity(16), Instant::now() + timeout);
         while has_users && self.house.users.registered_as.is_none() {
@@ -40,24 +43,62 @@ impl Door {
             self.turn(&mut events, &mut [])?;
             self.own_work(Instant::now());
         }
-        let Some(file) = options.acl_file.as_ref().map(|file| file.display()) else {
-            return Ok(());
-        };
-        match self.house.users.load_reply.take() {
-            Some(Value::Line(b'+', _)) => {
-                eprintln!("hovercraft-redis: loaded the users from {file}")
-            }
-            Some(Value::Line(_, error)) => {
-                bail!(
-                    "--acl-file {file}: {}",
-                    String::from_utf8_lossy(&error).replacen("ERR ", "", 1)
-                )
-            }
-            _ => eprintln!(
-                "hovercraft-redis: the cluster already has users, so {file} is not loaded. ACL LOAD loads it"
-            ),
-        }
+        let loaded = options.acl_file.as_ref().zip(self.house.users.load_reply.as_ref());
+        loaded.map_or(Ok(()), |(file, reply)| report_load(file, reply))
+    }
+
+    fn load_file(&mut self, file: &Path, mode: &str) -> Result<(), String> {
+        let mut step = vec![LOAD.into(), mode.into()];
+        step.extend(read_file(file)?);
+        self.control.send(LOAD, &step, true);
         Ok(())
+    }
+
+    /// Loads the ACL file if the cluster may have lost its users, and asks for their state.
+    pub(super) fn check_users(&mut self) {
+        if self.holds_clients()
+            && let Some(file) = self.house.users.file.clone()
+            && let Err(error) = self.load_file(&file, IF_UNUSED)
+        {
+            self.on_file_loaded(&Value::Line(b'-', error.into()));
+        }
+        self.query_users();
+    }
+
+    fn query_users(&mut self) {
+        // An unknown command is never denied, so it adds nothing to `ACL LOG`.
+        self.control.send(steps::MAY, &[steps::MAY, "0", ""], true);
+        self.control.send(steps::USERS, &[steps::USERS], true);
+    }
+
+    /// Whether only the proxy's own jobs may be sent.
+    pub(super) fn holds_clients(&self) -> bool {
+        self.house.users.admission.state() != State::Serving
+    }
+
+    pub(super) fn refuses_clients(&self) -> bool {
+        self.house.users.admission.state() == State::Refusing
+    }
+
+    /// The proxy has lost its registration. Its clients' logins may mean something else in the next cluster.
+    pub(super) fn end_logins(&mut self) {
+        let users = &mut self.house.users;
+        users.load_reply = None;
+        if users.are_in_use {
+            users.admission.on_disconnect();
+            self.close_clients(|client| client.sentinel.is_none());
+        }
+    }
+
+    /// The reply to [`LOAD`]. At startup, [`Self::start_users`] reports it.
+    pub(super) fn on_file_loaded(&mut self, reply: &Value) {
+        let is_new = self.house.users.load_reply.replace(reply.clone()).as_ref() != Some(reply);
+        if let Some(file) =
+            self.house.users.file.as_ref().filter(|_| is_new && self.holds_clients())
+            && let Err(error) = report_load(file, reply)
+        {
+            eprintln!("hovercraft-redis: {error}");
+        }
     }
 
     /// The reply to [`steps::USERS`].
@@ -67,9 +108,45 @@ impl Door {
         users.are_in_use = state != Some(steps::UNUSED.into());
         users.requires_login = state == Some(steps::LOGIN_REQUIRED.into());
         (users.registered_as, users.changes) = (Some(self.link.head.door), users.changes + 1);
+        let protection = match (users.requires_login, users.is_default_unrestricted) {
+            (true, _) => Protection::Login,
+            (false, false) => Protection::Rules,
+            (false, true) => Protection::None,
+        };
         // The proxy has missed the first change, and has admitted clients without a login since then.
         if users.requires_login && !was_in_use {
             self.close_clients(|_| true);
+        }
+        self.admit(protection);
+    }
+
+    fn admit(&mut self, protection: Protection) {
+        let was_refusing = self.refuses_clients();
+        let admission = &mut self.house.users.admission;
+        admission.on_report(protection);
+        if self.control.awaits(steps::USERS) {
+            admission.on_change();
+        }
+        match (was_refusing, self.refuses_clients()) {
+            (false, true) => {
+                eprintln!(
+                    "hovercraft-redis: refusing all clients, because the user default is less protected than before \
+                     the cluster became unreachable. A restart in memory mode or a restore can cause this. To set the \
+                     users again, start another proxy with --acl-file FILE --replace-users --listen 127.0.0.1:0. To \
+                     accept the current users, restart this proxy"
+                );
+                for (id, one) in &mut self.connections {
+                    one.conversation.deny_access(DENIED);
+                    self.stirred.push(*id);
+                }
+                self.clear_queues();
+            }
+            (true, false) => {
+                eprintln!(
+                    "hovercraft-redis: the user default is protected again, so clients are served"
+                );
+            }
+            _ => {}
         }
     }
 
@@ -78,6 +155,8 @@ impl Door {
         let users = &mut self.house.users;
         users.are_in_use |= users.registered_as == Some(self.link.head.door);
         users.changes += 1;
+        users.admission.on_change();
+        self.query_users();
         for pair in deleted.chunks_exact(2) {
             let (name, id) = (pair[0].bytes(), integer(pair[1].bytes()).map(i64::cast_unsigned));
             self.close_clients(|client| {
@@ -93,4 +172,18 @@ impl Door {
             self.stirred.push(*id);
         }
     }
+}
+
+fn report_load(file: &Path, reply: &Value) -> anyhow::Result<()> {
+    let file = file.display();
+    match reply {
+        Value::Line(b'+', _) => eprintln!("hovercraft-redis: loaded the users from {file}"),
+        Value::Line(_, error) => {
+            bail!("--acl-file {file}: {}", String::from_utf8_lossy(error).replacen("ERR ", "", 1))
+        }
+        _ => eprintln!(
+            "hovercraft-redis: the cluster already has users, so {file} is not loaded. ACL LOAD loads it"
+        ),
+    }
+    Ok(())
 }

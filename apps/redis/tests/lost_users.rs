@@ -1,0 +1,103 @@
+//! A proxy that outlives its cluster's users (D4).
+
+use std::net::TcpStream;
+use std::{env, fs, process, thread};
+
+use hovercraft_redis::Settings;
+use hovercraft_redis::arguments::ProxyOptions;
+use r2p2::service::Service;
+
+use crate::support::{Client, Running, SharedRedis, eventually};
+
+const NO_LOGIN: &str = "-NOAUTH Authentication required.";
+const DENIED: &str = "-DENIED the cluster has lost its access rules";
+
+/// Several anonymous clients try to write until the reply starts with `expected`. None may succeed.
+fn stays_closed(proxy: &Running, expected: &str) {
+    let attempt = || {
+        let reply = proxy.client().ask("set anonymous 1");
+        assert!(reply.starts_with('-') || reply == "closed", "{reply}");
+        reply.starts_with(expected).then_some(())
+    };
+    thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| eventually(attempt)))));
+}
+
+/// `CLIENT LIST` needs a job of the proxy itself, which follows its query about the change.
+fn change(admin: &mut Client<TcpStream>, command: &str) {
+    assert_eq!(admin.ask(command), "+OK");
+    assert!(admin.ask("client list").contains("id="));
+}
+
+#[test]
+fn the_acl_file_is_loaded_again_before_any_client_is_served() {
+    testing::needs!("redis-server");
+    let (redis, server) = SharedRedis::serve();
+    redis.lock().upgrade();
+    let file = env::temp_dir().join(format!("hovercraft-lost-{}.acl", process::id()));
+    let users = "user default off\nuser app on >secret ~* +@all\n";
+    fs::write(&file, users).unwrap();
+    let mut options = ProxyOptions::default();
+    options.users.acl_file = Some(file.clone());
+    let proxy = Running::try_with(&server, Settings::default(), &options).unwrap();
+    let mut idle = proxy.client();
+    assert_eq!(idle.ask("auth app secret; set k v"), "+OK; +OK");
+    redis.restart();
+    stays_closed(&proxy, NO_LOGIN);
+    assert_eq!(idle.reply(), "closed");
+    assert_eq!(proxy.client().ask("auth app secret; dbsize"), "+OK; :0");
+
+    for damaged in [None, Some(""), Some("user default off\nuser app +nothing")] {
+        damaged.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text)).unwrap();
+        redis.restart();
+        stays_closed(&proxy, DENIED);
+        fs::write(&file, users).unwrap();
+        stays_closed(&proxy, NO_LOGIN);
+        assert_eq!(proxy.client().ask("auth app secret; dbsize"), "+OK; :0");
+    }
+    fs::remove_file(file).unwrap();
+}
+
+#[test]
+fn without_a_file_clients_are_refused_until_the_rules_are_back() {
+    testing::needs!("redis-server");
+    for (rule, error) in
+        [("config set requirepass secret", NO_LOGIN), ("acl setuser default -set", "-NOPERM")]
+    {
+        let (redis, server) = SharedRedis::serve();
+        redis.lock().upgrade();
+        let proxy = Running::before(&server);
+        change(&mut proxy.client(), rule);
+        redis.restart();
+        stays_closed(&proxy, DENIED);
+        let temporary = Running::before(&server);
+        assert_eq!(temporary.client().ask(&format!("dbsize; {rule}")), ":0; +OK");
+        stays_closed(&proxy, error);
+    }
+}
+
+#[test]
+fn a_backup_from_before_the_password_does_not_open_the_proxy() {
+    testing::needs!("redis-server");
+    let (mut redis, server) = SharedRedis::serve();
+    redis.lock().upgrade();
+    let proxy = Running::before(&server);
+    change(&mut proxy.client(), "acl setuser app on >secret");
+    let mut backup = redis.snapshot();
+    change(&mut proxy.client(), "config set requirepass secret");
+    redis.restore(&mut *backup).unwrap();
+    stays_closed(&proxy, DENIED);
+}
+
+#[test]
+fn a_password_that_was_removed_is_not_expected_after_a_restart() {
+    testing::needs!("redis-server");
+    let (redis, server) = SharedRedis::serve();
+    redis.lock().upgrade();
+    let proxy = Running::before(&server);
+    let mut admin = proxy.client();
+    change(&mut admin, "config set requirepass secret");
+    change(&mut admin, "acl setuser default nopass");
+    assert_eq!(admin.ask("set k v"), "+OK");
+    redis.restart();
+    eventually(|| (proxy.client().ask("dbsize") == ":0").then_some(()));
+}
