@@ -96,11 +96,15 @@ instructions() {
     "$TARGET/$1/hovercraft-bench" --nodes 3 --request 24 --reply 8 --ops 2000 --rounds 1 --against "hovercraft/bench/$2" "${@:3}"
 }
 
+# Tests also run the lab's examples. A separate build of them would enable other features, and compile most crates again.
 build_release() {
-    cargo build --locked --release --features "$FEATURES" --bins
+    local examples=() name
+    ! has_dpdk || examples=(heavy lossy stale)
+    cargo build --locked --release --features "$FEATURES" --bins "${examples[@]/#/--example=}"
     rm -rf "$RELEASE"
-    mkdir "$RELEASE"
+    mkdir -p "$RELEASE/examples"
     find "$TARGET/release" -maxdepth 1 -type f -executable -exec cp -t "$RELEASE" {} +
+    for name in "${examples[@]}"; do cp "$TARGET/release/examples/$name" "$RELEASE/examples"; done
 }
 
 # earlier COMMIT: prints the directory of that release's programs.

@@ -97,8 +97,7 @@ pub(super) const STEPS: &[Step] = &[
     rooted("ops-alerts", r#"deploy/tests/alerts.sh "$RELEASE""#),
     release("containers", r#"deploy/tests/containers.sh "$RELEASE""#),
     long("ops-manifests", "deploy/tests/manifests.sh").only_with(&[PYTHON]).programs("kubectl:kubernetes-client"),
-    release("ops-restart", r#"cargo build --locked --release --features "$FEATURES" --bins --example heavy; deploy/tests/restart.sh 1024 32 "$TARGET/release""#)
-        .only_with(&[DPDK]),
+    release("ops-restart", r#"deploy/tests/restart.sh 1024 32 "$RELEASE""#).only_with(&[DPDK]),
     release("wheel", r#"deploy/tests/wheel.sh "$RELEASE""#).only_with(&[PYTHON]),
     release("redis-clients", r#"deploy/tests/redis-clients.sh "$RELEASE""#).only_with(&[PYTHON]).programs("redis-server"),
     release("redis-suite-1", "redis_suite 1 3").programs("redis-server tclsh:tcl"),
