@@ -38,7 +38,8 @@ pub(crate) struct Users {
     /// Increases whenever any user may have changed.
     pub(crate) changes: u64,
     pub(crate) file: Option<PathBuf>,
-    /// The last result of loading the file since the proxy registered.
+    /// The last step that loaded the file since the proxy registered, and the last result.
+    pub(crate) load_step: Vec<Vec<u8>>,
     pub(crate) load_reply: Option<Value>,
     /// Whether a client without a password had all permissions at the last report.
     pub(crate) is_default_unrestricted: bool,
@@ -77,8 +78,8 @@ pub(crate) fn read_file(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let lines = rules::parse_file(&bytes)?;
     if lines.iter().all(Vec::is_empty) {
         return Err(
-            "the ACL file defines no user. To admit every client without a password, add the line \
-                    `user default on nopass ~* &* +@all`"
+            "the ACL file defines no user. Check that it is complete, and that its lines end with LF or CRLF. \
+                    To admit every client without a password, add the line `user default on nopass ~* &* +@all`"
                 .to_owned(),
         );
     }

@@ -1,10 +1,11 @@
 //! A proxy that outlives its cluster's users (D4).
 
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::{env, fs, process, thread};
 
 use hovercraft_redis::Settings;
 use hovercraft_redis::arguments::ProxyOptions;
+use hovercraft_redis::listener::Listeners;
 use r2p2::service::Service;
 
 use crate::support::{Client, Running, SharedRedis, eventually};
@@ -100,4 +101,22 @@ fn a_password_that_was_removed_is_not_expected_after_a_restart() {
     assert_eq!(admin.ask("set k v"), "+OK");
     redis.restart();
     eventually(|| (proxy.client().ask("dbsize") == ":0").then_some(()));
+}
+
+#[test]
+fn the_sentinel_port_does_not_name_a_proxy_that_refuses_clients() {
+    testing::needs!("redis-server");
+    let (redis, server) = SharedRedis::serve();
+    redis.lock().upgrade();
+    let mut listeners = Listeners::from(TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = listeners.add_sentinel("127.0.0.1:0", None).unwrap();
+    let proxy =
+        Running::on(listeners, &server, Settings::default(), &ProxyOptions::default()).unwrap();
+    let mut sentinel = Client(TcpStream::connect(address).unwrap(), Vec::new());
+    change(&mut proxy.client(), "config set requirepass secret");
+    redis.restart();
+    stays_closed(&proxy, DENIED);
+    sentinel.until("info", "status=sdown");
+    assert_eq!(Running::before(&server).client().ask("config set requirepass secret"), "+OK");
+    sentinel.until("info", "status=ok");
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
 use hovercraft_redis::arguments::ProxyOptions;
+use hovercraft_redis::listener::Listeners;
 use hovercraft_redis::{Door, Settings};
 use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 use redis_machine::resp::{self, Value};
@@ -83,9 +84,18 @@ impl Running {
         settings: Settings,
         options: &ProxyOptions,
     ) -> Result<Self, String> {
-        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
-        let (address, stopped) = (listener.local_addr().unwrap(), Arc::clone(&stop));
-        let door = Door::open_with(listener.into(), &server.cluster(&[]), settings, options)
+        Self::on(TcpListener::bind("127.0.0.1:0").unwrap().into(), server, settings, options)
+    }
+
+    pub(crate) fn on(
+        listeners: Listeners,
+        server: &TestServer,
+        settings: Settings,
+        options: &ProxyOptions,
+    ) -> Result<Self, String> {
+        let stop = Arc::default();
+        let (address, stopped) = (listeners.plain_address().unwrap(), Arc::clone(&stop));
+        let door = Door::open_with(listeners, &server.cluster(&[]), settings, options)
             .map_err(|error| format!("{error:#}"))?;
         Ok(Self(address, stop, Some(thread::spawn(move || door.run(&stopped).unwrap()))))
     }

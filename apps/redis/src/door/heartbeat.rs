@@ -49,8 +49,8 @@ impl Door {
         }
         let wants_ids = !self.heartbeat.has_ids || self.ids % ID_BLOCK > ID_BLOCK / 2;
         let last_id = if wants_ids { self.ids.to_string() } else { String::new() };
-        let announcement =
-            self.house.sentinel.as_ref().map(Sentinel::announcement).unwrap_or_default();
+        let sentinel = self.house.sentinel.as_ref().filter(|_| !self.refuses_clients());
+        let announcement = sentinel.map(Sentinel::announcement).unwrap_or_default();
         let report = statistics::take_report();
         let step = [peers::HEARTBEAT, &report, announcement.as_bytes(), last_id.as_bytes()];
         self.control.send(HEARTBEAT, &step, true);
@@ -68,6 +68,8 @@ impl Door {
         if sent_at.is_some_and(|at| at.elapsed() > BEAT) {
             self.send_heartbeat();
         }
+        // Without a confirmation, the Sentinel port stops naming this proxy.
+        let sent_at = sent_at.filter(|_| !self.refuses_clients());
         let (Some(sentinel), Some(sent_at)) = (&mut self.house.sentinel, sent_at) else {
             return;
         };
@@ -114,8 +116,8 @@ impl Door {
         let is_in_contact = sentinel.is_in_contact(now);
         if mem::replace(&mut self.heartbeat.was_in_contact, is_in_contact) && !is_in_contact {
             eprintln!(
-                "hovercraft-redis: the cluster has not answered for {DOWN_AFTER:?}, so Sentinel clients are turned \
-                 away until it does"
+                "hovercraft-redis: the proxy has been unable to serve for {DOWN_AFTER:?}, so Sentinel clients are turned \
+                 away until it can"
             );
             // V1. A subscriber sends no command at which it could be closed.
             for (id, Connection { conversation: talk, .. }) in &mut self.connections {

@@ -18,12 +18,7 @@ const RULES: &str = "rules";
 impl Door {
     /// Returns when it is due again.
     pub(super) fn own_work(&mut self, now: Instant) -> Instant {
-        for received in self.control.take_received() {
-            match received {
-                Received::Reply(topic, reply) => self.on_control(topic, &reply),
-                Received::Message(words) => self.on_message(&words),
-            }
-        }
+        self.read_control();
         self.follow_contact(now);
         self.attend_questions(now);
         if !self.link.is_known {
@@ -50,6 +45,15 @@ impl Door {
         enqueue(&mut self.queues, &mut self.control.conversation, &mut self.link, now, push);
         let due = uses_at.map_or(self.second_at, |at| at.min(self.second_at));
         if has_events { due.min(self.wakeups.due) } else { due }
+    }
+
+    pub(super) fn read_control(&mut self) {
+        for received in self.control.take_received() {
+            match received {
+                Received::Reply(topic, reply) => self.on_control(topic, &reply),
+                Received::Message(words) => self.on_message(&words),
+            }
+        }
     }
 
     /// The cluster has rules 3, and has registered the proxy under a new name or has just got these rules. Steps that

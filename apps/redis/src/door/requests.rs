@@ -241,6 +241,8 @@ impl Door {
             one.conversation.abandon(why);
             self.stirred.push(*id);
         }
+        // The last reply may have reported a change to the users.
+        self.read_control();
         self.end_logins();
         self.clear_queues();
         self.control = Control::new();

@@ -50,7 +50,11 @@ impl Door {
     fn load_file(&mut self, file: &Path, mode: &str) -> Result<(), String> {
         let mut step = vec![LOAD.into(), mode.into()];
         step.extend(read_file(file)?);
-        self.control.send(LOAD, &step, true);
+        // Even an invalid file occupies every server, so a retry needs a changed file.
+        if self.house.users.load_step != step {
+            self.control.send(LOAD, &step, true);
+            self.house.users.load_step = step;
+        }
         Ok(())
     }
 
@@ -83,7 +87,7 @@ impl Door {
     /// The proxy has lost its registration. Its clients' logins may mean something else in the next cluster.
     pub(super) fn end_logins(&mut self) {
         let users = &mut self.house.users;
-        users.load_reply = None;
+        (users.load_reply, users.load_step) = Default::default();
         if users.are_in_use {
             users.admission.on_disconnect();
             self.close_clients(|client| client.sentinel.is_none());
@@ -95,6 +99,7 @@ impl Door {
         let is_new = self.house.users.load_reply.replace(reply.clone()).as_ref() != Some(reply);
         if let Some(file) =
             self.house.users.file.as_ref().filter(|_| is_new && self.holds_clients())
+            && *reply != Value::Null
             && let Err(error) = report_load(file, reply)
         {
             eprintln!("hovercraft-redis: {error}");
@@ -115,7 +120,7 @@ impl Door {
         };
         // The proxy has missed the first change, and has admitted clients without a login since then.
         if users.requires_login && !was_in_use {
-            self.close_clients(|_| true);
+            self.close_clients(|client| client.sentinel.is_none());
         }
         self.admit(protection);
     }
@@ -131,9 +136,10 @@ impl Door {
             (false, true) => {
                 eprintln!(
                     "hovercraft-redis: refusing all clients, because the user default is less protected than before \
-                     the cluster became unreachable. A restart in memory mode or a restore can cause this. To set the \
-                     users again, start another proxy with --acl-file FILE --replace-users --listen 127.0.0.1:0. To \
-                     accept the current users, restart this proxy"
+                     the cluster became unreachable. A restart in memory mode or a restore can cause this. Write an ACL \
+                     file that protects the user default, start another proxy with --acl-file FILE --replace-users \
+                     --listen 127.0.0.1:0, and stop it once it listens. A restart of this proxy would instead admit \
+                     clients as the unprotected user default"
                 );
                 for (id, one) in &mut self.connections {
                     one.conversation.deny_access(DENIED);
