@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::ArgGroup;
 use hovercraft_config::Cluster;
-use stdio::println;
 
 mod clock;
 mod conf;
@@ -17,6 +16,7 @@ mod follow;
 mod session;
 mod settings;
 mod source;
+mod translate;
 
 use session::Session;
 use source::Source;
@@ -28,6 +28,7 @@ use source::Source;
 #[command(group = ArgGroup::new("mode")
     .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf"]))]
 #[command(group = ArgGroup::new("remote").args(["follow", "cut_over", "apply_to"]))]
+#[command(group = ArgGroup::new("ending").args(["cut_over", "stop_following"]))]
 pub struct MigrationOptions {
     /// Copy this Redis server's data into the cluster, and apply its writes until --cut-over. Meanwhile the cluster
     /// is read-only.
@@ -39,7 +40,11 @@ pub struct MigrationOptions {
     /// Pause the writes of the followed server, wait until the cluster has them all, and make the cluster writable.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     cut_over: Option<String>,
-    /// Print the state and the lag of the import.
+    /// Allow --cut-over and --stop-following although the data exceeds the cluster's maxmemory. The cluster then
+    /// evicts keys or refuses writes, according to its maxmemory-policy.
+    #[arg(long, requires = "ending")]
+    allow_eviction: bool,
+    /// Print the state and the lag of the import. The exit status is 1 if the import has failed.
     #[arg(long)]
     follow_status: bool,
     /// Make the cluster writable without waiting for the followed server. Its latest writes can be lost.
@@ -105,10 +110,10 @@ impl MigrationOptions {
                 Some(source) if self.follow.is_some() => {
                     follow::run(source, &mut session, self.overwrite)
                 }
-                Some(source) => cut_over::run(source, &mut session, timeout),
-                None if self.stop_following => cut_over::stop(&mut session),
+                Some(source) => cut_over::run(source, &mut session, timeout, self.allow_eviction),
+                None if self.stop_following => cut_over::stop(&mut session, self.allow_eviction),
                 None if self.reset_import => cut_over::reset(&mut session),
-                None => session.status().map(|status| println!("{}", cut_over::describe(&status))),
+                None => cut_over::print_status(&mut session),
             };
             session.close();
             result

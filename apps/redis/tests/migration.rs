@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::support::eventually;
 
+mod refusals;
 mod settings;
 mod support;
 
@@ -23,7 +24,9 @@ const DATA: &str = "set text value; set 12 -70000; set -300 7 ex 9000; set aaaaa
     redis.call('sadd','S',v)~redis.call('hset','H',i,v)~redis.call('zadd','Z',i/7,v)~end 0; expire L 9000; \
     select 3; set other database; select 0";
 
-const WRITES: &str = "spop set; incrbyfloat float 0.1; expire hash 5000; multi; lpop list; select 3; append other s; exec; \
+const WRITES: &str = "spop set; hincrbyfloat hash n 1.5; \
+    eval for~i=1,300~do~redis.call('xadd','stream','maxlen','\\126',150,'limit',100,'*','f',i)~end 0; \
+    incrbyfloat float 0.1; expire hash 5000; multi; lpop list; select 3; append other s; exec; \
     select 0; xadd stream * f x; xreadgroup group g d streams stream >; eval redis.call('set','time',redis.call('time')[2]) 0";
 
 #[test]
@@ -137,8 +140,12 @@ fn i1_i4_each_write_arrives_once_although_followers_links_and_packets_are_lost()
             }
         }
         assert!(old.ask("info stats").contains("sync_full:1\r"));
-        // The source cannot resume a stream with another ID.
-        old.ask("debug change-repl-id; client kill type replica");
+        // The source cannot resume a stream that has left its backlog.
+        drop(follower);
+        old.until("info replication", "connected_slaves:0");
+        old.ask("config set repl-backlog-size 16kb");
+        (0..10).for_each(|_| drop(old.ask(&format!("set filler {}", "x".repeat(50_000)))));
+        follower = target.follow(&source, "");
         follower.prints("copied");
         target.files.run(&format!("--cut-over {}", source.address), 0, "every write");
     });
@@ -208,6 +215,7 @@ fn a_write_that_the_cluster_cannot_apply_prevents_the_cut_over_until_it_is_repai
     old.ask("select 20; set k v");
     follower.ends(1, "only the databases 0 to 15");
     target.files.run(&format!("--cut-over {}", source.address), 1, "failed");
+    target.files.run("--follow-status", 1, "failed: ");
     assert!(target.client().ask("get k").starts_with("-LOADING"));
     target.files.run(&format!("--follow {}", source.address), 1, "only the databases 0 to 15");
     old.ask("move k 0");

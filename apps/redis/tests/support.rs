@@ -173,7 +173,15 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub(crate) fn until(&mut self, command: &str, part: &str) {
-        eventually(|| self.ask(command).contains(part).then_some(()));
+        let mut last = String::new();
+        eventually(|| {
+            let reply = self.ask(command);
+            if reply != last {
+                println!("{command}: {reply:.200}");
+            }
+            last = reply;
+            last.contains(part).then_some(())
+        });
     }
 }
 

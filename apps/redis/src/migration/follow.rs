@@ -15,6 +15,7 @@ use stdio::eprintln;
 use super::clock::{self, Clock};
 use super::session::{Refusal, Session, Status};
 use super::source::{Connection, Sample, Source, closed};
+use super::translate::client_form;
 use crate::input::Scanner;
 use crate::rdb::reader::Reader;
 
@@ -34,7 +35,7 @@ struct Follower<'a> {
     name: String,
     sequence: u64,
     status: Status,
-    /// `--overwrite`, until the first copy begins.
+    /// `--overwrite`, until the first copy begins or the stream is resumed.
     overwrite: bool,
     /// Full copies since the cluster last caught up.
     copies: u32,
@@ -53,21 +54,26 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
         );
         Ok(status)
     };
-    check(session.status()?)?;
+    let status = check(session.status()?)?;
     // A wrong address or password must not displace a running follower.
-    source.connect()?.sample().map_err(|error| match error.is::<io::Error>() {
+    let sample = source.connect()?.sample().map_err(|error| match error.is::<io::Error>() {
         true => {
             error.context("the source does not answer. If it uses TLS, add --remote-ca-cert-file")
         }
         false => error,
     })?;
     let name = rand::random_range(1..i64::MAX).to_string();
-    // A cut-over may have finished meanwhile. One that finishes later revokes the claim.
-    let status = check(session.import(&[b"claim", name.as_bytes()])?)?;
-    session.is_patient = true;
+    let can_resume =
+        status.phase == "streaming" && sample.includes(&status.replication_id, status.offset);
     let reported_at = Instant::now();
     let mut follower =
         Follower { source, session, name, sequence: 0, status, overwrite, copies: 0, reported_at };
+    if !can_resume {
+        follower.may_copy(&sample)?;
+    }
+    // A cut-over may have finished meanwhile. One that finishes later revokes the claim.
+    follower.status = check(follower.session.import(&[b"claim", follower.name.as_bytes()])?)?;
+    follower.session.is_patient = true;
     let mut last_error = String::new();
     loop {
         let sequence = follower.sequence;
@@ -110,6 +116,7 @@ impl Follower<'_> {
         match reply.split(' ').collect::<Vec<_>>()[..] {
             ["CONTINUE", id] if self.status.phase == "streaming" => {
                 eprintln!("hovercraft-redis: resuming at offset {}", self.status.offset);
+                self.overwrite = false;
                 let mut clock = Clock::new(before, id);
                 self.apply(&[], id, self.status.offset, &mut clock)?;
                 self.stream(link, clock)
@@ -156,14 +163,22 @@ impl Follower<'_> {
              If its buffer overflowed, raise its client-output-buffer-limit for replicas and its repl-backlog-size"
         );
         let starts_over = self.status.is_active() && self.status.source == self.source.address;
-        if self.overwrite || (starts_over && before.has_keys) {
+        // An incomplete copy has no replication ID.
+        let Status { replication_id, offset, .. } = &self.status;
+        let has_all_writes = replication_id.is_empty() || before.includes(replication_id, *offset);
+        if self.overwrite || (starts_over && before.has_keys && has_all_writes) {
             return Ok(true);
         }
         match self.session.import(&[b"empty"]) {
             Err(error) if !Refusal::is(&error, "NOTEMPTY") => Err(error),
             Err(_) if starts_over => bail!(
-                "the source has lost all its keys. To keep the cluster's copy, run --stop-following. To delete it, \
-                 add --overwrite"
+                "the source {}. To keep the cluster's copy, run --stop-following. To replace it with the source's \
+                 data, add --overwrite",
+                if before.has_keys {
+                    "has another replication history, so it may have restarted and lost writes"
+                } else {
+                    "has lost all its keys"
+                }
             ),
             Err(_) => bail!(NOT_EMPTY),
             Ok(_) => Ok(false),
@@ -347,7 +362,9 @@ impl Backlog {
                 None => (&mut batch, &mut batch_len),
             };
             *len += frame.len() as u64;
-            if !["multi", "exec", "ping", "replconf"].into_iter().any(is) {
+            if let Some(translated) = client_form(&words) {
+                resp::put_strings(commands, &translated);
+            } else if !["multi", "exec", "ping", "replconf"].into_iter().any(is) {
                 clock.put_command(&words, frame, commands);
             }
             if let Some((commands, len)) = self.transaction.take_if(|_| is("exec")) {

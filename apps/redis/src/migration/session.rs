@@ -93,7 +93,7 @@ impl Session {
     }
 
     fn rules(&mut self) -> Result<u8> {
-        let reply = self.request(Ask::Commands, &[])?.context(STRANGE)?;
+        let reply = self.request(Ask::Commands, Kind::Read, &[])?.context(STRANGE)?;
         let mut rest = &reply[..];
         Commands::take(&mut rest).context(STRANGE)?;
         Ok(rest.first().copied().unwrap_or(1))
@@ -105,15 +105,14 @@ impl Session {
         self.head.door.put(&mut before);
         self.head =
             Head { door: rand::random(), reply_max: self.head.reply_max, ..Head::default() };
-        self.request(Ask::Hello, &before)?.context(STRANGE).map(drop)
+        self.request(Ask::Hello, Kind::Write, &before)?.context(STRANGE).map(drop)
     }
 
     /// Retries a request until it is answered. `None` if the cluster has forgotten this process.
-    fn request(&mut self, ask: Ask, payload: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.head.number += u64::from(ask == Ask::Jobs);
+    fn request(&mut self, ask: Ask, kind: Kind, payload: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.head.number += u64::from(ask == Ask::Jobs && kind == Kind::Write);
         self.head.floor = self.head.number;
         let (mut deadline, mut request) = (Instant::now() + self.timeout, Vec::new());
-        let kind = if ask == Ask::Commands { Kind::Read } else { Kind::Write };
         loop {
             let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             self.head.wall_us = wall.as_micros().try_into().unwrap_or(0);
@@ -128,6 +127,11 @@ impl Session {
                         // Only messages for this process make a reply long, and a new name discards them.
                         Said::Forgotten | Said::Long => return Ok(None),
                         Said::Refused => bail!("{}", String::from_utf8_lossy(reply)),
+                        // The read has to follow a write, which advances the cluster's clock.
+                        Said::AsWrite if ask == Ask::Jobs && kind == Kind::Read => {
+                            self.status()?;
+                            "it defers reads".to_owned()
+                        }
                         Said::Later | Said::AsWrite => "its clock is being adjusted".to_owned(),
                     }
                 }
@@ -153,7 +157,7 @@ impl Session {
 
     /// Executes one step, and returns its reply. It is sent again if the cluster has forgotten this process, so it
     /// must be idempotent.
-    pub(super) fn run(&mut self, step: &[u8]) -> Result<Value> {
+    fn run(&mut self, kind: Kind, step: &[u8]) -> Result<Value> {
         let (mut rest, mut payload) = (step, Vec::new());
         loop {
             let steps;
@@ -161,7 +165,7 @@ impl Session {
             let task = if rest.is_empty() { Task::Run } else { Task::Part };
             payload.clear();
             Job { client: PROXY_ITSELF, task, db: 0, resp3: false, steps }.put(&mut payload);
-            let Some(reply) = self.request(Ask::Jobs, &payload)? else {
+            let Some(reply) = self.request(Ask::Jobs, kind, &payload)? else {
                 self.register()?;
                 rest = step;
                 continue;
@@ -181,7 +185,7 @@ impl Session {
     pub(super) fn import(&mut self, words: &[&[u8]]) -> Result<Status> {
         let mut step = Vec::new();
         put_step(&mut step, &["import"], words);
-        let reply = self.run(&step)?;
+        let reply = self.run(Kind::Write, &step)?;
         if reply.is_error() {
             return Err(Refusal(String::from_utf8_lossy(reply.bytes()).into()).into());
         }
@@ -200,6 +204,15 @@ impl Session {
 
     pub(super) fn status(&mut self) -> Result<Status> {
         self.import(&[b"status"])
+    }
+
+    /// `maxmemory` and the bytes that count toward it. `None` if a node of release 0.2.0 answers.
+    pub(super) fn memory(&mut self) -> Result<Option<(u64, u64)>> {
+        let mut step = Vec::new();
+        put_step(&mut step, &[], &["memory-limit"]);
+        let reply = self.run(Kind::Read, &step)?;
+        let number = |place| str::from_utf8(reply.at(place).bytes()).ok()?.parse().ok();
+        Ok(number(0).zip(number(1)))
     }
 
     pub(super) fn close(mut self) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use redis_machine::resp;
 use stdio::{eprintln, println};
 
@@ -13,8 +13,8 @@ use crate::{rdb, users};
 
 /// Settings whose value is a number, possibly with a unit. In these lists, a final `*` stands for any suffix.
 const NUMBERS: &str = "maxmemory maxmemory-samples maxmemory-eviction-tenacity lfu-log-factor lfu-decay-time hash-max-* set-max-* zset-max-* \
-    list-max-* list-compress-depth stream-node-max-* hll-sparse-max-bytes slowlog-log-slower-than slowlog-max-len \
-    busy-reply-threshold acllog-max-len";
+    list-max-listpack-size list-compress-depth stream-node-max-* hll-sparse-max-bytes slowlog-log-slower-than slowlog-max-len \
+    busy-reply-threshold acllog-max-len tracking-table-max-keys";
 /// The other settings that `CONFIG SET` accepts.
 const WORDS: &str = "maxmemory-policy notify-keyspace-events lazyfree-* acl-pubsub-default";
 
@@ -28,8 +28,11 @@ const OPTIONS: [(&str, &str); 6] = [
     ("tls-auth-clients", "--tls-auth-clients"),
 ];
 
+const OBSOLETE: &str = "list-max-ziplist-entries list-max-ziplist-value";
+
 /// Why directives are ignored.
-const IGNORED: [(&str, &str); 11] = [
+const IGNORED: [(&str, &str); 12] = [
+    (OBSOLETE, "Redis ignores it too"),
     (
         "rename-command",
         "WARNING: the command is available under its own name. Deny it with an ACL rule",
@@ -91,13 +94,19 @@ fn amount(text: &str) -> Option<i64> {
 
 impl Plan {
     fn of(mut all: Vec<Directive>) -> Result<Self> {
-        for one in &mut all {
+        for one in all.iter_mut().filter(|one| !is_among(&one.name, OBSOLETE)) {
             one.name = one
                 .name
                 .replace("ziplist", "listpack")
                 .replace("lua-time-limit", "busy-reply-threshold");
         }
         let last = |name: &str| all.iter().rfind(|one| one.name == name);
+        if let Some(Directive { place, .. }) = last("sentinel") {
+            bail!(
+                "{place}: this is the file of a Sentinel. Use the master's redis.conf. For Sentinel clients, start the \
+                 proxies with --sentinel-listen, --sentinel-name and --sentinel-password-file"
+            );
+        }
         let mut plan = Self::default();
         for one in &all {
             let Directive { place, name, .. } = one;
@@ -237,6 +246,13 @@ pub(super) fn run(file: &Path, options: &MigrationOptions) -> Result<()> {
     plan.changes.iter().for_each(|change| println!("command: {}", change.shown()));
     plan.options.iter().for_each(|option| println!("proxy option: {option}"));
     plan.ignored.iter().for_each(|remark| println!("ignored: {remark}"));
+    let is_limit =
+        |words: &[Vec<u8>]| words[1] == b"set" && words[2] == b"maxmemory" && words[3] != b"0";
+    if plan.changes.iter().any(|change| is_limit(&change.words)) {
+        eprintln!(
+            "hovercraft-redis: warning: small keys count up to three times as much toward maxmemory as in Redis"
+        );
+    }
     if let [dump, prepared] = &options.prepare_rdb[..] {
         let mut setup = Vec::new();
         for Change { words, .. } in &plan.changes {

@@ -75,6 +75,18 @@ pub(super) struct Sample {
     /// Microseconds since 1970. Every write beyond `offset` is executed at this time or later.
     pub(super) time_us: u64,
     pub(super) has_keys: bool,
+    /// The stream before a failover or a restart, and the first offset that is not part of it.
+    pub(super) previous: Option<(String, u64)>,
+    /// The first offset that the source can still send.
+    pub(super) backlog_start: Option<u64>,
+}
+
+impl Sample {
+    /// Whether the source has executed every write of this stream up to `offset`.
+    pub(super) fn includes(&self, replication_id: &str, offset: u64) -> bool {
+        (self.replication_id == replication_id && self.offset >= offset)
+            || self.previous.as_ref().is_some_and(|(id, end)| id == replication_id && *end > offset)
+    }
 }
 
 pub(super) struct Connection {
@@ -151,7 +163,15 @@ impl Connection {
             field("master_port")
         );
         let has_keys = info.lines().any(|line| line.starts_with("db") && line.contains(":keys="));
-        Ok(Sample { replication_id: field("master_replid").to_owned(), offset, time_us, has_keys })
+        Ok(Sample {
+            replication_id: field("master_replid").to_owned(),
+            offset,
+            time_us,
+            has_keys,
+            previous: number("second_repl_offset")
+                .map(|end| (field("master_replid2").to_owned(), end)),
+            backlog_start: number("repl_backlog_first_byte_offset").filter(|&start| start > 0),
+        })
     }
 
     /// The number of Sentinels that monitor the source.

@@ -49,6 +49,7 @@ proxy option: --unix-socket '/run/my redis.sock'
 ignored: appendonly (redis.conf:10): `durability` in cluster.ron decides about persistence
 ignored: rename-command (redis.conf:11): WARNING: the command is available under its own name. Deny it with an ACL rule
 ignored: bind (redis.conf:2): a proxy has one address, so only the first one is used
+hovercraft-redis: warning: small keys count up to three times as much toward maxmemory as in Redis
 applied 7 commands
 ";
     assert_eq!(said, expected);
@@ -73,6 +74,14 @@ fn mistakes_in_a_redis_conf_are_reported_with_their_line() {
         ("maxmemory 1gb # cache", 1, "redis.conf:1: maxmemory takes one value"),
         ("maxmemory=1gb", 1, "redis.conf:1: the line must start with"),
         ("requirepass \"a", 1, "redis.conf:1: a quote is not closed"),
+        (
+            "requirepass a\nsentinel monitor m 127.0.0.1 1 2",
+            1,
+            "redis.conf:2: this is the file of a Sentinel",
+        ),
+        ("list-max-ziplist-value 64", 0, "ignored: list-max-ziplist-value"),
+        ("list-max-ziplist-size -2", 0, "config set list-max-listpack-size -2"),
+        ("tracking-table-max-keys 9", 0, "config set tracking-table-max-keys 9"),
         ("# nothing", 1, "has no directives"),
         ("tls-protocols TLSv1.3", 0, "--tls-min-version 1.3"),
         ("include redis.conf", 1, "the includes form a cycle"),

@@ -94,11 +94,26 @@ impl Standalone {
             "redis.conf",
             [common, settings].concat().replace("PORT", &address.port().to_string()),
         );
-        let mut command = Command::new("redis-server");
-        command.arg("./redis.conf").current_dir(files.path("")).stdout(Stdio::null());
-        let server = Self { child: command.spawn().unwrap(), files, address: address.to_string() };
+        let server = Self { child: Self::spawn(&files), files, address: address.to_string() };
         server.client();
         server
+    }
+
+    fn spawn(files: &Scratch) -> Child {
+        let mut command = Command::new("redis-server");
+        command
+            .arg("./redis.conf")
+            .current_dir(files.path(""))
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap()
+    }
+
+    /// Kills it, and starts it with its last RDB file.
+    pub(super) fn restart(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+        self.child = Self::spawn(&self.files);
     }
 
     pub(super) fn client(&self) -> Client<UnixStream> {

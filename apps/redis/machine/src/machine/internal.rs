@@ -2,7 +2,7 @@
 
 use super::Machine;
 use crate::Bytes;
-use crate::memory::{NO_TOUCH, USED};
+use crate::memory::{LEDGER, NO_TOUCH, USED};
 use crate::server::Server;
 use crate::wire::{Mail, News, PROXY_ITSELF, Said};
 use crate::{peers, resp};
@@ -19,6 +19,11 @@ impl Machine {
             [first, ..] if Self::is_users_step(first) => self.users_step(server, words, out)?,
             [b"tracking", words @ ..] => self.tracking_step(words)?,
             [b"import", rest @ ..] => self.import(server, rest, out)?,
+            // Release 0.2.0 lacks this step, so a log entry with it must keep its error.
+            [b"memory-limit"] if self.is_read => {
+                let amounts = LEDGER.with_borrow(|ledger| [ledger.limit, ledger.used()]);
+                resp::put_strings(out, &amounts.map(|bytes| bytes.to_string()));
+            }
             [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {
                 self.peer_step(server, words, out)?
             }

@@ -1,0 +1,88 @@
+//! Commands that would lose data are refused, and a refusal changes nothing.
+
+use std::fs;
+
+use super::support::{Standalone, Target};
+
+#[test]
+fn a_cut_over_above_the_memory_limit_needs_a_higher_limit_or_an_option() {
+    testing::needs!("redis-server");
+    for evicts in [false, true] {
+        let (source, target) = (Standalone::start(""), Target::start());
+        let (mut old, mut new) = (source.client(), target.client());
+        old.ask("debug populate 2000 key 1000");
+        // The check must not depend on the permissions of `default`.
+        let setup =
+            "config set maxmemory 2mb maxmemory-policy allkeys-lru; acl setuser default off -info";
+        assert_eq!(new.ask(setup), "+OK; +OK");
+        let _follower = target.follow(&source, "");
+        let mut cut_over = format!("--cut-over {}", source.address);
+        let refusal = target.files.run(&cut_over, 1, "--allow-eviction");
+        target.files.run("--stop-following", 1, "--allow-eviction");
+        assert_eq!(old.ask("set late 1"), "+OK");
+        new.until("dbsize", ":2001");
+        if evicts {
+            cut_over += " --allow-eviction";
+        } else {
+            assert_eq!(new.ask(refusal.split('`').nth(1).unwrap()), "+OK");
+        }
+        target.files.run(&cut_over, 0, "every write");
+        new.until("set later 1", "+OK");
+        assert_eq!(new.ask("dbsize") == ":2002", !evicts);
+    }
+}
+
+#[test]
+fn a_source_that_restarts_with_less_data_does_not_replace_the_copy() {
+    testing::needs!("redis-server");
+    for has_old_file in [false, true] {
+        let (mut source, target) = (Standalone::start(""), Target::start());
+        let follower = target.follow(&source, "");
+        assert_eq!(source.client().ask("set a 1; save; set b 2; wait 1 0"), "+OK; +OK; +OK; :1");
+        drop(follower);
+        if !has_old_file {
+            fs::remove_file(source.files.path("dump.rdb")).unwrap();
+        }
+        source.restart();
+        source.client().until("set c 3", "+OK");
+        target.files.run(&format!("--follow {}", source.address), 1, "add --overwrite");
+        assert_eq!(target.client().ask("mget a b c"), "*[1 2 nil]");
+        let _follower = target.follow(&source, " --overwrite");
+        assert_eq!(target.client().ask("mget b c"), "*[nil 3]");
+    }
+}
+
+#[test]
+fn a_running_follower_stops_at_another_history_and_is_not_displaced_by_a_refused_one() {
+    testing::needs!("redis-server");
+    let (source, other, target) = (Standalone::start(""), Standalone::start(""), Target::start());
+    let mut old = source.client();
+    old.ask("set a 1");
+    drop(target.follow(&source, ""));
+    let follower = target.follow(&source, " --overwrite");
+    target.files.run(&format!("--follow {}", other.address), 1, "not empty");
+    assert_eq!(old.ask("set b 2; wait 1 20000"), "+OK; :1");
+    old.ask("debug change-repl-id; client kill type replica; del a");
+    follower.ends(1, "add --overwrite");
+    assert_eq!(target.client().ask("mget a b"), "*[1 2]");
+}
+
+#[test]
+fn a_second_cut_over_pauses_an_unchanged_source_and_refuses_a_changed_one() {
+    testing::needs!("redis-server");
+    let (source, target) = (Standalone::start(""), Target::start());
+    let (mut old, _follower) = (source.client(), target.follow(&source, ""));
+    let cut_over = format!("--cut-over {}", source.address);
+    target.files.run(&cut_over, 0, "every write");
+    // A message advances the offset, and changes no data.
+    assert_eq!(old.ask("client unpause; publish news hello"), "+OK; :0");
+    target.files.run(&cut_over, 0, "already cut over");
+    let mut writer = source.client();
+    writer.send("set late 1");
+    old.until("info clients", "blocked_clients:1");
+    assert_eq!([old.ask("client unpause"), writer.reply()], ["+OK", "+OK"]);
+    for command in [cut_over.replace("127.0.0.1", "localhost"), cut_over] {
+        target.files.run(&command, 1, "The cluster lacks them");
+        assert_eq!(old.ask("set later 1"), "+OK");
+    }
+}
