@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use super::Workspace;
 use super::journal::{Journal, Outcome, Record};
-use super::step::{Lane, Step};
+use super::step::Step;
 
 /// A step that takes this long hangs. It is three times the limit for a step on two cores.
 const TIMEOUT: &str = "60m";
@@ -109,7 +109,7 @@ fn script(step: &Step, journal: &Journal) -> String {
         let _ = writeln!(script, "{condition} || skip_step '{reason}'");
     }
     let _ = writeln!(script, "require {}", step.programs);
-    if matches!(step.lane, Lane::Background | Lane::Lint) {
+    if step.has_idle_priority() {
         script.push_str("lower_priority\n");
     }
     script + step.command

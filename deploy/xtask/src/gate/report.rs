@@ -50,7 +50,7 @@ pub(super) fn summary(
 
     section("Skipped", &by_reason(&notes("skipped")), out)?;
     section("Repeated after a missed time limit", &notes("late"), out)?;
-    section("Took over 20 minutes", &names(&|it| it.seconds > STEP_SECONDS_MAX), out)?;
+    section("Took over 20 minutes", &names(&|it| own_seconds(steps, it) > STEP_SECONDS_MAX), out)?;
     section(
         "Ran on an earlier revision of the source",
         &names(&|it| it.revision != workspace.revision),
@@ -90,6 +90,12 @@ pub(super) fn summary(
         skipped.len()
     )?;
     Ok(failed.is_empty() && not_run.is_empty() && unexpected.is_empty())
+}
+
+/// A step at idle priority mostly waits for the others. Alone, it would take no longer than its CPU time.
+fn own_seconds(steps: &[Step], record: &Record) -> u64 {
+    let is_idle = steps.iter().any(|step| step.name == record.name && step.has_idle_priority());
+    if is_idle { record.seconds.min(record.cpu_seconds) } else { record.seconds }
 }
 
 /// One missing program can skip a hundred tests, so checks with a common reason share a line.

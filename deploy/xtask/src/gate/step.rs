@@ -71,6 +71,10 @@ impl Step {
         Self { modes, ..self }
     }
 
+    pub(super) fn has_idle_priority(&self) -> bool {
+        matches!(self.lane, Lane::Background | Lane::Lint)
+    }
+
     pub(super) const fn lane(self, lane: Lane) -> Self {
         Self { lane, ..self }
     }

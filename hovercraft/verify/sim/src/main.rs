@@ -1,6 +1,7 @@
 //! `cargo xtask sim`, `plant`, `load` and `progress`, and the experiments of `hovercraft-lab figures --simulated`.
 #![forbid(unsafe_code)]
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -204,7 +205,9 @@ fn run(arguments: &RunArguments) -> Result<bool> {
             && (!arguments.ordered || hovercraft_sim::ordered::is_in(seed))
     };
     let totals = run_those(&extent, wanted, |totals| {
-        eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());
+        if io::stderr().is_terminal() {
+            eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());
+        }
     });
     eprintln!();
     let report = Report::new(arguments.from, &totals, began.elapsed());
