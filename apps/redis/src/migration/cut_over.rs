@@ -22,6 +22,7 @@ const PAUSE_MS: &str = "315360000000";
 const POLL: Duration = Duration::from_millis(2);
 /// How much of the stream is searched for writes. The pings of an idle source fill this in 139 days.
 const SEARCHED_BYTES_MAX: u64 = 16 << 20;
+const KEEP_DATA: [&str; 7] = ["exec", "multi", "ping", "publish", "replconf", "select", "spublish"];
 
 pub(super) fn run(
     source: &Source,
@@ -42,15 +43,24 @@ pub(super) fn run(
     {
         return repeat(source, &status);
     }
-    let prepare = |session: &mut Session, sample: &Sample| {
-        reach(session, sample, timeout).and_then(|()| check_memory(session, allows_eviction))
-    };
     // Catching up first keeps the pause short.
-    prepare(session, &before).context("the source was not paused")?;
+    let has_limit = reach(session, &before, timeout)
+        .and_then(|()| check_memory(session, allows_eviction))
+        .context("this command has not paused the source. If an interrupted one has, CLIENT UNPAUSE resumes it")?;
     let mut link = source.connect()?;
     let began = Instant::now();
-    let paused = link.ask(&["client", "pause", PAUSE_MS, "write"]).and_then(|_| link.sample());
-    let last = match paused.and_then(|last| prepare(session, &last).map(|()| last)) {
+    let mut pause = || -> Result<Sample> {
+        link.ask(&["client", "pause", PAUSE_MS, "write"])?;
+        let last = link.sample()?;
+        reach(session, &last, timeout)?;
+        if has_limit {
+            check_memory(session, false)?;
+        }
+        // A restart ends the pause, and also this connection.
+        link.sample().context("the source may have restarted")?;
+        Ok(last)
+    };
+    let last = match pause() {
         Ok(last) => last,
         Err(error) if session.status().is_ok_and(|status| !status.is_active()) => {
             return Err(
@@ -71,6 +81,9 @@ pub(super) fn run(
     session.import(&[b"finish", last.replication_id.as_bytes(), offset.as_bytes()]).context(
         "the source stays paused, because the cluster may already accept writes. Run --cut-over again",
     )?;
+    link.sample().context(
+        "the cluster accepts writes, but the source may have restarted and accept them too. Run --cut-over again",
+    )?;
     println!(
         "The cluster has every write up to offset {offset}, and accepts writes. That took {:.1?} after the pause.\n\
          The source stays paused. Point the clients at the proxies, and shut the source down.",
@@ -79,17 +92,17 @@ pub(super) fn run(
     Ok(())
 }
 
-/// The cluster enforces `maxmemory` as soon as the import ends.
-fn check_memory(session: &mut Session, allows_eviction: bool) -> Result<()> {
+/// The cluster enforces `maxmemory` as soon as the import ends. Returns whether a limit was checked.
+fn check_memory(session: &mut Session, allows_eviction: bool) -> Result<bool> {
     if allows_eviction {
-        return Ok(());
+        return Ok(false);
     }
     let Some((limit, used)) = session.memory()? else {
         eprintln!(
             "hovercraft-redis: warning: a node of release 0.2.0 cannot report whether the data fits maxmemory. Check \
              evicted_keys in INFO"
         );
-        return Ok(());
+        return Ok(false);
     };
     ensure!(
         limit == 0 || used <= limit,
@@ -98,19 +111,21 @@ fn check_memory(session: &mut Session, allows_eviction: bool) -> Result<()> {
         ((used - limit) * 100).div_ceil(used),
         (used + used / 10).div_ceil(1 << 20)
     );
-    Ok(())
+    Ok(limit > 0)
 }
 
 /// The cluster was cut over before. The source may have been resumed since.
 fn repeat(source: &Source, status: &Status) -> Result<()> {
-    let check = || {
-        ensure!(
-            is_unchanged(source, status)?,
-            "the source may have accepted writes since the cut-over at offset {}. The cluster lacks them. To replace \
-             the cluster's data with the source's, run --reset-import, and then --follow with --overwrite",
-            status.offset
-        );
-        Ok(())
+    let check = || match has_later_writes(source, status)? {
+        Some(false) => Ok(()),
+        Some(true) => bail!(
+            "the source has accepted writes since the cut-over. The cluster lacks them. If the cluster's own writes \
+             since then can be discarded, run --reset-import, and then --follow with --overwrite"
+        ),
+        None => bail!(
+            "the cluster was already cut over, but the source no longer has that part of its replication stream. So \
+             this command cannot tell whether the source has accepted writes since"
+        ),
     };
     check()?;
     source.connect()?.ask(&["client", "pause", PAUSE_MS, "write"])?;
@@ -122,34 +137,31 @@ fn repeat(source: &Source, status: &Status) -> Result<()> {
     Ok(())
 }
 
-/// Whether the source's stream has no write after the cluster's offset. Pings to other replicas advance it too.
-fn is_unchanged(source: &Source, status: &Status) -> Result<bool> {
+/// Whether the source's stream has a write after the cluster's offset, if that is known. Pings to other replicas
+/// advance the offset too.
+fn has_later_writes(source: &Source, status: &Status) -> Result<Option<bool>> {
     let mut link = source.connect()?;
-    let (now, next) = (link.sample()?, status.offset + 1);
-    if !now.includes(&status.replication_id, status.offset) {
-        return Ok(false);
+    let (now, Status { replication_id, offset, .. }) = (link.sample()?, status);
+    if now.offset == *offset && now.includes(replication_id, *offset) {
+        return Ok(Some(false));
     }
-    let len = now.offset.saturating_sub(status.offset);
-    if len == 0 {
-        return Ok(true);
-    }
-    if len > SEARCHED_BYTES_MAX
-        || now.backlog_start.is_none_or(|start| start > next)
-        || !link.ask(&["psync", &status.replication_id, &next.to_string()])?.starts_with("CONTINUE")
+    let next = (offset + 1).to_string();
+    if !now.can_resume(replication_id, *offset)
+        || !link.ask(&["psync", replication_id, &next])?.starts_with("CONTINUE")
     {
-        return Ok(false);
+        return Ok(None);
     }
-    let mut bytes = vec![0; usize::try_from(len)?];
+    let len = now.offset.saturating_sub(*offset);
+    let mut bytes = vec![0; usize::try_from(len.min(SEARCHED_BYTES_MAX))?];
     link.stream.read_exact(&mut bytes)?;
-    let (mut rest, mut words) = (&bytes[..], Vec::new());
-    let keeps_data =
-        |command| ["ping", "publish", "replconf", "select"].iter().any(|name| is(command, name));
-    while !rest.is_empty() {
-        if resp::words(&mut rest, &mut words).is_none() || !keeps_data(words[0]) {
-            return Ok(false);
+    let (mut rest, mut words, mut is_complete) = (&bytes[..], Vec::new(), false);
+    while resp::words(&mut rest, &mut words).is_some() {
+        if !KEEP_DATA.iter().any(|name| is(words[0], name)) {
+            return Ok(Some(true));
         }
+        is_complete = rest.is_empty() && len <= SEARCHED_BYTES_MAX;
     }
-    Ok(true)
+    Ok(is_complete.then_some(false))
 }
 
 /// Waits until the cluster has applied the sample's offset.

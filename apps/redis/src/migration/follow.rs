@@ -26,6 +26,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// Each full copy forks the source, so the follower gives up after this many that never caught up.
 const COPIES_MAX: u32 = 3;
 
+const CAPABILITIES: [&str; 5] = ["replconf", "capa", "eof", "capa", "psync2"];
+
 const NOT_EMPTY: &str = "the cluster is not empty, and a full copy would delete its keys and functions. To allow that, add --overwrite";
 
 struct Follower<'a> {
@@ -56,15 +58,18 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
     };
     let status = check(session.status()?)?;
     // A wrong address or password must not displace a running follower.
-    let sample = source.connect()?.sample().map_err(|error| match error.is::<io::Error>() {
+    let mut link = source.connect()?;
+    let sample = link.sample().map_err(|error| match error.is::<io::Error>() {
         true => {
             error.context("the source does not answer. If it uses TLS, add --remote-ca-cert-file")
         }
         false => error,
     })?;
+    link.ask(&CAPABILITIES)?;
+    drop(link);
     let name = rand::random_range(1..i64::MAX).to_string();
     let can_resume =
-        status.phase == "streaming" && sample.includes(&status.replication_id, status.offset);
+        status.phase == "streaming" && sample.can_resume(&status.replication_id, status.offset);
     let reported_at = Instant::now();
     let mut follower =
         Follower { source, session, name, sequence: 0, status, overwrite, copies: 0, reported_at };
@@ -78,13 +83,18 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
     loop {
         let sequence = follower.sequence;
         let Err(error) = follower.replicate();
+        let current = follower.session.status()?;
         // The operator may end the import while the source is unreachable.
-        if Refusal::is(&error, "ENDED")
-            || (follower.status.is_active() && !follower.session.status()?.is_active())
-        {
+        if Refusal::is(&error, "ENDED") || (follower.status.is_active() && !current.is_active()) {
             eprintln!("hovercraft-redis: the import has ended, and the cluster accepts writes");
             return Ok(());
         }
+        ensure!(
+            [&follower.status.source, &source.address].contains(&&current.source)
+                || !current.is_active(),
+            "a follower of {} has taken over",
+            current.source
+        );
         if !error.root_cause().is::<io::Error>() {
             return Err(error);
         }
@@ -106,7 +116,7 @@ impl Follower<'_> {
             // Fail before the source forks.
             self.may_copy(&before)?;
         }
-        link.ask(&["replconf", "capa", "eof", "capa", "psync2"])?;
+        link.ask(&CAPABILITIES)?;
         link.socket.set_read_timeout(Some(SILENCE_MAX))?;
         let (known_id, next) = (self.status.replication_id.clone(), self.status.offset + 1);
         let reply = match self.status.phase.as_str() {
@@ -169,13 +179,16 @@ impl Follower<'_> {
         if self.overwrite || (starts_over && before.has_keys && has_all_writes) {
             return Ok(true);
         }
+        let is_lagging_replica = self.status.is_active()
+            && !has_all_writes
+            && before.previous.as_ref().is_some_and(|(id, _)| id == replication_id);
         match self.session.import(&[b"empty"]) {
             Err(error) if !Refusal::is(&error, "NOTEMPTY") => Err(error),
-            Err(_) if starts_over => bail!(
-                "the source {}. To keep the cluster's copy, run --stop-following. To replace it with the source's \
-                 data, add --overwrite",
+            Err(_) if starts_over || is_lagging_replica => bail!(
+                "the source {}. To keep the cluster's copy without the source's later writes, run --stop-following. To \
+                 replace it with the source's data, add --overwrite",
                 if before.has_keys {
-                    "has another replication history, so it may have restarted and lost writes"
+                    "has another replication history, so it may have lost writes in a restart or a failover"
                 } else {
                     "has lost all its keys"
                 }

@@ -82,6 +82,12 @@ pub(super) struct Sample {
 }
 
 impl Sample {
+    /// Whether the source can send this stream's writes after `offset`.
+    pub(super) fn can_resume(&self, replication_id: &str, offset: u64) -> bool {
+        self.includes(replication_id, offset)
+            && self.backlog_start.is_some_and(|start| start <= offset + 1)
+    }
+
     /// Whether the source has executed every write of this stream up to `offset`.
     pub(super) fn includes(&self, replication_id: &str, offset: u64) -> bool {
         (self.replication_id == replication_id && self.offset >= offset)

@@ -5,9 +5,9 @@ use crate::words::is;
 /// An ordinary command with the same effect, if `words` is not one.
 pub(super) fn client_form<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     let has = |at: usize, name| words.get(at).is_some_and(|word| is(word, name));
-    if has(0, "hsetex") && has(2, "keepttl") && has(3, "fields") {
+    if has(0, "hsetex") && has(2, "keepttl") && has(3, "fields") && words.len() == 7 {
         // Redis 8 replicates `HINCRBYFLOAT` like this. No field in the cluster has a time to live to keep.
-        return Some([&[b"hset", words[1]], words.get(5..)?].concat());
+        return Some(vec![b"hset", words[1], words[5], words[6]]);
     }
     if !has(0, "xadd") && !has(0, "xtrim") {
         return None;

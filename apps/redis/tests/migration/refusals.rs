@@ -45,7 +45,7 @@ fn a_source_that_restarts_with_less_data_does_not_replace_the_copy() {
         }
         source.restart();
         source.client().until("set c 3", "+OK");
-        target.files.run(&format!("--follow {}", source.address), 1, "add --overwrite");
+        target.files.run(&format!("--follow {}", source.address), 1, "another replication history");
         assert_eq!(target.client().ask("mget a b c"), "*[1 2 nil]");
         let _follower = target.follow(&source, " --overwrite");
         assert_eq!(target.client().ask("mget b c"), "*[nil 3]");
@@ -63,7 +63,7 @@ fn a_running_follower_stops_at_another_history_and_is_not_displaced_by_a_refused
     target.files.run(&format!("--follow {}", other.address), 1, "not empty");
     assert_eq!(old.ask("set b 2; wait 1 20000"), "+OK; :1");
     old.ask("debug change-repl-id; client kill type replica; del a");
-    follower.ends(1, "add --overwrite");
+    follower.ends(1, "another replication history");
     assert_eq!(target.client().ask("mget a b"), "*[1 2]");
 }
 
@@ -85,4 +85,16 @@ fn a_second_cut_over_pauses_an_unchanged_source_and_refuses_a_changed_one() {
         target.files.run(&command, 1, "The cluster lacks them");
         assert_eq!(old.ask("set later 1"), "+OK");
     }
+    old.ask("debug change-repl-id");
+    target.files.run(&format!("--cut-over {}", source.address), 1, "cannot tell");
+}
+
+#[test]
+fn a_follower_of_a_dead_source_ends_when_another_source_is_followed() {
+    testing::needs!("redis-server");
+    let (source, other, target) = (Standalone::start(""), Standalone::start(""), Target::start());
+    let stale = target.follow(&source, "");
+    drop(source);
+    let _follower = target.follow(&other, "");
+    stale.ends(1, "has taken over");
 }
