@@ -411,7 +411,7 @@ fn run_experiment(arguments: &ExperimentArguments) -> Result<bool> {
         }
         None => experiment::reference_costs(),
     };
-    let wanted = serde_json::from_reader(std::io::stdin().lock()).context(
+    let wanted = serde_json::from_reader(io::stdin().lock()).context(
         "standard input is not an experiment in JSON. docs/internals/benchmarks.md has an example",
     )?;
     let effort = if arguments.quick { Effort::Quick } else { Effort::Full };
