@@ -10,7 +10,8 @@
 //!   exactly once.
 //! - D3. If a client's commands have an unknown outcome, or its watches or subscriptions are lost, the proxy sends an
 //!   error and closes the connection.
-//! - D4. If a restart or a restore removes the login of the user `default`, or all its restrictions, the proxy serves nobody.
+//! - D4. If a restart or a restore removes the login of the user `default`, or all its restrictions, the proxy refuses
+//!   all clients.
 #![forbid(unsafe_code)]
 
 pub mod arguments;

@@ -1,7 +1,7 @@
 //! Decides whether the proxy serves clients after it has lost its registration (D4).
 //!
 //! The cluster that registers the proxy again may be empty, or restored from a backup. Its users can then be more
-//! permissive, although nobody has changed them.
+//! permissive, although no client has changed them.
 
 /// What stops a client that gives no password.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
