@@ -17,10 +17,12 @@ use crate::cluster::Plan;
 use crate::floor::FloorReport;
 use crate::{cli, ffi, memcached, redis};
 
+mod cpu;
 mod pause;
 mod systems;
 
-use systems::{System, Times};
+use cpu::Times;
+use systems::System;
 
 /// The number of keys, which are used in rotation.
 const KEYS: u32 = 10_000;
@@ -93,9 +95,9 @@ fn measure(system: &System, work: Work, connections: u16, length: Duration) -> a
         work.encode(system.is_redis, key, out)
     };
     clients.load(&mut next, WARM)?;
-    let before = system.times()?;
+    let before = system.sample()?;
     let report = clients.load(&mut next, length)?;
-    Ok(Row { report, cpu: system.times()?.per_request(&before, report.answered) })
+    Ok(Row { report, cpu: system.sample()?.per_request(&before, report.answered) })
 }
 
 impl Arguments {

@@ -1,6 +1,5 @@
-//! The systems that `bench-server` compares, and their CPU times.
+//! The systems that `bench-server` compares.
 
-use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -9,14 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use stdio::eprintln;
 
+use super::cpu::Sample;
 use crate::bench::beside::free;
 use crate::cluster::{Lab, Plan};
 use crate::redis::{self, Door};
 use crate::run::ELECTION;
 use crate::{ffi, memcached};
-
-/// The unit of CPU times in /proc/PID/stat, in microseconds.
-const TICK_US: f64 = 10_000.0;
 
 pub(super) struct System {
     pub(super) name: &'static str,
@@ -38,13 +35,6 @@ impl Drop for Plain {
         // It may have exited already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
-}
-
-/// CPU times in microseconds.
-pub(super) struct Times {
-    /// Each replica's server and node.
-    replicas: Vec<[f64; 2]>,
-    proxy: f64,
 }
 
 impl System {
@@ -87,76 +77,14 @@ impl System {
         lab.down()
     }
 
-    /// The CPU times so far. All descendants of a node count as its server, including those that have exited.
-    pub(super) fn times(&self) -> anyhow::Result<Times> {
-        let (proxy, lab) = match &self.processes {
-            Processes::Plain(server) => {
-                return Ok(Times { replicas: vec![[own_us(server.0.id())?, 0.0]], proxy: 0.0 });
+    /// Reads the CPU times so far.
+    pub(super) fn sample(&self) -> anyhow::Result<Sample> {
+        match &self.processes {
+            Processes::Plain(server) => Sample::of_server(server.0.id()),
+            Processes::Replicated(proxy, lab) => {
+                let nodes = lab.view.state.nodes.iter().map(|(_, node)| node.pid);
+                Sample::of_cluster(nodes, proxy.pid())
             }
-            Processes::Replicated(proxy, lab) => (proxy, lab),
-        };
-        let pids =
-            fs::read_dir("/proc")?.filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
-        let all: Vec<Process> = pids.filter_map(Process::read).collect();
-        let nodes = lab.view.state.nodes.iter();
-        let replicas =
-            nodes.map(|(_, node)| Ok([descendants_us(&all, node.pid), own_us(node.pid)?]));
-        Ok(Times {
-            replicas: replicas.collect::<anyhow::Result<_>>()?,
-            proxy: own_us(proxy.pid())?,
-        })
-    }
-}
-
-fn own_us(pid: u32) -> anyhow::Result<f64> {
-    Ok(ffi::cpu_time(pid).context("a process has exited")?.as_secs_f64() * 1e6)
-}
-
-struct Process {
-    pid: u32,
-    parent: u32,
-    /// The CPU time of the children that it has waited for.
-    reaped_us: f64,
-}
-
-impl Process {
-    fn read(pid: u32) -> Option<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-        let number = |at: usize| fields.get(at)?.parse::<u32>().ok();
-        let reaped_us = (f64::from(number(13)?) + f64::from(number(14)?)) * TICK_US;
-        Some(Self { pid, parent: number(1)?, reaped_us })
-    }
-}
-
-fn descendants_us(all: &[Process], pid: u32) -> f64 {
-    let share = |process: &Process| match process {
-        _ if process.pid == pid => process.reaped_us,
-        _ if process.parent == pid => {
-            own_us(process.pid).unwrap_or(0.0) + descendants_us(all, process.pid)
         }
-        _ => 0.0,
-    };
-    all.iter().map(share).sum()
-}
-
-impl Times {
-    pub(super) fn per_request(&self, before: &Self, requests: u64) -> Self {
-        let each = |after: f64, before: f64| (after - before).max(0.0) / requests as f64;
-        let pairs = self.replicas.iter().zip(&before.replicas);
-        let replicas = pairs.map(|(after, before)| [0, 1].map(|at| each(after[at], before[at])));
-        Self { replicas: replicas.collect(), proxy: each(self.proxy, before.proxy) }
-    }
-
-    /// The times of an average server, of an average node, and of the proxy.
-    pub(super) fn means(&self) -> [f64; 3] {
-        let sum = |at: usize| self.replicas.iter().map(|times| times[at]).sum::<f64>();
-        let count = self.replicas.len() as f64;
-        [sum(0) / count, sum(1) / count, self.proxy]
-    }
-
-    /// The time of the busiest machine, if each replica and the proxy had its own.
-    pub(super) fn of_busiest(&self) -> f64 {
-        self.replicas.iter().map(|[server, node]| server + node).fold(self.proxy, f64::max)
     }
 }

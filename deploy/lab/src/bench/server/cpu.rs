@@ -1,0 +1,133 @@
+//! The CPU times of servers, nodes and proxies, in microseconds.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use anyhow::Context as _;
+
+use crate::ffi;
+
+/// The unit of CPU times in /proc/PID/stat.
+const TICK_US: f64 = 10_000.0;
+
+/// The CPU times of a system since its start.
+pub(super) struct Sample {
+    /// Each replica's server and node.
+    replicas: Vec<(Server, f64)>,
+    proxy: f64,
+}
+
+impl Sample {
+    pub(super) fn of_server(pid: u32) -> anyhow::Result<Self> {
+        let server = Server { running: [(pid, own_us(pid)?)].into(), reaped: 0.0 };
+        Ok(Self { replicas: vec![(server, 0.0)], proxy: 0.0 })
+    }
+
+    /// All descendants of a node count as its server, including those that have exited.
+    pub(super) fn of_cluster(nodes: impl Iterator<Item = u32>, proxy: u32) -> anyhow::Result<Self> {
+        let pids =
+            fs::read_dir("/proc")?.filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+        let all: Vec<Process> = pids.filter_map(Process::read).collect();
+        let replicas = nodes.map(|node| {
+            let mut server = Server::default();
+            server.add_descendants(&all, node);
+            Ok((server, own_us(node)?))
+        });
+        Ok(Self { replicas: replicas.collect::<anyhow::Result<_>>()?, proxy: own_us(proxy)? })
+    }
+
+    pub(super) fn per_request(&self, before: &Self, requests: u64) -> Times {
+        let each = |time: f64| time / requests as f64;
+        let pairs = self.replicas.iter().zip(&before.replicas);
+        let replicas = pairs.map(|((server, node), (server_before, node_before))| {
+            [server.since(server_before), node - node_before].map(each)
+        });
+        Times { replicas: replicas.collect(), proxy: each(self.proxy - before.proxy) }
+    }
+}
+
+#[derive(Default)]
+struct Server {
+    /// The time of each process, by its ID.
+    running: BTreeMap<u32, f64>,
+    /// The time of the processes that have exited. The kernel rounds it down to ticks.
+    reaped: f64,
+}
+
+impl Server {
+    fn add_descendants(&mut self, all: &[Process], pid: u32) {
+        for process in all {
+            if process.pid == pid {
+                self.reaped += process.reaped_us;
+            } else if process.parent == pid {
+                self.running.extend(own_us(process.pid).map(|time| (process.pid, time)));
+                self.add_descendants(all, process.pid);
+            }
+        }
+    }
+
+    /// Compares each process with itself, because the total can fall when one exits, as after a checkpoint.
+    fn since(&self, before: &Self) -> f64 {
+        let used = |(pid, time): (&u32, &f64)| time - before.running.get(pid).unwrap_or(&0.0);
+        let exited = before.running.iter().filter(|(pid, _)| !self.running.contains_key(pid));
+        let counted = before.reaped + exited.map(|(_, time)| time).sum::<f64>();
+        self.running.iter().map(used).sum::<f64>() + (self.reaped - counted).max(0.0)
+    }
+}
+
+fn own_us(pid: u32) -> anyhow::Result<f64> {
+    Ok(ffi::cpu_time(pid).context("a process has exited")?.as_secs_f64() * 1e6)
+}
+
+struct Process {
+    pid: u32,
+    parent: u32,
+    /// The CPU time of the children that it has waited for.
+    reaped_us: f64,
+}
+
+impl Process {
+    fn read(pid: u32) -> Option<Self> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
+        let number = |at: usize| fields.get(at)?.parse::<u32>().ok();
+        let reaped_us = (f64::from(number(13)?) + f64::from(number(14)?)) * TICK_US;
+        Some(Self { pid, parent: number(1)?, reaped_us })
+    }
+}
+
+/// CPU times per request.
+pub(super) struct Times {
+    /// Each replica's server and node.
+    replicas: Vec<[f64; 2]>,
+    proxy: f64,
+}
+
+impl Times {
+    /// The times of an average server, of an average node, and of the proxy.
+    pub(super) fn means(&self) -> [f64; 3] {
+        let sum = |at: usize| self.replicas.iter().map(|times| times[at]).sum::<f64>();
+        let count = self.replicas.len() as f64;
+        [sum(0) / count, sum(1) / count, self.proxy]
+    }
+
+    /// The time of the busiest machine, if each replica and the proxy had its own.
+    pub(super) fn of_busiest(&self) -> f64 {
+        self.replicas.iter().map(|[server, node]| server + node).fold(self.proxy, f64::max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_exits_does_not_hide_the_time_of_the_others() {
+        let before = Server { running: [(1, 50_000.0), (2, 19_000.0)].into(), reaped: 0.0 };
+        // The exited process's time is missing, is rounded down, or has grown.
+        for (reaped, expected) in [(0.0, 2_500.0), (10_000.0, 2_500.0), (30_000.0, 13_500.0)] {
+            let after = Server { running: [(1, 52_000.0), (3, 500.0)].into(), reaped };
+            assert!((after.since(&before) - expected).abs() < 1.0, "{reaped}");
+        }
+    }
+}
