@@ -281,7 +281,8 @@ impl Encoder {
                     count += 1;
                 }
                 let lives = &lives[..count];
-                self.report(packet, head, report.head, lives, report.configuration)
+                let sender = Self { disk: self.disk || report.disk, ..self.clone() };
+                sender.report(packet, head, report.head, lives, report.configuration)
             }
             NodeMessage::Applied { term } => self.applied(packet, head, term),
             NodeMessage::HeldByAll { term, index } => self.held_by_all(packet, head, term, index),

@@ -373,6 +373,8 @@ fn questions_reports_and_applied() {
     assert_eq!(report.head, about);
     assert_eq!(report.configuration, Some(&[0xBE, 0xEF][..]));
     check(&bytes, message);
+    let bytes = packet("cc0861c0 00000001 01 0c 00 02 0003 0690", &nonce, tail);
+    check(&bytes, NodeMessage::Report(Report { disk: true, ..report }));
 
     let fields = format!("{ZERO} 0000000000000007 {}", ZERO.repeat(5));
     let bytes = packet("cc0871c0 00000001 01 0d 00 02 0000 0000", &fields, "");
