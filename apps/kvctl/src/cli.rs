@@ -19,6 +19,7 @@ mod output;
 mod requests;
 mod run;
 mod script;
+mod signals;
 
 // These three have no doc comments, because clap would replace the help of the command that they extend.
 #[derive(Debug, Args)]

@@ -19,6 +19,7 @@
 //! ```
 
 use std::io;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hovercraft_client::{
@@ -30,10 +31,12 @@ use thiserror::Error;
 
 mod lease;
 mod lock;
+mod renewer;
 mod watch;
 
 pub use lease::Lease;
 pub use lock::Lock;
+use renewer::Renewer;
 pub use watch::Watch;
 
 /// The reason that a call failed.
@@ -101,6 +104,8 @@ pub struct Connection {
     options: Options,
     request: Vec<u8>,
     answer: Option<Answer>,
+    /// It lasts as long as any of the connection's leases.
+    renewer: Weak<Renewer>,
 }
 
 impl Connection {
@@ -110,9 +115,30 @@ impl Connection {
     ///
     /// [`Error::Connect`].
     pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
-        let client = Client::connect(cluster, options)?;
+        Ok(Self::new(Client::connect(cluster, options)?, cluster, options))
+    }
+
+    /// Opens the session only when a command needs it, so that [`Self::read_stale`] works without a majority.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Connect`]. Success does not prove that a node is reachable.
+    pub fn connect_lazily(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
+        Ok(Self::new(Client::connect_lazily(cluster, options)?, cluster, options))
+    }
+
+    fn new(client: Client, cluster: &Cluster, options: &Options) -> Self {
         let (cluster, options) = (cluster.clone(), *options);
-        Ok(Self { client, cluster, options, request: Vec::new(), answer: None })
+        Self { client, cluster, options, request: Vec::new(), answer: None, renewer: Weak::new() }
+    }
+
+    fn renewer(&mut self) -> Result<Arc<Renewer>, Error> {
+        if let Some(renewer) = self.renewer.upgrade() {
+            return Ok(renewer);
+        }
+        let renewer = Arc::new(Renewer::start(&self.cluster, &self.options)?);
+        self.renewer = Arc::downgrade(&renewer);
+        Ok(renewer)
     }
 
     /// The underlying client, which also sends a [`kv::Request`].

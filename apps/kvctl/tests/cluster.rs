@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -17,6 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 #[path = "../../../hovercraft/node/tests/support/addresses.rs"]
 mod addresses;
 
+const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl");
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The arguments of a node, one per line.
@@ -62,6 +64,10 @@ struct Site {
 
 impl Site {
     fn start(nodes: u8) -> Self {
+        Self::with_limits(nodes, "")
+    }
+
+    fn with_limits(nodes: u8, limits: &str) -> Self {
         let [second, third] = addresses::network_of_our_own(100..200);
         let directory = std::env::temp_dir().join(format!("kvctl-{}-{second}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
@@ -72,7 +78,7 @@ impl Site {
         let config = directory.join("cluster.ron");
         fs::write(
             &config,
-            format!("(groups: [(mode: raft, timing: {timing}, members: [{members}])])"),
+            format!("(groups: [(mode: raft, timing: {timing}, limits: ({limits}), members: [{members}])])"),
         )
         .unwrap();
         let start = |id| {
@@ -97,11 +103,14 @@ impl Site {
 
     /// Starts `kvctl`. Its output and errors go to the file `name`.
     fn kvctl(&self, name: &str, arguments: &[&str]) -> Process {
+        self.spawn(name, Command::new(KVCTL).args(["--timeout", "20"]).args(arguments))
+    }
+
+    fn spawn(&self, name: &str, command: &mut Command) -> Process {
         let output = File::create(self.directory.join(name)).unwrap();
-        let mut kvctl = Command::new(env!("CARGO_BIN_EXE_kvctl"));
-        kvctl.env("HOVERCRAFT_CONFIG", "cluster.ron").current_dir(&self.directory);
-        kvctl.args(["--timeout", "20"]).args(arguments).stdin(Stdio::null());
-        Process(kvctl.stderr(output.try_clone().unwrap()).stdout(output).spawn().unwrap())
+        command.env("HOVERCRAFT_CONFIG", "cluster.ron").current_dir(&self.directory);
+        command.stdin(Stdio::piped()).stderr(output.try_clone().unwrap()).stdout(output);
+        Process(command.spawn().unwrap())
     }
 
     /// Waits until the file `name` has this many lines, and returns them.
@@ -113,10 +122,8 @@ impl Site {
     }
 
     fn kill_leader(&self) {
-        let is_leader = |member: &hovercraft_config::Member| {
-            let status = hovercraft_node::ctl::get(member.admin, "/status", PATIENCE).unwrap();
-            serde_json::from_slice::<serde_json::Value>(&status).unwrap()["role"] == "leader"
-        };
+        let is_leader =
+            |member: &hovercraft_config::Member| status(member.admin)["role"] == "leader";
         let leader =
             wait_for("leader", || self.cluster.groups[0].members.iter().position(is_leader));
         self.nodes[leader].signal(Signal::KILL);
@@ -128,6 +135,10 @@ impl Drop for Site {
         self.nodes.clear();
         let _ = fs::remove_dir_all(&self.directory);
     }
+}
+
+fn status(admin: std::net::SocketAddr) -> serde_json::Value {
+    serde_json::from_slice(&hovercraft_node::ctl::get(admin, "/status", PATIENCE).unwrap()).unwrap()
 }
 
 fn wait_for<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
@@ -256,4 +267,96 @@ fn the_children_of_a_locked_command_end_with_its_lease() {
     assert!(is_running());
     connection.call(kv::Command::LeaseRevoke { lease: lease.parse().unwrap() }).unwrap();
     assert_eq!((holder.end(), is_running()), (Some(1), false));
+}
+
+#[test]
+fn leases_are_renewed_while_the_session_table_is_full() {
+    let site = Site::with_limits(1, "sessions_max: 2");
+    let (mut connection, ttl) = (site.connect(), Duration::from_secs(6));
+    let dropped = Lease::grant(&mut connection, ttl).unwrap();
+    let leases: Vec<_> = (0..300).map(|_| Lease::grant(&mut connection, ttl).unwrap()).collect();
+    let unrenewed = connection.lease(kv::Command::LeaseGrant { ttl_ms: 6_000 }).unwrap().id;
+    let ended = [dropped.id(), unrenewed];
+    drop(dropped);
+    let mut exists =
+        |lease| connection.lease(kv::Command::LeaseTtl { lease, keys_from: None }).is_ok();
+    wait_for("expiry", || (!ended.into_iter().any(&mut exists)).then_some(()));
+    assert!(leases.iter().all(|lease| lease.remaining().is_ok() && exists(lease.id())));
+
+    // The last lease frees its session. A lease that could not be renewed is refused.
+    drop(leases);
+    let _other = site.connect();
+    connection.close(PATIENCE);
+    let arguments = ["--timeout", "3", "lock", "lock", "--", "echo", "ran"];
+    assert_eq!(site.spawn("refused", Command::new(KVCTL).args(arguments)).end(), Some(3));
+    assert!(site.lines("refused", 1)[0].contains("session"));
+}
+
+#[test]
+fn two_handles_of_one_lease_exclude_each_other() {
+    let site = Site::start(1);
+    let mut connection = site.connect();
+    let leases = [(); 2].map(|()| Lease::grant(&mut connection, PATIENCE).unwrap());
+    let [mut first, mut second, mut other] =
+        [0, 0, 1].map(|at| Lock::new(&connection, &leases[at], b"lock").unwrap());
+    let token = first.acquire(&mut connection, PATIENCE).unwrap().unwrap();
+    assert_eq!(second.acquire(&mut connection, Duration::from_millis(20)).unwrap(), None);
+    second.release(&mut connection).unwrap();
+    assert_eq!(other.acquire(&mut connection, Duration::ZERO).unwrap(), None);
+    other.release(&mut connection).unwrap();
+    first.release(&mut connection).unwrap();
+    let next = second.acquire(&mut connection, PATIENCE).unwrap();
+    assert!(next > Some(token));
+    drop(second);
+    assert_eq!(first.acquire(&mut connection, PATIENCE).unwrap(), next);
+}
+
+#[test]
+fn a_stale_read_needs_no_majority() {
+    let mut site = Site::start(3);
+    let revision = put(&mut site.connect(), "k", b"v", 0);
+    let survivor = site.cluster.groups[0].members[0].admin;
+    wait_for("the write", || {
+        (status(survivor)["applied"].as_u64() >= Some(revision)).then_some(())
+    });
+    site.nodes.truncate(1);
+    assert_eq!(site.kvctl("get", &["get", "k", "--consistency=s"]).end(), Some(0));
+    assert_eq!(site.lines("get", 1), ["v"]);
+}
+
+#[test]
+fn a_locked_command_survives_a_hangup_under_nohup_and_leaves_no_zombies() {
+    let site = Site::start(1);
+    let script = "(sleep 0.1 & echo $!); read line; kill -HUP $$; exit 7";
+    let arguments = [KVCTL, "--timeout", "20", "lock", "lock", "--ttl", "1h", "--", "sh", "-c"];
+    let mut holder = site.spawn("holder", Command::new("nohup").args(arguments).arg(script));
+    let orphan = PathBuf::from("/proc").join(&site.lines("holder", 1)[0]);
+    holder.signal(Signal::HUP);
+    wait_for("end of the orphan", || (!orphan.exists()).then_some(()));
+    drop(holder.0.stdin.take());
+    assert_eq!(holder.end(), Some(7));
+}
+
+#[test]
+fn ctrl_c_reaches_a_locked_command_once() {
+    testing::needs!("script");
+    let site = Site::start(1);
+    let job =
+        "trap 'echo interrupted' INT; trap 'exit 7' TERM; echo $PPID; while :; do sleep 0.1; done";
+    fs::write(site.directory.join("job"), job).unwrap();
+    // The shell stays, because `script` would stop along with its child.
+    let line = r#"trap : INT; "$KVCTL" --timeout 20 lock lock --ttl 1h -- sh job; exit $?"#;
+    let mut terminal = Command::new("script");
+    terminal.envs([("SHELL", "/bin/sh"), ("KVCTL", KVCTL)]).args(["-qec", line, "/dev/null"]);
+    let mut terminal = site.spawn("terminal", &mut terminal);
+    let kvctl = Pid::from_raw(site.lines("terminal", 1)[0].parse().unwrap()).unwrap();
+    // The pause keeps a second SIGINT from merging with the first.
+    kill_process(kvctl, Signal::STOP).unwrap();
+    terminal.0.stdin.as_ref().unwrap().write_all(b"\x03").unwrap();
+    site.lines("terminal", 2);
+    kill_process(kvctl, Signal::CONT).unwrap();
+    thread::sleep(Duration::from_millis(200));
+    kill_process(kvctl, Signal::TERM).unwrap();
+    assert_eq!(terminal.end(), Some(7));
+    assert_eq!(site.lines("terminal", 2).concat().matches("interrupted").count(), 1);
 }

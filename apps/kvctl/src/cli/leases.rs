@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::CallError;
+use hovercraft_client::{CallError, Reason};
 use kv::{Command, CommandResponse, LeaseStatus};
 use serde_json::{Value, json};
 use stdio::eprintln;
@@ -69,21 +69,21 @@ fn time_to_live(
     }
 }
 
-/// Renews the lease after each third of its time to live. It outlasts an outage, in which the lease does not age.
+/// Renews the lease after each third of its time to live. It keeps trying during an outage.
 fn keep_alive(
     connection: &mut Connection,
     lease: u64,
     once: bool,
     is_json: bool,
 ) -> Result<Outcome, Error> {
-    let mut has_renewed = false;
+    // `None` until the first renewal.
+    let mut interval: Option<Duration> = None;
     loop {
         let sent = Instant::now();
         let status = match connection.lease(Command::LeaseKeepAlive { lease }) {
-            Err(error @ Error::Call { error: CallError::Unknown | CallError::NotSent, .. })
-                if has_renewed =>
-            {
+            Err(Error::Call { error, .. }) if interval.is_some() && is_temporary(&error) => {
                 eprintln!("kvctl: {error}; still trying");
+                thread::sleep((interval.unwrap_or_default() / 10).saturating_sub(sent.elapsed()));
                 continue;
             }
             result => result?,
@@ -94,9 +94,18 @@ fn keep_alive(
             return Ok(outcome);
         }
         print(&outcome, is_json);
-        has_renewed = true;
-        thread::sleep((Duration::from_millis(status.ttl_ms) / 3).saturating_sub(sent.elapsed()));
+        let interval = interval.insert(Duration::from_millis(status.ttl_ms) / 3);
+        thread::sleep(interval.saturating_sub(sent.elapsed()));
     }
+}
+
+fn is_temporary(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::Unknown
+            | CallError::NotSent
+            | CallError::Refused(Reason::DiskFull | Reason::NoLeader | Reason::Overload)
+    )
 }
 
 fn list(connection: &mut Connection) -> Result<Outcome, Error> {

@@ -6,42 +6,23 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Child, Command, ExitCode};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
+use hovercraft_client::ListenError;
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, kill_process, set_child_subreaper, wait,
+};
 use serde_json::json;
 use stdio::eprintln;
 
 use super::output::{done, print};
+use super::signals::{Caught, Signals};
 use crate::client::{Connection, Error, Lease, Lock};
 
 /// How often signals and the command's exit are checked.
 const POLL: Duration = Duration::from_millis(10);
-
-const SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
-
-/// The last signal that has arrived, as its position in [`SIGNALS`] plus one.
-struct Signals(Arc<AtomicUsize>);
-
-impl Signals {
-    fn catch() -> Self {
-        let last = Arc::new(AtomicUsize::new(0));
-        for (number, signal) in (1..).zip(SIGNALS) {
-            // Without a handler the signal ends kvctl, and the lease expires.
-            let _ = signal_hook::flag::register_usize(signal.as_raw(), Arc::clone(&last), number);
-        }
-        Self(last)
-    }
-
-    fn take(&self) -> Option<Signal> {
-        SIGNALS.get(self.0.swap(0, Relaxed).checked_sub(1)?).copied()
-    }
-}
 
 struct Holder<'a> {
     lock: Lock,
@@ -62,7 +43,7 @@ pub(super) fn run(
     let result = Lock::new(connection, &lease, name.as_bytes()).and_then(|lock| {
         let mut holder = Holder { lock, lease: &lease, ttl, signals };
         let token = loop {
-            if let Some(signal) = holder.signals.take() {
+            if let Some(Caught { signal, .. }) = holder.signals.take() {
                 return Ok(killed_by(signal.as_raw()));
             }
             if let Some(token) = holder.lock.acquire(connection, 10 * POLL)? {
@@ -83,8 +64,8 @@ pub(super) fn run(
         }
         Ok(ExitCode::SUCCESS)
     });
-    // A lost lease ends by itself, and the cluster may be unreachable.
-    if !matches!(result, Err(Error::LeaseLost { .. }))
+    // A lost lease ends by itself, and the cluster may be unreachable. A new cluster may have reused its ID.
+    if !matches!(result, Err(Error::LeaseLost { .. } | Error::Listen(ListenError::OtherCluster)))
         && let (Err(error), Ok(_)) = (lease.revoke(connection), &result)
     {
         eprintln!("kvctl: cannot release the lock: {error}. It is released when its lease expires");
@@ -107,8 +88,8 @@ impl Holder<'_> {
         self.check()?;
         // The command's orphans stay descendants of kvctl, so that signals reach them. Linux has had this since 3.4.
         let _ = set_child_subreaper(Some(getpid()));
-        let mut child = match command.spawn() {
-            Ok(child) => child,
+        let child = match command.spawn() {
+            Ok(child) => Pid::from_child(&child),
             Err(error) => {
                 eprintln!("kvctl: cannot run {}: {error}", command.get_program().display());
                 return Ok(ExitCode::from(if error.kind() == ErrorKind::NotFound {
@@ -120,24 +101,25 @@ impl Holder<'_> {
         };
         // The command's exit status is not a failure of kvctl.
         stdio::fail_in_json(false);
-        let mut was_signalled = false;
+        let (mut status, mut was_signalled) = (None, false);
         loop {
             if let Err(error) = self.check() {
                 // A lease that has ended leaves no time, so the command then gets a short one.
                 let left = self.lease.remaining().map(|left| left.saturating_sub(self.ttl / 10));
                 terminate(left.unwrap_or(10 * POLL));
-                let _ = child.wait();
+                reap(child);
                 return Err(error);
             }
+            if let Some(caught) = self.signals.take() {
+                was_signalled = true;
+                pass_on(caught);
+            }
+            status = status.or(reap(child));
             // After a signal, the command's children may still be cleaning up.
-            if let Some(status) = exit_code(&mut child)
+            if let Some(status) = status
                 && (!was_signalled || descendants().is_empty())
             {
                 return Ok(status);
-            }
-            if let Some(signal) = self.signals.take() {
-                was_signalled = true;
-                signal_all(signal);
             }
         }
     }
@@ -168,6 +150,16 @@ fn signal_all(signal: Signal) -> bool {
     descendants().into_iter().filter(|&pid| kill_process(pid, signal).is_ok()).count() > 0
 }
 
+/// Signals the processes that did not get the signal along with kvctl.
+fn pass_on(Caught { signal, is_from_keyboard }: Caught) {
+    for pid in descendants() {
+        if !is_from_keyboard || getpgid(Some(pid)) != Ok(getpgrp()) {
+            // The process may have exited.
+            let _ = kill_process(pid, signal);
+        }
+    }
+}
+
 /// Sends SIGTERM, and SIGKILL after `grace` to whatever is left.
 fn terminate(grace: Duration) {
     let started = Instant::now();
@@ -180,12 +172,23 @@ fn terminate(grace: Duration) {
     }
 }
 
-fn exit_code(child: &mut Child) -> Option<ExitCode> {
-    let Ok(status) = child.try_wait() else { return Some(ExitCode::FAILURE) };
-    Some(match (status?.code(), status?.signal()) {
-        (Some(code), _) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
-        (None, signal) => killed_by(signal.unwrap_or(0)),
-    })
+/// Waits for the children that have exited, including adopted ones. Returns the exit code if `command` is among them.
+fn reap(command: Pid) -> Option<ExitCode> {
+    let mut found = None;
+    loop {
+        match wait(WaitOptions::NOHANG) {
+            Ok(Some((pid, status))) if pid == command => {
+                found = Some(match status.exit_status() {
+                    Some(code) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
+                    None => killed_by(status.terminating_signal().unwrap_or(0)),
+                });
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => return found,
+            // No child is left. If SIGCHLD is ignored, the kernel has discarded the command's status.
+            Err(_) => return found.or(Some(ExitCode::FAILURE)),
+        }
+    }
 }
 
 /// The exit status by which a shell reports this signal.

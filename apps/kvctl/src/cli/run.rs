@@ -9,7 +9,7 @@ use hovercraft_config::{Cluster, cluster_file};
 
 use super::output::{failure, print};
 use super::script::Script;
-use super::{Action, Invocation, NewCommand, Source, keys, leases, lock, requests};
+use super::{Action, Consistency, Invocation, NewCommand, Source, keys, leases, lock, requests};
 use crate::answer::{Outcome, Status};
 use crate::arguments::Command;
 use crate::client::{Connection, Error};
@@ -45,7 +45,13 @@ pub(super) fn run(invocation: &Invocation) -> ExitCode {
     let timeout = invocation.timeout;
     let options =
         Options { group, connect_timeout: timeout, request_timeout: timeout, ..Options::default() };
-    let mut connection = match Connection::connect(&cluster, &options) {
+    let connect = match &invocation.action {
+        Action::Get { options, .. } if options.consistency == Consistency::Stale => {
+            Connection::connect_lazily
+        }
+        _ => Connection::connect,
+    };
+    let mut connection = match connect(&cluster, &options) {
         Ok(connection) => connection,
         Err(error) => return finish(failure(&error)),
     };

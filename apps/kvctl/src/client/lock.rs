@@ -1,6 +1,7 @@
 //! A lock with a fencing token.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hovercraft_client::{CallError, Listen, ListenError, Listener, Notification, Sources, Start};
@@ -9,16 +10,48 @@ use kv::{Command, CommandFailure, CommandResponse, LEASE_STREAM, LeaseEvent};
 use super::lease::Validity;
 use super::{Connection, Error, Lease};
 
+/// How often a handle checks whether another handle of its lease has released the lock.
+const CLAIM_POLL: Duration = Duration::from_millis(2);
+
 /// A lease's handle on a named lock. It can acquire and release the lock many times.
 ///
 /// The store queues the waiters in the order of arrival, and notifies the next one. The end of the lease releases the
 /// lock. Dropping the handle does not.
+///
+/// Handles with the same lease and name exclude each other too. Only one of them is in the store's queue at a time. If
+/// that one is dropped without a release, the next one takes over its place and its token.
 #[derive(Debug)]
 pub struct Lock {
     name: Vec<u8>,
     lease: Arc<Validity>,
     listener: Listener,
     state: State,
+    claims: Claims,
+    /// Only the handle with the claim sends requests for the name.
+    claim: Option<Claim>,
+}
+
+/// The locks for which a handle of the lease holds or waits. The store cannot distinguish the handles.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Claims(Arc<Mutex<BTreeSet<Vec<u8>>>>);
+
+#[derive(Debug)]
+struct Claim {
+    claims: Claims,
+    name: Vec<u8>,
+}
+
+impl Claims {
+    fn try_claim(&self, name: &[u8]) -> Option<Claim> {
+        let is_free = self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_vec());
+        is_free.then(|| Claim { claims: self.clone(), name: name.to_vec() })
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.claims.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.name);
+    }
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -51,6 +84,8 @@ impl Lock {
             lease: Arc::clone(&lease.validity),
             listener,
             state: State::Unknown,
+            claims: lease.claims.clone(),
+            claim: None,
         })
     }
 
@@ -69,10 +104,12 @@ impl Lock {
     ) -> Result<Option<u64>, Error> {
         let started = Instant::now();
         loop {
-            match self.state {
-                State::Unknown => self.request(connection)?,
-                State::Waiting(_) => self.poll(timeout.saturating_sub(started.elapsed()))?,
-                State::Held(_) => {}
+            let left = timeout.saturating_sub(started.elapsed());
+            match (self.try_claim(), self.state) {
+                (false, _) => self.poll(left.min(CLAIM_POLL))?,
+                (true, State::Unknown) => self.request(connection)?,
+                (true, State::Waiting(_)) => self.poll(left)?,
+                (true, State::Held(_)) => {}
             }
             self.lease.remaining()?;
             match self.state {
@@ -90,11 +127,15 @@ impl Lock {
     /// As for [`Connection::call`]. The lease counts as lost if the outcome is unknown, because the request could
     /// still release a later acquisition.
     pub fn release(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        if !self.try_claim() {
+            return Ok(());
+        }
         self.state = State::Unknown;
         let result = connection.call(Command::Unlock { name: &self.name, lease: self.lease.id });
         if matches!(&result, Err(Error::Call { error, .. }) if error.may_have_been_executed()) {
             self.lease.lose();
         }
+        self.claim = None;
         result.map(drop)
     }
 
@@ -119,9 +160,20 @@ impl Lock {
                 }
             }
             Ok(_) => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                // In a new cluster, the ID may belong to the lease of another client.
+                if error == ListenError::OtherCluster {
+                    self.lease.lose();
+                }
+                return Err(error.into());
+            }
         }
         self.lease.remaining().map(drop)
+    }
+
+    fn try_claim(&mut self) -> bool {
+        self.claim = self.claim.take().or_else(|| self.claims.try_claim(&self.name));
+        self.claim.is_some()
     }
 
     fn request(&mut self, connection: &mut Connection) -> Result<(), Error> {
