@@ -83,6 +83,17 @@ impl Observer {
         (serde_json::from_str(&out).unwrap(), err)
     }
 
+    /// Asserts that a backup for the members of `files` is refused for this reason, and that the advised option works.
+    fn is_saved_only_with(&self, option: &str, files: &Files, reason: &str) {
+        let (file, address) = (files.directory.join("stale"), self.address.to_string());
+        let args = ["snapshot", "save", file.to_str().unwrap(), "--observer", &address];
+        for (more, expected) in [(&[][..], 1), (&[option], 0)] {
+            let (code, _, err) = said(&ctl(&files.config, &[&args, more].concat()));
+            assert!(code == Some(expected) && err.contains(reason), "{code:?}: {err}");
+            assert_eq!((file.exists(), err.contains(option)), (expected == 0, expected == 1));
+        }
+    }
+
     /// Asserts that its backup equals that of an idle member, which includes the sessions and their replies.
     fn equals_member(&self, files: &Files, id: u8) {
         let file = files.directory.join("compared");
@@ -206,6 +217,7 @@ fn an_observer_resumes_from_its_disk_and_is_promoted_after_a_disaster() {
     assert_eq!(observer.process.end(), Some(0));
     let observer = Observer::start(&files, 1, &["--from", &site.admin(1).to_string()]);
     assert_eq!(observer.says("problem", "has the state of the cluster")["applied"], last);
+    observer.is_saved_only_with("--allow-stale", &site, "its state is of the cluster");
 }
 
 #[test]
@@ -285,6 +297,7 @@ fn an_observer_stops_at_a_version_that_it_lacks_and_continues_after_its_upgrade(
     let index = client.call(Kind::Write, b"new").unwrap().index;
     let stopped = observer.says("stopped", "lacks the version");
     assert!(stopped["applied"].as_u64() < Some(index) && !observer.is_ready());
+    observer.is_saved_only_with("--after-panic", &files, "lacks the version");
     drop(observer);
     let observer = Observer::of_test(&files, "machines::journal::release_2", &[]);
     assert_eq!(observer.reaches(index)["snapshots_received"], 0);

@@ -18,6 +18,7 @@ pub(crate) mod trace;
 pub(crate) mod transport;
 
 use core::time::Duration;
+use std::net::SocketAddr;
 use std::thread;
 
 use hovercraft_config::{Group, Member};
@@ -32,6 +33,16 @@ pub(crate) fn ask_all<T: Send>(
     ask: impl Fn(&Member) -> Result<T, AdminError> + Sync,
 ) -> Vec<Result<T, AdminError>> {
     ask_each(&group.members, ask)
+}
+
+/// Like [`get`], for a response in JSON.
+pub(crate) fn get_json<T: serde::de::DeserializeOwned>(
+    address: SocketAddr,
+    path: &str,
+    timeout: Duration,
+) -> Result<T, AdminError> {
+    serde_json::from_slice(&get(address, path, timeout)?)
+        .map_err(|_| AdminError::Strange("the response has an unknown format"))
 }
 
 /// Calls `ask` for each item in parallel. The results are in the items' order.
@@ -49,9 +60,7 @@ pub(crate) fn ask_each<I: Sync, T: Send>(
 
 /// Fetches a member's `/status`.
 pub(crate) fn ask_status(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
-    let answer = get(member.admin, "/status", timeout)?;
-    serde_json::from_slice(&answer)
-        .map_err(|_| AdminError::Strange("the status has an unknown format"))
+    get_json(member.admin, "/status", timeout)
 }
 
 pub(crate) fn names(nodes: &[u8]) -> String {

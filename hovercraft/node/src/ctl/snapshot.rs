@@ -1,6 +1,7 @@
 //! `hovercraft-ctl snapshot`: backups. `save` writes one node's state to a file atomically, and `show` describes a
 //! file.
 
+mod observer;
 mod sources;
 
 use core::time::Duration;
@@ -36,9 +37,13 @@ pub(super) enum SnapshotCommand {
         /// Save from this member
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
         node: Option<u8>,
-        /// Save from the observer with this admin address. No member has to be alive
+        /// Save from the observer with this admin address. No member has to be alive. If a leader answers, the observer
+        /// must reach its commit index
         #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
         observer: Option<SocketAddr>,
+        /// Save the observer's state even if it is behind the members, or belongs to an earlier cluster
+        #[arg(long, requires = "observer", conflicts_with = "node")]
+        allow_stale: bool,
         /// If no other node can provide a backup, use one whose service has panicked. The request that panicked may be
         /// partly applied in it
         #[arg(long)]
@@ -63,6 +68,13 @@ pub(super) enum SnapshotCommand {
 /// The default timeout of `save`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+/// The observer to save from.
+#[derive(Clone, Copy)]
+struct Observer {
+    admin: SocketAddr,
+    allows_stale: bool,
+}
+
 /// The result of `save` or `show`.
 struct Done {
     node: Option<u8>,
@@ -75,12 +87,23 @@ struct Done {
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
     match command {
-        SnapshotCommand::Save { file, node, observer, after_panic, patience, json } => {
+        SnapshotCommand::Save {
+            file,
+            node,
+            observer,
+            allow_stale,
+            after_panic,
+            patience,
+            json,
+        } => {
             let is_stdout = file == Path::new("-");
             // Standard output carries only the backup.
             stdio::fail_in_json(*json && !is_stdout);
             let end = Instant::now() + patience.or(DEFAULT_TIMEOUT);
-            let saved = save(cli, file, (*node, *observer), *after_panic, end);
+            // An observer whose service has panicked is always behind.
+            let allows_stale = *allow_stale || *after_panic;
+            let observer = observer.map(|admin| Observer { admin, allows_stale });
+            let saved = save(cli, file, (*node, observer), *after_panic, end);
             tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
         SnapshotCommand::Show { file, json } => show(file, *json),
@@ -132,7 +155,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
 fn save(
     cli: &Context<'_>,
     file: &Path,
-    (node, observer): (Option<u8>, Option<SocketAddr>),
+    (node, observer): (Option<u8>, Option<Observer>),
     after_panic: bool,
     end: Instant,
 ) -> Result<Done, Failure> {
@@ -187,20 +210,23 @@ fn save(
 /// Fetches the state of an observer.
 fn fetch_observed(
     cli: &Context<'_>,
-    observer: SocketAddr,
+    Observer { admin: observer, allows_stale }: Observer,
     after_panic: bool,
     place: &mut Destination,
     end: Instant,
 ) -> Result<Done, Failure> {
+    let refuse = |why| (REFUSED, format!("nothing was saved: observer {observer}: {why}"));
+    let warning = observer::check(cli, observer, allows_stale, end).map_err(refuse)?;
     let path = if after_panic { "/snapshot?after-panic" } else { "/snapshot" };
     let summary = fetch(cli, observer, path, place, end).map_err(|trouble| match trouble {
         Trouble::Here(why) => (REFUSED, format!("nothing was saved: {why}")),
-        Trouble::There(why) => (REFUSED, format!("nothing was saved: observer {observer}: {why}")),
+        Trouble::There(why) => refuse(why),
     })?;
     let caveat = format!(
         "saved from the observer {observer}, up to index {}. Writes that the cluster committed after that index are \
-         not in this backup",
-        summary.head.point.index.to_wire()
+         not in this backup{}",
+        summary.head.point.index.to_wire(),
+        warning.map(|why| format!(". The observer may be stale: {why}")).unwrap_or_default()
     );
     Ok(Done { node: None, summary, kept: None, caveat: Some(caveat) })
 }

@@ -5,13 +5,12 @@ use core::net::SocketAddr;
 
 use hovercraft::snapshot::SnapshotHead;
 use raft_core::ids::{Incarnation, Member, NodeId};
-use serde::de::DeserializeOwned;
 
 use super::Failure;
 use crate::admin_client::health::LAG_MAX;
 use crate::admin_client::responses::{LogEnd, Noticed};
 use crate::admin_client::survey::{Survey, survey};
-use crate::admin_client::{ask_each, get, names};
+use crate::admin_client::{ask_each, get_json, names};
 use crate::ctl::{Context, NO_LEADER, REFUSED};
 use crate::recovery::completeness;
 use crate::report::{Members, NodeStatus};
@@ -44,10 +43,8 @@ enum Wanted {
 
 impl Source {
     fn ask(cli: &Context<'_>, admin: SocketAddr, said: &Members) -> Self {
-        fn json<T: DeserializeOwned>(cli: &Context<'_>, at: SocketAddr, path: &str) -> Option<T> {
-            serde_json::from_slice(&get(at, path, cli.timeout).ok()?).ok()
-        }
-        let (status, noticed) = (json(cli, admin, "/status"), json(cli, admin, "/noticed"));
+        let status = get_json(admin, "/status", cli.timeout).ok();
+        let noticed = get_json(admin, "/noticed", cli.timeout);
         Self {
             id: said.node,
             admin,

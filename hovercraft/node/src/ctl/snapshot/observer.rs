@@ -1,0 +1,98 @@
+//! Checks that an observer's state is current before it is saved.
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use serde::Deserialize;
+
+use crate::admin_client::get_json;
+use crate::admin_client::survey::survey;
+use crate::ctl::Context;
+use crate::report::NodeStatus;
+
+/// An observer counts as stalled after this many request timeouts without progress. That is enough to change its source.
+const STALL_TIMEOUTS: u32 = 5;
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A part of an observer's response to `GET /status`.
+#[derive(Deserialize)]
+struct Status {
+    group: String,
+    cluster_id: Option<String>,
+    applied: u64,
+    problem: Option<String>,
+    stopped: Option<String>,
+}
+
+/// Waits until the observer has all that the leader has committed. Returns a warning if the state may be saved although
+/// it is not known to be current.
+pub(super) fn check(
+    cli: &Context<'_>,
+    observer: SocketAddr,
+    allows_stale: bool,
+    end: Instant,
+) -> Result<Option<String>, String> {
+    let ask = || get_json::<Status>(observer, "/status", cli.timeout).map_err(|it| it.to_string());
+    let mut status = ask()?;
+    if status.group != cli.group.name {
+        return Err(format!(
+            "it follows the group {}, not {}. Check the address, --group and --config",
+            status.group, cli.group.name
+        ));
+    }
+    let leader = survey(cli.group, cli.timeout).leader().map(|(at, _)| at);
+    let leader = leader.and_then(|at| get_json::<NodeStatus>(at, "/status", cli.timeout).ok());
+    let Some(leader) = leader else {
+        return Ok(Some(status.explain("no leader answers, so the age of its state is unknown")));
+    };
+    let mut progressed = Instant::now();
+    while let Some(lag) = status.lag_behind(&leader) {
+        if allows_stale {
+            return Ok(Some(lag));
+        }
+        let is_stalled = progressed.elapsed() >= cli.timeout.saturating_mul(STALL_TIMEOUTS);
+        let is_final = status.stopped.is_some() || status.other_cluster(&leader).is_some();
+        if is_final || is_stalled || Instant::now() >= end {
+            let has_panicked = status.stopped.is_some_and(|why| why.contains("panicked"));
+            let option = if has_panicked { "--after-panic" } else { "--allow-stale" };
+            return Err(format!(
+                "{lag}. Omit --observer to save a member's state, or add {option} to save this one"
+            ));
+        }
+        thread::sleep(PAUSE);
+        let applied = status.applied;
+        status = ask()?;
+        if status.applied > applied {
+            progressed = Instant::now();
+        }
+    }
+    Ok(None)
+}
+
+impl Status {
+    fn other_cluster(&self, leader: &NodeStatus) -> Option<&str> {
+        self.cluster_id.as_deref().filter(|&id| id != leader.cluster_id)
+    }
+
+    /// Describes why the state is not current.
+    fn lag_behind(&self, leader: &NodeStatus) -> Option<String> {
+        if let Some(id) = self.other_cluster(leader) {
+            let current = &leader.cluster_id;
+            return Some(format!(
+                "its state is of the cluster {id}, but the members run {current}"
+            ));
+        }
+        let (applied, commit) = (self.applied, leader.commit);
+        (applied < commit).then(|| {
+            self.explain(&format!("it is at index {applied}, but the cluster is at {commit}"))
+        })
+    }
+
+    /// Adds the reason that the observer reports.
+    fn explain(&self, fact: &str) -> String {
+        let reason = self.stopped.as_ref().or(self.problem.as_ref());
+        reason.map_or_else(|| fact.to_owned(), |reason| format!("{fact} ({reason})"))
+    }
+}
