@@ -26,41 +26,38 @@ load() {
     printf '%d\n' "$done"
 }
 
-well() {
-    local try
-    for try in {1..300}; do
-        ctl health >"$work/health" && return
+# retry COMMAND...: repeats the command until it succeeds, for at least 30 s.
+retry() {
+    for _ in {1..300}; do
+        ! "$@" || return 0
         sleep 0.1
     done
-    fail "not well after $try looks: $(cat "$work/health")"
+    return 1
 }
 
-health_says() {
-    local try
-    for try in {1..300}; do
-        ctl health >"$work/health" || true
-        ! grep -q "$1" "$work/health" || return 0
-        sleep 0.1
-    done
-    fail "health does not say \"$1\" after $try checks: $(cat "$work/health")"
+health() { ctl health >"$work/health"; }
+health_has() {
+    health || true
+    grep -q "$1" "$work/health"
 }
-
+well() { retry health || fail "the cluster is not healthy: $(cat "$work/health")"; }
+health_says() { retry health_has "$1" || fail "health does not say \"$1\": $(cat "$work/health")"; }
 log_says() {
-    local try
-    for try in {1..300}; do
-        ! lab exec -- grep -Eq "$2" "node-$1.log" || return 0
-        sleep 0.1
-    done
-    fail "node $1 has not logged \"$2\" after $try checks: $(lab exec -- tail "node-$1.log")"
+    retry lab exec -- grep -Eq "$2" "node-$1.log" || fail "node $1 has not logged \"$2\": $(lab exec -- tail "node-$1.log")"
 }
-
+rules_are_pending() { ctl status --json | jq 'any(.[].rules | objects; .in_force < .wanted)'; }
 compare() { ctl compare >"$work/comparison" || fail "compare: $(cat "$work/comparison")"; }
+
+stop() {
+    lab kill --node "$1" --signal TERM >/dev/null
+    until lab status | grep -q "node $1 is dead"; do sleep 0.05; done
+}
+start() { lab restart --node "$1" --node-program "$2/hovercraft-node" >/dev/null; }
 
 # replace N FOLDER: stops a node as its operator would, and starts that release in its place.
 replace() {
-    lab kill --node "$1" --signal TERM >/dev/null
-    until lab status | grep -q "node $1 is dead"; do sleep 0.05; done
-    lab restart --node "$1" --node-program "$2/hovercraft-node" >/dev/null
+    stop "$1"
+    start "$@"
 }
 
 # node N FOLDER: the same, and waits for a healthy cluster.
@@ -87,7 +84,7 @@ node 1 "$earlier"
 protocols=$(ctl status --json | jq '[.[].protocol | numbers] | unique | length')
 [ "$protocols" -ge 1 ] || fail 'status names no protocol version'
 # A release may add messages without adding rules.
-new_rules=$(ctl status --json | jq 'any(.[].rules | objects; .in_force < .wanted)')
+new_rules=$(rules_are_pending)
 if [ "$protocols" -gt 1 ]; then
     grep -q 'nodes 1, 3 to go' "$work/health" || fail "health does not say who is to go: $(cat "$work/health")"
 fi
@@ -98,6 +95,14 @@ node 1 "$new"
 node 3 "$new"
 if [ "$new_rules" = true ]; then
     grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
+    # A member that is down can still be rolled back after the refusal.
+    stop 3
+    ! ctl upgrade 2>"$work/refusal" || fail 'the new rules began while a member was down'
+    grep -q 'node 3: .*Nothing was changed' "$work/refusal" || fail "the refusal: $(cat "$work/refusal")"
+    start 3 "$earlier"
+    well
+    [ "$(rules_are_pending)" = true ] || fail 'a refused upgrade has changed the rules'
+    node 3 "$new"
     ctl upgrade >/dev/null
     # After this, node 3 has applied the upgrade.
     compare

@@ -15,6 +15,7 @@ use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
 use crate::hex;
 use crate::machine::MachineReport;
+use crate::report::Members;
 
 /// The default timeout of a change.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -97,14 +98,13 @@ fn apply(cli: &Context<'_>, timeout: Duration) -> Result<String, Failure> {
     })
 }
 
-/// Raises the version to the highest one that a member supports. Returns the versions before and after, or `None` if no
-/// member runs a state machine.
-pub(super) fn upgrade(
+/// Checks that all members support the highest version that any of them does, and changes nothing. Returns the version
+/// in force and that one, or `None` if no member runs a state machine.
+pub(super) fn plan_upgrade(
     cli: &Context<'_>,
+    leader: &Members,
     with_settings: bool,
 ) -> Result<Option<(u16, u16)>, Failure> {
-    let seen = survey(cli.group, cli.timeout);
-    let (_, leader) = seen.leader().ok_or_else(no_leader)?;
     let answers = ask_each(&leader.members, |member| report_at(member.admin, cli.timeout));
     let reports = || answers.iter().flatten().flatten();
     let Some(highest) = reports().map(|report| report.supports.1).max() else {
@@ -112,9 +112,6 @@ pub(super) fn upgrade(
         return if with_settings { Err((REFUSED, reason)) } else { Ok(None) };
     };
     let before = reports().map(|report| report.version).max().unwrap_or_default();
-    if before == highest && !with_settings {
-        return Ok(Some((before, before)));
-    }
     for (member, answer) in leader.members.iter().zip(&answers).filter(|_| before < highest) {
         let trouble = match answer {
             Ok(Some(report)) if report.supports.1 == highest => continue,
@@ -127,8 +124,19 @@ pub(super) fn upgrade(
         };
         return Err((REFUSED, format!("node {}: {trouble}", member.id)));
     }
-    configure(cli, highest, with_settings, DEFAULT_TIMEOUT)
-        .map(|after| Some((before, after.version)))
+    Ok(Some((before, highest)))
+}
+
+/// Raises the version as [`plan_upgrade`] has planned. Returns the versions before and after.
+pub(super) fn upgrade(
+    cli: &Context<'_>,
+    (before, highest): (u16, u16),
+    with_settings: bool,
+) -> Result<(u16, u16), Failure> {
+    if before == highest && !with_settings {
+        return Ok((before, before));
+    }
+    configure(cli, highest, with_settings, DEFAULT_TIMEOUT).map(|after| (before, after.version))
 }
 
 /// Sends a change to the leader until it is in force.

@@ -7,7 +7,8 @@ use stdio::eprintln;
 use super::{AdminError, Context, NO_LEADER, REFUSED, say, service};
 use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
-use crate::report::Upgraded;
+use crate::admin_client::{ask_each, get_json};
+use crate::report::{Members, NodeStatus, Upgraded};
 
 /// `upgrade --json`.
 #[derive(Debug, Serialize)]
@@ -18,12 +19,41 @@ struct Done {
     service_version: Option<u16>,
 }
 
+/// New rules need an answer from every member. The leader knows only the release of a member's last message, and a member
+/// that is down may be on its way back to an earlier one.
+fn check_rules(cli: &Context<'_>, leader: &Members) -> Result<(), service::Failure> {
+    let answers = ask_each(&leader.members, |member| {
+        get_json::<NodeStatus>(member.admin, "/status", cli.timeout)
+    });
+    let own = answers.iter().flatten().find(|status| status.id == leader.node);
+    if own.is_some_and(|own| own.rules.as_ref().is_none_or(|rules| rules.in_force >= rules.wanted))
+    {
+        return Ok(());
+    }
+    leader.members.iter().zip(answers).try_for_each(|(member, answer)| {
+        let advice = "The upgrade needs every member. Start this one, or remove it";
+        answer
+            .map(drop)
+            .map_err(|error| (REFUSED, format!("node {}: {error}. {advice}", member.id)))
+    })
+}
+
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, json: bool, with_settings: bool) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     let Some((at, leader)) = seen.leader() else {
         eprintln!("there is no leader. Run `hovercraft-ctl status`");
         return NO_LEADER;
+    };
+    // Neither step can be undone, so both are checked before the first.
+    let plan =
+        check_rules(cli, leader).and_then(|()| service::plan_upgrade(cli, leader, with_settings));
+    let plan = match plan {
+        Ok(plan) => plan,
+        Err((code, why)) => {
+            eprintln!("{why}. Nothing was changed");
+            return code;
+        }
     };
     let leader = leader.node;
     let answer = command(at, cli.timeout, cli.keys.as_ref(), "/upgrade");
@@ -48,7 +78,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool, with_settings: bool) -> u8 {
     if changed {
         text += "the cluster now follows the rules of this release. Earlier releases can no longer take part\n";
     }
-    let versions = match service::upgrade(cli, with_settings) {
+    let versions = match plan.map(|plan| service::upgrade(cli, plan, with_settings)).transpose() {
         Ok(versions) => versions,
         Err((code, why)) => {
             eprintln!("{text}{why}");
