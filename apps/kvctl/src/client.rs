@@ -120,6 +120,8 @@ impl Connection {
 
     /// Opens the session only when a command needs it, so that [`Self::read_stale`] works without a majority.
     ///
+    /// If its first command is [`Lease::grant`], the connection shares the session of the renewals while it has leases.
+    ///
     /// # Errors
     ///
     /// [`Error::Connect`]. Success does not prove that a node is reachable.
@@ -132,11 +134,16 @@ impl Connection {
         Self { client, cluster, options, request: Vec::new(), answer: None, renewer: Weak::new() }
     }
 
+    /// How long the cluster keeps an idle session, according to cluster.ron.
+    pub(crate) fn session_expiry(&self) -> Duration {
+        self.cluster.groups[self.options.group].limits.session_expiry
+    }
+
     fn renewer(&mut self) -> Result<Arc<Renewer>, Error> {
         if let Some(renewer) = self.renewer.upgrade() {
             return Ok(renewer);
         }
-        let renewer = Arc::new(Renewer::start(&self.cluster, &self.options)?);
+        let renewer = Arc::new(Renewer::start(self)?);
         self.renewer = Arc::downgrade(&renewer);
         Ok(renewer)
     }
@@ -153,10 +160,17 @@ impl Connection {
     /// [`Error::Failed`] if the store rejects it. After [`Error::Call`] a write may have been applied.
     pub fn call(&mut self, command: Command<'_>) -> Result<CommandResponse<'_>, Error> {
         let kind = if command.is_read() { Kind::Read } else { Kind::Write };
-        self.send(command, |client, request| match client.call(kind, request) {
-            // The session expires while its client waits for a lock, or for the next renewal. Nothing was executed.
-            Err(CallError::Refused(Reason::UnknownSession)) => client.call(kind, request),
-            result => result,
+        let shared = self.renewer.upgrade().filter(|_| self.client.session() == 0);
+        self.send(command, |client, request| {
+            let mut call = || match &shared {
+                Some(renewer) => renewer.call(kind, request),
+                None => client.call(kind, request),
+            };
+            match call() {
+                // The session expires while its client is idle. Nothing was executed.
+                Err(CallError::Refused(Reason::UnknownSession)) => call(),
+                result => result,
+            }
         })
     }
 

@@ -283,13 +283,15 @@ fn leases_are_renewed_while_the_session_table_is_full() {
     wait_for("expiry", || (!ended.into_iter().any(&mut exists)).then_some(()));
     assert!(leases.iter().all(|lease| lease.remaining().is_ok() && exists(lease.id())));
 
-    // The last lease frees its session. A lease that could not be renewed is refused.
+    // The last lease frees its session, and that one is enough for `kvctl lock`.
     drop(leases);
-    let _other = site.connect();
-    connection.close(PATIENCE);
-    let arguments = ["--timeout", "3", "lock", "lock", "--", "echo", "ran"];
+    let mut holder = site.kvctl("holder", &["lock", "lock", "--", "sh", "-c", "echo held; cat"]);
+    site.lines("holder", 1);
+    let arguments = ["--timeout", "1", "lock", "other", "--", "echo", "ran"];
     assert_eq!(site.spawn("refused", Command::new(KVCTL).args(arguments)).end(), Some(3));
     assert!(site.lines("refused", 1)[0].contains("session"));
+    drop(holder.0.stdin.take());
+    assert_eq!((holder.end(), site.lines("holder", 1).concat().as_str()), (Some(0), "held"));
 }
 
 #[test]

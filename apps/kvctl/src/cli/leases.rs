@@ -76,6 +76,7 @@ fn keep_alive(
     once: bool,
     is_json: bool,
 ) -> Result<Outcome, Error> {
+    let session_expiry = connection.session_expiry();
     // `None` until the first renewal.
     let mut interval: Option<Duration> = None;
     loop {
@@ -94,7 +95,9 @@ fn keep_alive(
             return Ok(outcome);
         }
         print(&outcome, is_json);
-        let interval = interval.insert(Duration::from_millis(status.ttl_ms) / 3);
+        // A session that has expired cannot be opened again while the session table is full.
+        let interval =
+            interval.insert(Duration::from_millis(status.ttl_ms).min(session_expiry) / 3);
         thread::sleep(interval.saturating_sub(sent.elapsed()));
     }
 }

@@ -10,7 +10,6 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::ListenError;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, kill_process, set_child_subreaper, wait,
 };
@@ -65,7 +64,7 @@ pub(super) fn run(
         Ok(ExitCode::SUCCESS)
     });
     // A lost lease ends by itself, and the cluster may be unreachable. A new cluster may have reused its ID.
-    if !matches!(result, Err(Error::LeaseLost { .. } | Error::Listen(ListenError::OtherCluster)))
+    if !matches!(result, Err(Error::LeaseLost { .. }))
         && let (Err(error), Ok(_)) = (lease.revoke(connection), &result)
     {
         eprintln!("kvctl: cannot release the lock: {error}. It is released when its lease expires");
@@ -101,7 +100,7 @@ impl Holder<'_> {
         };
         // The command's exit status is not a failure of kvctl.
         stdio::fail_in_json(false);
-        let (mut status, mut was_signalled) = (None, false);
+        let (mut status, mut last) = (None, None);
         loop {
             if let Err(error) = self.check() {
                 // A lease that has ended leaves no time, so the command then gets a short one.
@@ -111,13 +110,13 @@ impl Holder<'_> {
                 return Err(error);
             }
             if let Some(caught) = self.signals.take() {
-                was_signalled = true;
+                last = Some(caught);
                 pass_on(caught);
             }
             status = status.or(reap(child));
             // After a signal, the command's children may still be cleaning up.
             if let Some(status) = status
-                && (!was_signalled || descendants().is_empty())
+                && last.is_none_or(|last| descendants().into_iter().all(|pid| last.spares(pid)))
             {
                 return Ok(status);
             }

@@ -49,6 +49,8 @@ pub(super) fn run(invocation: &Invocation) -> ExitCode {
         Action::Get { options, .. } if options.consistency == Consistency::Stale => {
             Connection::connect_lazily
         }
+        // It needs only the session of its lease.
+        Action::New(NewCommand::Lock { .. }) => Connection::connect_lazily,
         _ => Connection::connect,
     };
     let mut connection = match connect(&cluster, &options) {

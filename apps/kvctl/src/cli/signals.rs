@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, getpid};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
@@ -24,7 +24,7 @@ pub(super) struct Caught {
 impl Signals {
     /// SIGHUP stays ignored under `nohup`, so that the command inherits that.
     pub(super) fn catch() -> Self {
-        let wanted = SIGNALS.into_iter().filter(|&it| it != Signal::HUP || !is_ignored(it));
+        let wanted = SIGNALS.into_iter().filter(|&it| it != Signal::HUP || !ignores(getpid(), it));
         Self(SignalsInfo::new(wanted.map(Signal::as_raw)).ok())
     }
 
@@ -36,8 +36,16 @@ impl Signals {
     }
 }
 
-fn is_ignored(signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+impl Caught {
+    /// Whether the process is a background job, which ignores the keyboard's signals.
+    pub(super) fn spares(self, process: Pid) -> bool {
+        self.is_from_keyboard && ignores(process, self.signal)
+    }
+}
+
+fn ignores(process: Pid, signal: Signal) -> bool {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.as_raw_nonzero()))
+        .unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)

@@ -11,7 +11,7 @@ use super::{Connection, Error};
 
 /// A lease that is renewed after each third of its time to live, or more often.
 ///
-/// The leases of a connection share a thread and a second session, which last until all of them are dropped.
+/// The leases of a connection share a thread and a session. Dropping the last one waits up to 200 ms to close it.
 /// Dropping a lease stops its renewals, and it then expires. [`Self::revoke`] ends it at once.
 #[derive(Debug)]
 pub struct Lease {

@@ -120,7 +120,7 @@ impl Lock {
         }
     }
 
-    /// Releases the lock, or leaves its queue.
+    /// Releases the lock, or leaves its queue. It does nothing while another handle of the lease holds or awaits it.
     ///
     /// # Errors
     ///
@@ -160,13 +160,9 @@ impl Lock {
                 }
             }
             Ok(_) => {}
-            Err(error) => {
-                // In a new cluster, the ID may belong to the lease of another client.
-                if error == ListenError::OtherCluster {
-                    self.lease.lose();
-                }
-                return Err(error.into());
-            }
+            // In a new cluster, the ID may belong to the lease of another client.
+            Err(ListenError::OtherCluster) => return Err(self.lease.lose()),
+            Err(error) => return Err(error.into()),
         }
         self.lease.remaining().map(drop)
     }

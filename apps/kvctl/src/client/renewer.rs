@@ -1,4 +1,6 @@
 //! Renews all leases of a connection, with one thread and one session.
+//!
+//! A connection without a session of its own sends its commands in this one too.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -7,12 +9,11 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Client, Completion, Kind, Options};
-use hovercraft_config::Cluster;
+use hovercraft_client::{Answer, CallError, Client, Completion, Kind, SubmitError};
 use kv::{Command, CommandFailure, CommandResponse};
 
-use super::Error;
 use super::lease::Validity;
+use super::{Connection, Error};
 
 /// How long the thread waits for its session to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -20,11 +21,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often the thread looks for new and due leases while it waits for replies.
 const POLL: Duration = Duration::from_millis(5);
 
+/// The tag of a [`Call`]. The tag of a renewal is the lease's ID, which is never 0.
+const CALL: u64 = 0;
+
 /// Dropping it ends the thread, and closes the session.
 #[derive(Debug)]
 pub(super) struct Renewer {
-    /// `None` ends the thread.
-    added: Sender<Option<Weak<Subscription>>>,
+    messages: Sender<Message>,
     /// The wrapper keeps a `Connection` unwind-safe.
     thread: AssertUnwindSafe<Option<JoinHandle<()>>>,
 }
@@ -33,42 +36,69 @@ pub(super) struct Renewer {
 #[derive(Debug)]
 pub(super) struct Subscription(Arc<Validity>);
 
+enum Message {
+    Renew(Weak<Subscription>),
+    Call(Call),
+    Close,
+}
+
+/// A command of the connection, which waits for the result. So there is at most one.
+struct Call {
+    kind: Kind,
+    /// `None` once it is submitted.
+    request: Option<Vec<u8>>,
+    started: Instant,
+    result: Sender<Result<Answer, CallError>>,
+}
+
 impl Renewer {
     /// Opens the session now, because the cluster may have no room for it when the first renewal is due.
-    pub(super) fn start(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
-        let client = Client::connect(cluster, options)?;
+    pub(super) fn start(connection: &Connection) -> Result<Self, Error> {
+        let client = Client::connect(&connection.cluster, &connection.options)?;
         let schedule = Schedule {
-            session_expiry: cluster.groups[options.group].limits.session_expiry,
+            session_expiry: connection.session_expiry(),
+            request_timeout: connection.options.request_timeout,
+            call: None,
             due: BTreeMap::new(),
             in_flight: BTreeMap::new(),
         };
-        let (added, receiver) = mpsc::channel();
+        let (messages, receiver) = mpsc::channel();
         let thread = thread::Builder::new()
             .name("keep-alive".to_owned())
             .spawn(move || schedule.run(client, &receiver))
             .map_err(Error::Thread)?;
-        Ok(Self { added, thread: AssertUnwindSafe(Some(thread)) })
+        Ok(Self { messages, thread: AssertUnwindSafe(Some(thread)) })
     }
 
     pub(super) fn subscribe(&self, lease: &Arc<Validity>) -> Arc<Subscription> {
         let subscription = Arc::new(Subscription(Arc::clone(lease)));
-        if self.added.send(Some(Arc::downgrade(&subscription))).is_err() {
+        if self.messages.send(Message::Renew(Arc::downgrade(&subscription))).is_err() {
             lease.lose();
         }
         subscription
+    }
+
+    /// Like [`Client::call`]. The renewals continue meanwhile.
+    pub(super) fn call(&self, kind: Kind, request: &[u8]) -> Result<Answer, CallError> {
+        let (result, receiver) = mpsc::channel();
+        let call = Call { kind, request: Some(request.to_vec()), started: Instant::now(), result };
+        self.messages.send(Message::Call(call)).map_err(|_| CallError::NotSent)?;
+        receiver.recv().unwrap_or(Err(CallError::Unknown))
     }
 }
 
 impl Drop for Renewer {
     fn drop(&mut self) {
         // Both fail only if the thread has panicked.
-        let _ = self.added.send(None);
+        let _ = self.messages.send(Message::Close);
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
 struct Schedule {
     session_expiry: Duration,
+    request_timeout: Duration,
+    call: Option<Call>,
     /// By the time of the next renewal, and the lease's ID.
     due: BTreeMap<(Instant, u64), Weak<Subscription>>,
     /// By the lease's ID, with the time at which the renewal was sent.
@@ -76,20 +106,24 @@ struct Schedule {
 }
 
 impl Schedule {
-    fn run(mut self, mut client: Client, added: &Receiver<Option<Weak<Subscription>>>) {
+    fn run(mut self, mut client: Client, messages: &Receiver<Message>) {
         let mut request = Vec::new();
         loop {
-            let first = added.recv_timeout(self.idle_time()).ok();
-            for message in first.into_iter().chain(added.try_iter()) {
-                let Some(subscription) = message else {
-                    client.close(CLOSE_TIMEOUT);
-                    return;
-                };
-                self.plan(subscription);
+            let first = messages.recv_timeout(self.idle_time()).ok();
+            for message in first.into_iter().chain(messages.try_iter()) {
+                match message {
+                    Message::Renew(subscription) => self.plan(subscription),
+                    Message::Call(call) => self.call = Some(call),
+                    Message::Close => {
+                        client.close(CLOSE_TIMEOUT);
+                        return;
+                    }
+                }
             }
+            self.submit_call(&mut client);
             self.submit_due(&mut client, &mut request);
             if self.idle_time().is_zero() {
-                client.poll(POLL).for_each(|completion| self.complete(&completion));
+                client.poll(POLL).for_each(|completion| self.complete(completion));
             }
         }
     }
@@ -97,7 +131,7 @@ impl Schedule {
     /// How long the client needs no attention.
     fn idle_time(&self) -> Duration {
         match self.due.first_key_value() {
-            _ if !self.in_flight.is_empty() => Duration::ZERO,
+            _ if self.call.is_some() || !self.in_flight.is_empty() => Duration::ZERO,
             Some(((at, _), _)) => at.saturating_duration_since(Instant::now()),
             None => Duration::MAX,
         }
@@ -129,7 +163,26 @@ impl Schedule {
         }
     }
 
-    fn complete(&mut self, completion: &Completion) {
+    fn submit_call(&mut self, client: &mut Client) {
+        let Some(call) = &mut self.call else { return };
+        let Some(request) = &call.request else { return };
+        match client.submit(call.kind, request, CALL) {
+            Ok(_) => call.request = None,
+            Err(SubmitError::Full) if call.started.elapsed() < self.request_timeout => {}
+            Err(SubmitError::Full) => self.finish_call(Err(CallError::NotSent)),
+            Err(error) => self.finish_call(Err(error.into())),
+        }
+    }
+
+    fn finish_call(&mut self, result: Result<Answer, CallError>) {
+        // The caller waits, so this cannot fail.
+        let _ = self.call.take().map(|call| call.result.send(result));
+    }
+
+    fn complete(&mut self, completion: Completion) {
+        if completion.tag == CALL {
+            return self.finish_call(completion.result);
+        }
         let Some((sent, subscription)) = self.in_flight.remove(&completion.tag) else { return };
         if let (Some(lease), Ok(answer)) = (subscription.upgrade(), &completion.result) {
             match CommandResponse::parse(&answer.body) {
