@@ -55,11 +55,7 @@ pub(super) fn check(
         let is_stalled = progressed.elapsed() >= cli.timeout.saturating_mul(STALL_TIMEOUTS);
         let is_final = status.stopped.is_some() || status.other_cluster(&leader).is_some();
         if is_final || is_stalled || Instant::now() >= end {
-            let has_panicked = status.stopped.is_some_and(|why| why.contains("panicked"));
-            let option = if has_panicked { "--after-panic" } else { "--allow-stale" };
-            return Err(format!(
-                "{lag}. Omit --observer to save a member's state, or add {option} to save this one"
-            ));
+            return Err(format!("{lag}. {}", status.advice(&leader)));
         }
         thread::sleep(PAUSE);
         let applied = status.applied;
@@ -88,6 +84,22 @@ impl Status {
         (applied < commit).then(|| {
             self.explain(&format!("it is at index {applied}, but the cluster is at {commit}"))
         })
+    }
+
+    fn advice(&self, leader: &NodeStatus) -> String {
+        let has_panicked = self.stopped.as_ref().is_some_and(|why| why.contains("panicked"));
+        let option = if has_panicked { "--after-panic" } else { "--allow-stale" };
+        if self.other_cluster(leader).is_some() {
+            return format!("If the members have lost their data, add {option} to save this copy");
+        }
+        let mut advice = "Omit --observer to save a member's state".to_owned();
+        if self.applied > 0 {
+            advice += &format!(", or add {option} to save this one");
+        }
+        if self.stopped.is_none() && self.problem.is_none() {
+            advice += ". If the observer is receiving a snapshot, try again later";
+        }
+        advice
     }
 
     /// Adds the reason that the observer reports.
