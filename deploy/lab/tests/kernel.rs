@@ -192,22 +192,34 @@ fn a_node_says_when_another_program_keeps_packets_from_its_own() {
 }
 
 #[test]
-fn torments_of_3_5_and_7_nodes_are_survived() {
+fn offloads_survive_chaos_with_3_nodes() {
+    offloads_survive_chaos(3);
+}
+
+#[test]
+fn offloads_survive_chaos_with_5_nodes() {
+    offloads_survive_chaos(5);
+}
+
+#[test]
+fn offloads_survive_chaos_with_7_nodes() {
+    offloads_survive_chaos(7);
+}
+
+fn offloads_survive_chaos(nodes: u8) {
     if !in_full() {
         return testing::skip("torments with programs in the kernel: runs with --long");
     }
     let _alone = alone();
-    for nodes in [3, 5, 7] {
-        let kinds = [Kind::PauseLeader, Kind::Partial, Kind::Kill, Kind::Transfer, Kind::Replace];
-        let on_udp = OF_NODES.chunks(1).chain([OF_NODES]).map(|parts| (Wire::Udp, parts));
-        for (wire, parts) in on_udp.chain([(Wire::Xdp, &[][..])]) {
-            let Some(of_nodes) = plan("parts", wire, parts) else { return };
-            survives(Plan { nodes, ..of_nodes }, &kinds);
-        }
-        let Some(switch) = plan("switch", Wire::Xdp, &[Part::Switch]) else { return };
-        survives(
-            Plan { nodes, aggregated: true, admitted: Some(20), ..switch },
-            &[Kind::Aggregator, Kind::PauseLeader, Kind::Kill],
-        );
+    let kinds = [Kind::PauseLeader, Kind::Partial, Kind::Kill, Kind::Transfer, Kind::Replace];
+    let on_udp = OF_NODES.chunks(1).chain([OF_NODES]).map(|parts| (Wire::Udp, parts));
+    for (wire, parts) in on_udp.chain([(Wire::Xdp, &[][..])]) {
+        let Some(of_nodes) = plan("parts", wire, parts) else { return };
+        survives(Plan { nodes, ..of_nodes }, &kinds);
     }
+    let Some(switch) = plan("switch", Wire::Xdp, &[Part::Switch]) else { return };
+    survives(
+        Plan { nodes, aggregated: true, admitted: Some(20), ..switch },
+        &[Kind::Aggregator, Kind::PauseLeader, Kind::Kill],
+    );
 }

@@ -146,7 +146,9 @@ pub(super) const STEPS: &[Step] = &[
     long("dist-build", r#"cargo build --locked --profile dist --features "$FEATURES" --bin hovercraft-bench"#),
     long("dist-instructions", "instructions dist reference.json").after("dist-build").programs("valgrind"),
     long("dist-instructions-rdma", r#"deploy/tests/rdma.sh "$TARGET/dist" instructions"#).after("dist-build").only_with(&[DPDK]).programs("jq valgrind"),
-    release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#).programs("jq valgrind"),
+    long("dist-benchmark-build", "cargo bench --no-run --locked -p hovercraft-node --bench hand_over"),
+    release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#)
+        .after("build-release dist-benchmark-build").programs("jq valgrind"),
     long("package-instrument", "deploy/package.sh --stage instrument").only_with(&[ROOT]),
     long("package-profile", "deploy/package.sh --stage profile").after("package-instrument"),
     long("package-optimize", "deploy/package.sh --stage optimize").after("package-profile"),
