@@ -33,6 +33,8 @@ mapfile -t crates < <(cargo metadata --locked --no-deps --format-version 1 |
 json=$(mktemp -d)
 trap 'rm -rf "$json"' EXIT
 export RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='-D warnings'
+# Cargo would skip a crate whose HTML is up to date.
+for crate in "${crates[@]}"; do rm -f "$target/doc/$crate/index.html"; done
 document --quiet --workspace --lib "${features[@]}"
 for crate in "${crates[@]}"; do mv "$target/doc/$crate.json" "$json/"; done
 # With the selection of the test build, whose dependencies are then reused.
