@@ -69,7 +69,7 @@ fn time_to_live(
     }
 }
 
-/// Renews the lease after each third of its time to live. It keeps trying during an outage.
+/// Renews the lease after each third of its time to live, or more often. It keeps trying during an outage.
 fn keep_alive(
     connection: &mut Connection,
     lease: u64,
