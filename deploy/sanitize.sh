@@ -4,16 +4,17 @@
 #
 #   deploy/sanitize.sh [thread|address] [--keep]
 #
-# Builds into target/sanitize, and removes it afterwards unless --keep is given. The standard library is not
-# instrumented, so faults inside it are missed. sanitize-thread.supp lists the false reports that this causes.
+# Builds into target/sanitize, and removes it afterwards unless --keep is given. ThreadSanitizer must see all
+# synchronization, so the standard library is rebuilt for it.
 set -euo pipefail
 
 cd "$(dirname "$(readlink -f "$0")")/.."
 sanitizer=${1:-thread}
 keep=${2:-}
 case $sanitizer in
-thread) flags='-Zsanitizer=thread -Cunsafe-allow-abi-mismatch=sanitizer' ;;
-address) flags='-Zsanitizer=address' ;;
+# With the standard library instrumented, an unoptimized request path is too slow for the tests.
+thread) options=(-Zbuild-std --profile quickstart) ;;
+address) options=(--profile quick) ;;
 *)
     printf 'usage: %s [thread|address] [--keep]\n' "$0" >&2
     exit 2
@@ -23,11 +24,27 @@ target=$(rustc -vV | sed -n 's/^host: //p')
 folder=target/sanitize/$sanitizer
 [ "$keep" = --keep ] || trap 'rm -rf target/sanitize' EXIT
 
+install_rust_source() {
+    local library=lib/rustlib/src/rust/library prefix=$PWD/target/sanitize/rust-src
+    [ ! -d "$(rustc --print sysroot)/$library" ] || return 0
+    if command -v micromamba >/dev/null; then
+        [ -d "$prefix/$library" ] ||
+            micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "rust-src=$(rustc -vV | sed -n 's/^release: //p')"
+        # Cargo has no other way to name a source outside the toolchain.
+        export __CARGO_TESTS_ONLY_SRC_ROOT=$prefix/$library
+    else
+        rustup component add rust-src
+    fi
+}
+[ "$sanitizer" != thread ] || install_rust_source
+
 # A stable toolchain accepts the sanitizer flags only with this variable.
-export RUSTC_BOOTSTRAP=1 RUSTFLAGS=$flags
-export TSAN_OPTIONS="suppressions=$PWD/deploy/sanitize-thread.supp"
+export RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Zsanitizer=$sanitizer
 # Every run selects the same crates, so that their dependencies are built once.
-cargo_test() { cargo test --locked --profile quick --target "$target" --target-dir "$folder" --package={dataplane,hovercraft,hovercraft-node} "$@"; }
+cargo_test() {
+    cargo test --locked "${options[@]}" --target "$target" --target-dir "$folder" \
+        --package={dataplane,hovercraft,hovercraft-node} "$@"
+}
 
 # run TARGET_OPTION FILTER...
 run() {
