@@ -195,21 +195,29 @@ impl Client {
         tag: u64,
     ) -> Result<u64, SubmitError> {
         self.check_room(now, body.len())?;
+        self.prepare_session(now);
+        let number = self.next_number().ok_or(SubmitError::Full)?;
+        self.add_request(now, number, policy, body, tag)?;
+        self.numbers.take(now);
+        Ok(number)
+    }
+
+    /// Starts to open a session if there is none, or if the idle one may have expired. [`Self::submit`] does that too.
+    /// After this call, a request with the same `now` is sent in the session that [`Self::session`] returns, if any.
+    #[inline(always)]
+    pub fn prepare_session(&mut self, now: Instant) {
         match &self.link {
             Link::Open(session)
                 if self.requests.len() == self.stale.open
                     && session.is_stale(now)
                     && !self.order.as_ref().is_some_and(|order| order.has_unsettled_write()) =>
             {
+                self.set_now(now);
                 self.open_session();
             }
             Link::Opening(_) => self.start_session(now),
             _ => {}
         }
-        let number = self.next_number().ok_or(SubmitError::Full)?;
-        self.add_request(now, number, policy, body, tag)?;
-        self.numbers.take(now);
-        Ok(number)
     }
 
     /// Checks that a request of `len` bytes can be accepted.
@@ -316,6 +324,12 @@ impl Client {
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         self.link.session()
+    }
+
+    /// The ID of the cluster in which the session is open, if it is.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<u64> {
+        if let Link::Open(session) = &self.link { Some(session.cluster) } else { None }
     }
 
     /// Number of requests that have no outcome yet.

@@ -73,12 +73,23 @@ pub enum Error {
     Listen(#[from] ListenError),
     /// The store has dropped changes that the watch has not delivered.
     #[error(
-        "the changes after revision {revision} are compacted. Read the keys again, and watch from the revision after that read"
+        "the changes after revision {revision} are compacted, or a restore has discarded that revision. Read the keys again, and watch from the revision after that read"
     )]
     Compacted {
         /// The last revision that the watch has delivered completely.
         revision: u64,
     },
+    /// A watch would start at a revision that this cluster has not reached.
+    #[error(
+        "revision {revision} is in the future, so it may be from before a restore or an empty restart. Read the keys again, and watch from the revision after that read"
+    )]
+    FutureRevision {
+        /// The requested revision.
+        revision: u64,
+    },
+    /// The lease is from before a restore or an empty restart. Nothing was sent, because its ID may be in use again.
+    #[error("the cluster was restored or has restarted empty, so the lease is lost")]
+    OtherCluster,
     /// The lease has ended, or its time to live has passed since the last confirmed renewal.
     #[error("lease {lease} is lost: it has expired, was revoked, or could not be renewed in time")]
     LeaseLost {
@@ -140,7 +151,7 @@ impl Connection {
     }
 
     fn renewer(&mut self) -> Result<Arc<Renewer>, Error> {
-        if let Some(renewer) = self.renewer.upgrade() {
+        if let Some(renewer) = self.renewer.upgrade().filter(|it| it.is_current()) {
             return Ok(renewer);
         }
         let renewer = Arc::new(Renewer::start(self)?);
@@ -159,16 +170,31 @@ impl Connection {
     ///
     /// [`Error::Failed`] if the store rejects it. After [`Error::Call`] a write may have been applied.
     pub fn call(&mut self, command: Command<'_>) -> Result<CommandResponse<'_>, Error> {
+        self.call_in(None, command)
+    }
+
+    /// Like [`Self::call`]. With a cluster ID, the command fails with [`Error::OtherCluster`] in any other cluster.
+    pub(crate) fn call_in(
+        &mut self,
+        cluster_id: Option<u64>,
+        command: Command<'_>,
+    ) -> Result<CommandResponse<'_>, Error> {
         let kind = if command.is_read() { Kind::Read } else { Kind::Write };
-        let shared = self.renewer.upgrade().filter(|_| self.client.session() == 0);
+        let shared = self.renewer.upgrade().filter(|renewer| {
+            self.client.session() == 0 && (cluster_id.is_none() || cluster_id == renewer.cluster_id)
+        });
         self.send(command, |client, request| {
-            let mut call = || match &shared {
-                Some(renewer) => renewer.call(kind, request),
-                None => client.call(kind, request),
+            let mut call = || {
+                shared.as_ref().and_then(|renewer| renewer.call(kind, request)).or_else(|| {
+                    match cluster_id {
+                        Some(id) => call_in_cluster(client, id, kind, request),
+                        None => Some(client.call(kind, request)),
+                    }
+                })
             };
             match call() {
                 // The session expires while its client is idle. Nothing was executed.
-                Err(CallError::Refused(Reason::UnknownSession)) => call(),
+                Some(Err(CallError::Refused(Reason::UnknownSession))) => call(),
                 result => result,
             }
         })
@@ -177,10 +203,11 @@ impl Connection {
     fn send(
         &mut self,
         command: Command<'_>,
-        send: impl FnOnce(&mut Client, &[u8]) -> Result<Answer, CallError>,
+        send: impl FnOnce(&mut Client, &[u8]) -> Option<Result<Answer, CallError>>,
     ) -> Result<CommandResponse<'_>, Error> {
         command.encode(&mut self.request).map_err(Error::Invalid)?;
         let answer = send(&mut self.client, &self.request)
+            .ok_or(Error::OtherCluster)?
             .map_err(|error| Error::Call { error, is_read: command.is_read() })?;
         match CommandResponse::parse(&self.answer.insert(answer).body)? {
             CommandResponse::Failed(CommandFailure::Unsupported) => Err(Error::NeedsUpgrade),
@@ -204,7 +231,8 @@ impl Connection {
     ///
     /// As for [`Self::call`].
     pub fn read_stale(&mut self, txn: Txn<'_>) -> Result<TxnResponse<'_>, Error> {
-        self.send(Command::Txn(txn), Client::read_stale).and_then(as_txn)
+        self.send(Command::Txn(txn), |client, request| Some(client.read_stale(request)))
+            .and_then(as_txn)
     }
 
     /// Sends a command that returns a lease's status: a grant, a keep-alive or a TTL query.
@@ -213,10 +241,7 @@ impl Connection {
     ///
     /// As for [`Self::call`].
     pub fn lease(&mut self, command: Command<'_>) -> Result<LeaseStatus<'_>, Error> {
-        match self.call(command)? {
-            CommandResponse::Lease(status) => Ok(status),
-            _ => Err(Error::OtherService),
-        }
+        self.call(command).and_then(as_lease)
     }
 
     /// The log index at which the last answered command was executed, or 0.
@@ -231,9 +256,29 @@ impl Connection {
     }
 }
 
+/// Like [`Client::call_in`]. If the client's idle session is the one from an earlier cluster, a read replaces it.
+fn call_in_cluster(
+    client: &mut Client,
+    id: u64,
+    kind: Kind,
+    request: &[u8],
+) -> Option<Result<Answer, CallError>> {
+    client.call_in(id, kind, request).or_else(|| match client.call(Kind::Read, &[]) {
+        Err(CallError::Unknown | CallError::NotSent) => Some(Err(CallError::NotSent)),
+        _ => client.call_in(id, kind, request),
+    })
+}
+
 fn as_txn(response: CommandResponse<'_>) -> Result<TxnResponse<'_>, Error> {
     match response {
         CommandResponse::Txn(txn) => Ok(txn),
+        _ => Err(Error::OtherService),
+    }
+}
+
+pub(crate) fn as_lease(response: CommandResponse<'_>) -> Result<LeaseStatus<'_>, Error> {
+    match response {
+        CommandResponse::Lease(status) => Ok(status),
         _ => Err(Error::OtherService),
     }
 }

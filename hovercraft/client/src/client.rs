@@ -138,6 +138,45 @@ impl<Q: Queue> Client<Q> {
         self.call_with(|client| client.submit(kind, body, 0))
     }
 
+    /// Like [`Self::call`], for a request that is valid only in the cluster with this [ID](Self::cluster_id). Returns
+    /// `None`, and sends nothing, if another cluster has replaced that one.
+    pub fn call_in(
+        &mut self,
+        cluster_id: u64,
+        kind: Kind,
+        body: &[u8],
+    ) -> Option<Result<Answer, CallError>> {
+        self.follow_fork();
+        let submitted = self.submit_within(self.timeout, |client| {
+            client.submit_in(cluster_id, kind, body, 0).transpose()
+        });
+        Some(submitted.transpose()?.and_then(|number| self.await_reply(number)))
+    }
+
+    /// Like [`Self::submit`], with the condition of [`Self::call_in`].
+    pub fn submit_in(
+        &mut self,
+        cluster_id: u64,
+        kind: Kind,
+        body: &[u8],
+        tag: u64,
+    ) -> Option<Result<u64, SubmitError>> {
+        self.follow_fork();
+        let now = self.now();
+        if self.keep_alive.is_none() {
+            self.endpoint.prepare_session(now);
+        }
+        self.cluster_id()
+            .is_none_or(|id| id == cluster_id)
+            .then(|| self.submit_at(now, kind, body, tag))
+    }
+
+    /// The ID of the session's cluster, or `None` without a session. A restore or an empty restart changes it.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.endpoint.cluster_id()
+    }
+
     /// Submits a request with `submit`, and waits for its reply.
     fn call_with(
         &mut self,
@@ -145,6 +184,11 @@ impl<Q: Queue> Client<Q> {
     ) -> Result<Answer, CallError> {
         self.follow_fork();
         let number = self.submit_within(self.timeout, submit)?;
+        self.await_reply(number)
+    }
+
+    /// Waits for the reply to the request that was submitted last.
+    fn await_reply(&mut self, number: u64) -> Result<Answer, CallError> {
         if self.session_end().is_some() {
             self.ready.pop_back();
             return Err(keep_alive::ENDED);
@@ -390,11 +434,11 @@ impl<Q: Queue> Client<Q> {
     }
 
     /// Submits as soon as the window has space, which happens when other requests end or a new session opens.
-    fn submit_within(
+    fn submit_within<T>(
         &mut self,
         timeout: Duration,
-        submit: impl Fn(&mut Self) -> Result<u64, SubmitError>,
-    ) -> Result<u64, CallError> {
+        submit: impl Fn(&mut Self) -> Result<T, SubmitError>,
+    ) -> Result<T, CallError> {
         let until = self.queue.now() + timeout;
         loop {
             match submit(self) {

@@ -11,7 +11,7 @@ use stdio::eprintln;
 use super::LeaseCommand;
 use super::output::{done, print};
 use crate::answer::{Outcome, text, with_bytes};
-use crate::client::{Connection, Error};
+use crate::client::{Connection, Error, as_lease};
 
 pub(super) fn run(
     connection: &mut Connection,
@@ -79,9 +79,13 @@ fn keep_alive(
     let session_expiry = connection.session_expiry();
     // `None` until the first renewal.
     let mut interval: Option<Duration> = None;
+    let mut cluster_id = None;
     loop {
         let sent = Instant::now();
-        let status = match connection.lease(Command::LeaseKeepAlive { lease }) {
+        let status = match connection
+            .call_in(cluster_id, Command::LeaseKeepAlive { lease })
+            .and_then(as_lease)
+        {
             Err(Error::Call { error, .. }) if interval.is_some() && is_temporary(&error) => {
                 eprintln!("kvctl: {error}; still trying");
                 thread::sleep((interval.unwrap_or_default() / 10).saturating_sub(sent.elapsed()));
@@ -98,6 +102,7 @@ fn keep_alive(
         // A session that has expired cannot be opened again while the session table is full.
         let interval =
             interval.insert(Duration::from_millis(status.ttl_ms).min(session_expiry) / 3);
+        cluster_id = cluster_id.or_else(|| connection.client().cluster_id());
         thread::sleep(interval.saturating_sub(sent.elapsed()));
     }
 }

@@ -59,7 +59,8 @@ pub(super) fn failure(error: &Error) -> Outcome {
         Error::Call { .. } => "refused",
         Error::NeedsUpgrade => "needs_upgrade",
         Error::Compacted { .. } => "compacted",
-        Error::LeaseLost { .. } => "lease_lost",
+        Error::FutureRevision { .. } => "future_revision",
+        Error::LeaseLost { .. } | Error::OtherCluster => "lease_lost",
         Error::Failed(CommandFailure::LeaseNotFound) => "lease_not_found",
         Error::Failed(
             CommandFailure::Full | CommandFailure::TooManyLeases | CommandFailure::TooManyWaiters,

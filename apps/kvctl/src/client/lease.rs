@@ -1,13 +1,13 @@
 //! A lease that a thread keeps alive.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use kv::Command;
+use kv::{Command, CommandResponse};
 
 use super::lock::Claims;
 use super::renewer::{Renewer, Subscription};
-use super::{Connection, Error};
+use super::{Connection, Error, as_lease};
 
 /// A lease that is renewed after each third of its time to live, or more often.
 ///
@@ -25,6 +25,8 @@ pub struct Lease {
 #[derive(Debug)]
 pub(super) struct Validity {
     pub(super) id: u64,
+    /// The cluster that has granted it.
+    cluster_id: Option<u64>,
     pub(super) ttl: Duration,
     /// When the last confirmed renewal was sent. The store counts from a later time. `None` once the lease is lost.
     renewed: Mutex<Option<Instant>>,
@@ -46,6 +48,18 @@ impl Validity {
         Ok(self.ttl.saturating_sub(renewed.elapsed()))
     }
 
+    /// Sends a command that names the lease.
+    pub(super) fn call<'a>(
+        &self,
+        connection: &'a mut Connection,
+        command: Command<'_>,
+    ) -> Result<CommandResponse<'a>, Error> {
+        match connection.call_in(self.cluster_id, command) {
+            Err(Error::OtherCluster) => Err(self.lose()),
+            result => result,
+        }
+    }
+
     pub(super) fn lose(&self) -> Error {
         self.update(|_| None);
         Error::LeaseLost { lease: self.id }
@@ -59,11 +73,24 @@ impl Lease {
     ///
     /// [`Error::Connect`] if the session for the renewals cannot be opened, or as for [`Connection::call`].
     pub fn grant(connection: &mut Connection, ttl: Duration) -> Result<Self, Error> {
+        match Self::grant_once(connection, ttl) {
+            Err(Error::OtherCluster) => {
+                // The renewals of the earlier leases belong to the previous cluster.
+                connection.renewer = Weak::new();
+                Self::grant_once(connection, ttl)
+            }
+            result => result,
+        }
+    }
+
+    fn grant_once(connection: &mut Connection, ttl: Duration) -> Result<Self, Error> {
         let renewer = connection.renewer()?;
         let (sent, ttl_ms) = (Instant::now(), u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let id = connection.lease(Command::LeaseGrant { ttl_ms })?.id;
+        let cluster_id = renewer.cluster_id;
+        let id =
+            connection.call_in(cluster_id, Command::LeaseGrant { ttl_ms }).and_then(as_lease)?.id;
         let (ttl, renewed) = (Duration::from_millis(ttl_ms), Mutex::new(Some(sent)));
-        let validity = Arc::new(Validity { id, ttl, renewed });
+        let validity = Arc::new(Validity { id, cluster_id, ttl, renewed });
         let subscription = renewer.subscribe(&validity);
         Ok(Self {
             validity,
@@ -92,9 +119,9 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// As for [`Connection::call`]. The lease then expires by itself.
+    /// [`Error::LeaseLost`] in another cluster, or as for [`Connection::call`]. The lease then expires by itself.
     pub fn revoke(self, connection: &mut Connection) -> Result<(), Error> {
         self.validity.lose();
-        connection.call(Command::LeaseRevoke { lease: self.validity.id }).map(drop)
+        self.validity.call(connection, Command::LeaseRevoke { lease: self.validity.id }).map(drop)
     }
 }

@@ -131,7 +131,8 @@ impl Lock {
             return Ok(());
         }
         self.state = State::Unknown;
-        let result = connection.call(Command::Unlock { name: &self.name, lease: self.lease.id });
+        let result =
+            self.lease.call(connection, Command::Unlock { name: &self.name, lease: self.lease.id });
         if matches!(&result, Err(Error::Call { error, .. }) if error.may_have_been_executed()) {
             self.lease.lose();
         }
@@ -173,7 +174,9 @@ impl Lock {
     }
 
     fn request(&mut self, connection: &mut Connection) -> Result<(), Error> {
-        self.state = match connection.call(Command::Lock { name: &self.name, lease: self.lease.id })
+        self.state = match self
+            .lease
+            .call(connection, Command::Lock { name: &self.name, lease: self.lease.id })
         {
             Ok(CommandResponse::Lock { token, is_held: true }) => State::Held(token),
             Ok(CommandResponse::Lock { token, is_held: false }) => State::Waiting(token),

@@ -1,9 +1,13 @@
 //! Renews all leases of a connection, with one thread and one session.
 //!
 //! A connection without a session of its own sends its commands in this one too.
+//!
+//! A renewer serves one cluster ID. In another cluster it sends nothing, and its leases are lost.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
@@ -27,6 +31,9 @@ const CALL: u64 = 0;
 /// Dropping it ends the thread, and closes the session.
 #[derive(Debug)]
 pub(super) struct Renewer {
+    /// `None` in mode `unreplicated`.
+    pub(super) cluster_id: Option<u64>,
+    is_current: Arc<AtomicBool>,
     messages: Sender<Message>,
     /// The wrapper keeps a `Connection` unwind-safe.
     thread: AssertUnwindSafe<Option<JoinHandle<()>>>,
@@ -48,14 +55,17 @@ struct Call {
     /// `None` once it is submitted.
     request: Option<Vec<u8>>,
     started: Instant,
-    result: Sender<Result<Answer, CallError>>,
+    result: Sender<Option<Result<Answer, CallError>>>,
 }
 
 impl Renewer {
     /// Opens the session now, because the cluster may have no room for it when the first renewal is due.
     pub(super) fn start(connection: &Connection) -> Result<Self, Error> {
         let client = Client::connect(&connection.cluster, &connection.options)?;
+        let (cluster_id, is_current) = (client.cluster_id(), Arc::new(AtomicBool::new(true)));
         let schedule = Schedule {
+            cluster_id,
+            is_current: Arc::clone(&is_current),
             session_expiry: connection.session_expiry(),
             request_timeout: connection.options.request_timeout,
             call: None,
@@ -67,7 +77,12 @@ impl Renewer {
             .name("keep-alive".to_owned())
             .spawn(move || schedule.run(client, &receiver))
             .map_err(Error::Thread)?;
-        Ok(Self { messages, thread: AssertUnwindSafe(Some(thread)) })
+        Ok(Self { cluster_id, is_current, messages, thread: AssertUnwindSafe(Some(thread)) })
+    }
+
+    /// Whether it has met no other cluster.
+    pub(super) fn is_current(&self) -> bool {
+        self.is_current.load(Relaxed)
     }
 
     pub(super) fn subscribe(&self, lease: &Arc<Validity>) -> Arc<Subscription> {
@@ -78,12 +93,12 @@ impl Renewer {
         subscription
     }
 
-    /// Like [`Client::call`]. The renewals continue meanwhile.
-    pub(super) fn call(&self, kind: Kind, request: &[u8]) -> Result<Answer, CallError> {
+    /// Like [`Client::call_in`]. The renewals continue meanwhile.
+    pub(super) fn call(&self, kind: Kind, request: &[u8]) -> Option<Result<Answer, CallError>> {
         let (result, receiver) = mpsc::channel();
         let call = Call { kind, request: Some(request.to_vec()), started: Instant::now(), result };
-        self.messages.send(Message::Call(call)).map_err(|_| CallError::NotSent)?;
-        receiver.recv().unwrap_or(Err(CallError::Unknown))
+        self.messages.send(Message::Call(call)).ok()?;
+        receiver.recv().unwrap_or(Some(Err(CallError::Unknown)))
     }
 }
 
@@ -96,6 +111,8 @@ impl Drop for Renewer {
 }
 
 struct Schedule {
+    cluster_id: Option<u64>,
+    is_current: Arc<AtomicBool>,
     session_expiry: Duration,
     request_timeout: Duration,
     call: Option<Call>,
@@ -120,12 +137,24 @@ impl Schedule {
                     }
                 }
             }
+            if client.cluster_id().is_some_and(|id| Some(id) != self.cluster_id) {
+                self.abandon();
+            }
             self.submit_call(&mut client);
             self.submit_due(&mut client, &mut request);
             if self.idle_time().is_zero() {
                 client.poll(POLL).for_each(|completion| self.complete(completion));
             }
         }
+    }
+
+    /// Ends everything that is not yet sent, because another cluster may have given the same IDs to other clients.
+    fn abandon(&mut self) {
+        self.is_current.store(false, Relaxed);
+        for lease in core::mem::take(&mut self.due).values().filter_map(Weak::upgrade) {
+            lease.0.lose();
+        }
+        let _ = self.call.take_if(|call| call.request.is_some()).map(|call| call.result.send(None));
     }
 
     /// How long the client needs no attention.
@@ -155,7 +184,7 @@ impl Schedule {
             let is_wanted = entry.get().upgrade().is_some_and(|it| it.0.remaining().is_ok());
             if !is_wanted || (Command::LeaseKeepAlive { lease }).encode(request).is_err() {
                 entry.remove();
-            } else if client.submit(Kind::Write, request, lease).is_ok() {
+            } else if submit(client, self.cluster_id, Kind::Write, request, lease).is_ok() {
                 self.in_flight.insert(lease, (now, entry.remove()));
             } else {
                 return;
@@ -166,7 +195,7 @@ impl Schedule {
     fn submit_call(&mut self, client: &mut Client) {
         let Some(call) = &mut self.call else { return };
         let Some(request) = &call.request else { return };
-        match client.submit(call.kind, request, CALL) {
+        match submit(client, self.cluster_id, call.kind, request, CALL) {
             Ok(_) => call.request = None,
             Err(SubmitError::Full) if call.started.elapsed() < self.request_timeout => {}
             Err(SubmitError::Full) => self.finish_call(Err(CallError::NotSent)),
@@ -176,7 +205,7 @@ impl Schedule {
 
     fn finish_call(&mut self, result: Result<Answer, CallError>) {
         // The caller waits, so this cannot fail.
-        let _ = self.call.take().map(|call| call.result.send(result));
+        let _ = self.call.take().map(|call| call.result.send(Some(result)));
     }
 
     fn complete(&mut self, completion: Completion) {
@@ -193,4 +222,15 @@ impl Schedule {
         }
         self.plan(subscription);
     }
+}
+
+/// In another cluster, the request waits for [`Schedule::abandon`]. A client without sessions meets no cluster ID.
+fn submit(
+    client: &mut Client,
+    cluster_id: Option<u64>,
+    kind: Kind,
+    body: &[u8],
+    tag: u64,
+) -> Result<u64, SubmitError> {
+    client.submit_in(cluster_id.unwrap_or(0), kind, body, tag).unwrap_or(Err(SubmitError::Full))
 }

@@ -22,7 +22,7 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// [`Error::Listen`], or as for [`Connection::call`].
+    /// [`Error::FutureRevision`], [`Error::Listen`], or as for [`Connection::call`].
     pub fn key(
         connection: &mut Connection,
         key: &[u8],
@@ -56,6 +56,10 @@ impl Watch {
         // This read also rejects version 0 and other services, on which the listener would wait forever.
         let current = connection.txn(Txn::new(&[], &[], &[]))?.revision;
         let revision = from_revision.map_or(current, |from| from.saturating_sub(1));
+        // Mode `unreplicated` has no log, and reports the index 0.
+        if connection.index() > 0 && revision > connection.index() {
+            return Err(Error::FutureRevision { revision: revision + 1 });
+        }
         let listen = listen.start(Start::AfterIndex(revision));
         let listener = Listener::connect(
             &connection.cluster,
