@@ -20,7 +20,8 @@
 //!   from a node whose cluster has its ID, it takes part in no bootstrap, its own or another node's.
 //! - B4. An incarnation adopts at most one cluster, and reports no list afterwards.
 //! - B5. The members of a bootstrap start from the same state. Each report carries the state's hash, and a different
-//!   hash is no agreement. The hash is part of the cluster ID.
+//!   hash is no agreement. The hash is part of the cluster ID. It changes only when a node gives up renumbering, so
+//!   like the list it never returns to an earlier value.
 //!
 //! B2 to B4 make bootstraps mutually exclusive. Suppose that incarnation a bootstraps with list A, incarnation b with
 //! list B, b is in A, and a is in B. Then b reported A before it adopted B, so no entry of A is newer than that of B.
@@ -194,9 +195,10 @@ impl Birth {
         }
     }
 
-    /// Sets the hash of the state from which to bootstrap, instead of an empty one. Call it before any other method.
+    /// Sets the hash of the state from which to bootstrap, instead of an empty one. Call it before discovery ends.
     pub fn begin_with(&mut self, origin: u64) {
-        self.origin = origin;
+        (self.origin, self.other_origin) = (origin, None);
+        self.agreed.fill(None);
     }
 
     /// Records that an earlier run of this incarnation belonged to a cluster (HC11d). Call it before any other method.

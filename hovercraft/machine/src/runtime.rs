@@ -345,6 +345,9 @@ impl<M: Machine> Service for Runtime<M> {
                 }
             }
             Event::Skipped { is_request } => self.skip(context, is_request),
+            Event::Renumbered { backup } if self.env.version > 0 => {
+                self.env.streams.skip_indexes(backup, context.index);
+            }
             _ if !self.tracks_clients() => {} // R2
             Event::Caller { cluster, caller } => {
                 if Bug::ReadFiresTimers.is_planted() {

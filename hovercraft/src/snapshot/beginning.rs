@@ -6,15 +6,22 @@
 //! Sessions, request IDs and stored replies are discarded, because they belong to the old cluster's clients. As after
 //! any snapshot, the log does not start at the beginning. A node that joins later without the same initial state gets a
 //! snapshot, and never replays this log on an empty service.
+//!
+//! A *renumbered* cluster skips the indexes that earlier clusters may have used after the backup. Its first index follows
+//! from the founders' incarnations, on which the bootstrap agrees. Its initial state has another hash, so no cluster has
+//! founders that disagree about renumbering.
 
-use r2p2::service::{Service, Snapshot};
+use r2p2::service::events::Event;
+use r2p2::service::{Context, Service, Snapshot};
 use raft_core::SnapshotPoint;
 use raft_core::entry::Configuration;
-use raft_core::ids::{LogIndex, Term};
+use raft_core::ids::{LogIndex, Member, Term};
 
 use super::reader::Reader;
 use super::{ApplicationPart, SnapshotError, SnapshotHead};
+use crate::access::AccessList;
 use crate::application::kept::KeptReplies;
+use crate::birth::cluster_id_of;
 use crate::wire::GroupConfig;
 
 /// A cluster's initial state, and its position in the previous cluster's log.
@@ -24,6 +31,11 @@ pub struct Beginning {
     pub(crate) hash: u64,
     pub(crate) head: SnapshotHead,
     pub(crate) state: ApplicationPart,
+    settings: String,
+    restricts_clients: bool,
+    renumber: Option<fn(LogIndex, &[Member]) -> LogIndex>,
+    /// [`ApplicationPart::notify`] for the type of the service.
+    notify: fn(&ApplicationPart, &Context, Event<'_>),
 }
 
 impl Beginning {
@@ -51,8 +63,20 @@ impl Beginning {
         if !whole {
             return Err(SnapshotError::Hash);
         }
-        let state = ApplicationPart::new(KeptReplies::default(), service);
-        Ok(Self { hash: hash.max(1), head, state })
+        let restricts_clients = table.access.is_some_and(|it| !AccessList::is_sealed_open(&it));
+        Ok(Self { restricts_clients, ..Self::new(service, hash, head) })
+    }
+
+    fn new<S: Service + Send + 'static>(service: S, hash: u64, head: SnapshotHead) -> Self {
+        Self {
+            hash: hash.max(1),
+            head,
+            settings: service.machine_info().map_or("", |it| it.settings()).to_owned(),
+            state: ApplicationPart::new(KeptReplies::default(), service),
+            restricts_clients: false,
+            renumber: None,
+            notify: ApplicationPart::notify::<S>,
+        }
     }
 
     /// An initial state that the service imported from a file in its own format. `hash` is that file's hash. The state
@@ -64,12 +88,48 @@ impl Beginning {
             Configuration { epoch: LogIndex::ZERO, voters, outgoing, learners, data };
         let (index, term) = (LogIndex::from_wire(1), Term::from_wire(1));
         let point = SnapshotPoint { known_in: term, index, term, configuration };
-        let head = SnapshotHead { cluster_id: 0, point, stamp_us: 0, panicked: None };
-        Self {
-            hash: hash.max(1),
-            head,
-            state: ApplicationPart::new(KeptReplies::default(), service),
+        Self::new(service, hash, SnapshotHead { cluster_id: 0, point, stamp_us: 0, panicked: None })
+    }
+
+    /// Lets the log continue after the index that `renumber` derives from the snapshot's index and the founders. All
+    /// founders need the same function. If one of them has none, the log continues after the snapshot's index.
+    #[must_use]
+    pub fn renumbered(self, renumber: fn(LogIndex, &[Member]) -> LogIndex) -> Self {
+        Self { renumber: Some(renumber), ..self }
+    }
+
+    /// The hash that this node reports first. It differs from [`Self::hash`] after [`Self::renumbered`].
+    #[must_use]
+    pub fn proposed_hash(&self) -> u64 {
+        if self.renumber.is_some() { (!self.hash).max(1) } else { self.hash }
+    }
+
+    /// Makes this the initial state of the cluster with this ID and hash. Returns whether that is possible.
+    pub(crate) fn adapt_to(&mut self, cluster_id: u64, hash: u64, voters: &[Member]) -> bool {
+        let Some(renumber) = self.renumber.filter(|_| hash == self.proposed_hash()) else {
+            return hash == self.hash;
+        };
+        // A node that joins after a change of voters does not know the founders, and fetches a snapshot.
+        if cluster_id_of(voters, hash) != cluster_id {
+            return false;
         }
+        let index = renumber(self.head.point.index, voters);
+        let backup = core::mem::replace(&mut self.head.point.index, index).to_wire();
+        let context = Context { index: index.to_wire(), log_time_us: self.head.stamp_us };
+        (self.notify)(&self.state, &context, Event::Renumbered { backup });
+        true
+    }
+
+    /// The service's settings in the snapshot.
+    #[must_use]
+    pub fn settings(&self) -> &str {
+        &self.settings
+    }
+
+    /// Whether the snapshot's cluster had an access list. The new cluster does not inherit it.
+    #[must_use]
+    pub fn restricts_clients(&self) -> bool {
+        self.restricts_clients
     }
 
     /// Hash of the whole snapshot, on which the members of a bootstrap must agree.
@@ -78,7 +138,7 @@ impl Beginning {
         self.hash
     }
 
-    /// Where the log of the new cluster begins.
+    /// The snapshot's position in its own cluster's log.
     #[must_use]
     pub fn head(&self) -> &SnapshotHead {
         &self.head

@@ -4,7 +4,8 @@ use core::any::Any;
 use core::fmt;
 use std::sync::{Arc, Mutex};
 
-use r2p2::service::{Service, Snapshot};
+use r2p2::service::events::Event;
+use r2p2::service::{Context, Service, Snapshot};
 
 use super::reader::Reader;
 use super::{SnapshotError, SnapshotHead};
@@ -50,6 +51,16 @@ impl From<Built> for Unwanted {
 impl ApplicationPart {
     pub(crate) fn new<S: Send + 'static>(kept: KeptReplies, service: S) -> Self {
         Self(Arc::new(Mutex::new(Some(Box::new((kept, service))))))
+    }
+
+    /// Passes an event to the service, if it has this type and was not taken.
+    pub(super) fn notify<S: Service + 'static>(&self, context: &Context, event: Event<'_>) {
+        if let Ok(mut parts) = self.0.lock()
+            && let Some((_, service)) =
+                parts.as_mut().and_then(|it| it.downcast_mut::<(KeptReplies, S)>())
+        {
+            service.handle_event(context, event);
+        }
     }
 
     /// The parts; `None` when they were taken, or are another service's.

@@ -83,7 +83,7 @@ impl Feed {
             Some(stream) if !stream.options.admits(self.key) => {
                 return end(End::Forbidden, "the stream is only for another client key", out);
             }
-            Some(stream) if generation == 0 => self.resolve(stream, out),
+            Some(stream) if generation == 0 => self.resolve(mirror, stream, out),
             // Otherwise this node has not applied the opening yet.
             None if (1..=mirror.streams.totals.opened).contains(&generation) => {
                 return end(End::Closed, "", out);
@@ -131,21 +131,13 @@ impl Feed {
     }
 
     /// Finds the first position.
-    fn resolve(&mut self, stream: &Stream, out: &mut Vec<u8>) {
-        let (mut low, mut high) = (stream.retained.first, stream.retained.next);
+    fn resolve(&mut self, mirror: &Mirror, stream: &Stream, out: &mut Vec<u8>) {
+        let before = |first| Position { generation: stream.generation, number: first - 1 };
         let Start::AfterIndex(index) = self.listen.start else {
-            return self.position = Position { generation: stream.generation, number: low - 1 };
+            return self.position = before(stream.retained.first);
         };
-        while low < high {
-            let middle = low.midpoint(high);
-            if stream.get(middle).is_some_and(|event| event.index <= index) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        self.position = Position { generation: stream.generation, number: low - 1 };
-        if stream.retained.dropped_index > index {
+        self.position = before(stream.first_after(index));
+        if stream.retained.dropped_index > index || mirror.streams.is_skipped(index) {
             Record::Gap(self.position, None).write(out);
         }
     }

@@ -17,6 +17,7 @@ pub mod frame;
 mod journal;
 mod listen;
 mod segments;
+mod skipped;
 mod snapshot;
 mod streams;
 mod subscription;

@@ -115,6 +115,20 @@ impl Stream {
         self.events.get(number).filter(|_| number >= self.retained.first)
     }
 
+    /// The number of the first retained event after this log index, or else that of the next event.
+    pub(crate) fn first_after(&self, index: u64) -> u64 {
+        let (mut low, mut high) = (self.retained.first, self.retained.next);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.get(middle).is_some_and(|event| event.index <= index) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low
+    }
+
     /// The log index of the last event, retained or not, or 0.
     pub(crate) fn last_index(&self) -> u64 {
         self.get(self.retained.next - 1).map_or(self.retained.dropped_index, |event| event.index)

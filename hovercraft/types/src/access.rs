@@ -32,8 +32,11 @@ pub const ADDRESSES_MAX: usize = 32;
 /// The maximum length of a key's name, in bytes.
 const NAME_MAX: usize = 63;
 
+/// The length of a sealed list without keys and addresses, in bytes.
+const SEALED_MIN: usize = 35;
+
 /// The maximum length of a sealed list, in bytes.
-pub const SEALED_MAX: usize = 35 + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
+pub const SEALED_MAX: usize = SEALED_MIN + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
 
 const VERSION: u8 = 1;
 
@@ -181,6 +184,12 @@ impl AccessList {
         out
     }
 
+    /// Whether a sealed list [is open](Self::is_open). This needs no key.
+    #[must_use]
+    pub fn is_sealed_open(sealed: &[u8]) -> bool {
+        sealed.len() == SEALED_MIN
+    }
+
     /// Decodes a sealed list. Returns `None` if the bytes are malformed or were not sealed with this key.
     #[must_use]
     pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
@@ -247,6 +256,8 @@ mod tests {
                 .any(|bytes| list.keys().iter().any(|one| one.key.secret() == bytes))
         );
         assert_eq!(AccessList::unseal(&sealed, &under), Some(list));
+        assert!(!AccessList::is_sealed_open(&sealed));
+        assert!(AccessList::is_sealed_open(&AccessList::default().seal(&under, 1)));
         assert_eq!(AccessList::unseal(&sealed, &MacKey::derive(&[2; 32])), None);
         assert_eq!(
             AccessList::new((0..=64).map(key).collect(), Vec::new()),

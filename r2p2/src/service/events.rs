@@ -60,6 +60,12 @@ pub enum Event<'a> {
         /// Whether this replaces the entry's request. Otherwise it precedes another event.
         is_request: bool,
     },
+    /// A restored cluster continues after this index, which is far above that of its backup. Only the service `kv` is
+    /// renumbered.
+    Renumbered {
+        /// The last index in the backup.
+        backup: u64,
+    },
 }
 
 /// The client that sent a request.

@@ -40,15 +40,28 @@ impl Replica {
     /// Sets the initial state for a cluster that this node bootstraps. Call this before any other input. The node
     /// starts empty without this call, or if it joins a cluster with another initial state.
     pub fn begin_with(&mut self, origin: Beginning) {
-        self.membership.set_origin(origin.hash);
+        self.membership.set_origin(origin.proposed_hash());
         self.catch_up.origin = Some(Box::new(origin));
+    }
+
+    /// Gives up renumbering if another founder has the same file and does not renumber (HC14). Call it after the outputs
+    /// of discovery are drained.
+    pub(in crate::replica) fn follow_other_origin(&mut self) {
+        if let Some(origin) = &self.catch_up.origin
+            && self.membership.bootstrap().other_origin().is_some_and(|it| it.1 == origin.hash)
+        {
+            self.membership.set_origin(origin.hash);
+        }
     }
 
     /// Installs the cluster's initial state, if this node has it. The cluster must be known, and the log must be empty.
     pub(in crate::replica) fn begin_behind_origin(&mut self, now: Instant) {
-        let Some(origin) = self.catch_up.origin.take() else { return };
-        let Beginning { hash, head, state } = *origin;
-        if hash != self.membership.bootstrap().origin() {
+        let Some(mut origin) = self.catch_up.origin.take() else { return };
+        let (cluster_id, hash) =
+            (self.membership.cluster_id(), self.membership.bootstrap().origin());
+        let is_usable = origin.adapt_to(cluster_id, hash, &self.core.configuration().voters);
+        let Beginning { head, state, .. } = *origin;
+        if !is_usable {
             return self.catch_up.unwanted.push(Unwanted { _table: None, _state: Some(state) });
         }
         let core = &mut self.core;
@@ -57,12 +70,7 @@ impl Replica {
         let installed = core.install(now, &point);
         assert_eq!(installed, Ok(Installed::Replaced), "an empty log ends before any snapshot");
         self.dispatch.begin_table_at(stamp_us);
-        let head = SnapshotHead {
-            cluster_id: self.membership.cluster_id(),
-            point,
-            stamp_us,
-            panicked: None,
-        };
+        let head = SnapshotHead { cluster_id, point, stamp_us, panicked: None };
         self.go_on_behind(now, &head, state);
         self.drain_core(now, now);
     }

@@ -174,6 +174,7 @@ impl Replica {
         let configuration = report.configuration.filter(|_| !sealed);
         self.membership.bootstrap.on_report(now, head, &Report { configuration, ..*report });
         self.drain_bootstrap(now, None);
+        self.follow_other_origin();
     }
 
     /// Performs the outputs of cluster discovery. `asked_from` is the source address of the current query.
