@@ -44,7 +44,8 @@ const LEASE_BYTES: u64 = 1 << 20;
 /// The store as a [`Machine`]. Run it in a [`Runtime`].
 ///
 /// Version 0 has the replies and snapshots of [`Kv`](crate::Kv). Version 1 gives the same replies to every
-/// [`Request`](crate::Request), and adds [`Command`]s and event streams.
+/// [`Request`](crate::Request), and adds [`Command`]s and event streams. Version 2 fails a transaction that writes if
+/// one of its prefix reads does not fit in the reply.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Store {
     keys: Map<Record>,
@@ -183,7 +184,7 @@ impl Writer<'_> {
 impl Machine for Store {
     type Settings = ();
 
-    const VERSIONS: RangeInclusive<u16> = 0..=1;
+    const VERSIONS: RangeInclusive<u16> = 0..=2;
     const TRACKS_CLIENTS_FROM: Option<u16> = None;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
@@ -265,13 +266,14 @@ fn write_numbers<const N: usize>(reply: &mut Reply<'_>, numbers: [u64; N]) {
 const PAGE_HEADER_LEN: usize = 5;
 
 /// Writes a page: whether more items follow, a count, and as many items as `limit` allows and as fit in `room` bytes.
+/// Returns whether it has left out an item for lack of room.
 fn write_page<I: Iterator>(
     reply: &mut Reply<'_>,
     (limit, mut room): (u32, usize),
     items: impl Fn() -> I,
     len: impl Fn(&I::Item) -> usize,
     write: impl Fn(&mut Reply<'_>, I::Item),
-) -> Result<(), CommandFailure> {
+) -> Result<bool, CommandFailure> {
     let (mut count, mut more) = (0, false);
     for item in items() {
         more = count == limit || len(&item) > room;
@@ -287,5 +289,5 @@ fn write_page<I: Iterator>(
     reply.write(&[more.into()]);
     reply.write(&count.to_be_bytes());
     (0..count).zip(items()).for_each(|(_, item)| write(reply, item));
-    Ok(())
+    Ok(more && count < limit)
 }

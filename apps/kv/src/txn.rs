@@ -112,6 +112,7 @@ pub enum Op<'a> {
         key: &'a [u8],
     },
     /// Reads the keys that start with `prefix`, in order, as far as they fit in the reply. Yields `Range`.
+    /// From version 2 on, a list with a write fails with `ReplyTooLong` if they do not fit.
     GetPrefix {
         /// The prefix. An empty one matches all keys.
         prefix: &'a [u8],

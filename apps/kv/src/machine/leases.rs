@@ -89,6 +89,7 @@ impl View<'_> {
                 reply.write(key);
             },
         )
+        .map(drop)
     }
 
     pub(super) fn list_leases(
@@ -110,6 +111,7 @@ impl View<'_> {
             |_| NUMBER_LEN,
             |reply, id| write_numbers(reply, [id]),
         )
+        .map(drop)
     }
 }
 

@@ -133,6 +133,22 @@ fn a_prefix_read_stops_at_the_reply_limit() {
 }
 
 #[test]
+fn only_version_1_deletes_keys_that_its_reply_lacks() {
+    let get = Op::GetPrefix { prefix: b"", from: b"", limit: 9, keys_only: false };
+    let drain = encoded(Command::Txn(Txn::new(&[], &[get, Op::DeletePrefix { prefix: b"" }], &[])));
+    for (version, limit, left) in [(1, 92, 0), (2, 92, 2), (2, 93, 0)] {
+        let mut store = with_two_leases();
+        store.handle_event(
+            &Context { index: 30, log_time_us: 0 },
+            Event::Configure { version, settings: None },
+        );
+        let reply =
+            describe(CommandResponse::parse(&execute(&mut store, 31, &drain, limit)).unwrap());
+        assert_eq!((store.machine().len(), reply == "Failed(ReplyTooLong)"), (left, left > 0));
+    }
+}
+
+#[test]
 fn the_longest_key_name_and_value_work_with_a_lease() {
     let mut harness =
         hovercraft_machine::harness::Harness::new(|| Store::default().at_version_1(), 1);

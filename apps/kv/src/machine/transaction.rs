@@ -20,6 +20,9 @@ const EMPTY_REPLY_LEN: usize = 14;
 /// Bytes per entry in addition to its key and value.
 const ENTRY_OVERHEAD: usize = PAIR_OVERHEAD + 24;
 
+/// The first version in which a branch that writes fails instead of truncating a prefix read.
+const WHOLE_READS_FROM: u16 = 2;
+
 /// The branch that the compares have selected.
 #[derive(Clone, Copy)]
 struct Branch<'a> {
@@ -52,7 +55,7 @@ impl View<'_> {
     ) -> Result<(), CommandFailure> {
         let branch = self.select(txn);
         let mut room = branch.begin(reply)?;
-        branch.ops.iter().try_for_each(|op| self.read_op(op, &mut room, reply))?;
+        branch.ops.iter().try_for_each(|op| self.read_op(op, &mut room, reply).map(drop))?;
         write_numbers(reply, [self.store.revision]);
         Ok(())
     }
@@ -84,13 +87,13 @@ impl View<'_> {
         }
     }
 
-    /// Writes the result of a read, and subtracts its entries from `room`.
+    /// Writes the result of a read, and subtracts its entries from `room`. Returns whether it is truncated.
     fn read_op(
         self,
         op: Op<'_>,
         room: &mut usize,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandFailure> {
+    ) -> Result<bool, CommandFailure> {
         let keys_only = matches!(op, Op::GetPrefix { keys_only: true, .. });
         let len = |&(key, record): &(&[u8], &Record)| {
             ENTRY_OVERHEAD + key.len() + if keys_only { 0 } else { record.value.len() }
@@ -119,12 +122,13 @@ impl View<'_> {
                 };
                 reply.write(&[result::RANGE]);
                 let start = reply.len() + PAGE_HEADER_LEN;
-                write_page(reply, (limit, *room), entries, len, write)?;
+                let is_truncated = write_page(reply, (limit, *room), entries, len, write)?;
                 *room -= reply.len() - start;
+                return Ok(is_truncated);
             }
             _ => return Err(CommandFailure::Malformed),
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Checks the leases. Returns whether the branch might still fail after a change.
@@ -171,7 +175,13 @@ impl Writer<'_> {
         for op in branch.ops {
             match op {
                 Op::Get { .. } | Op::GetPrefix { .. } => {
-                    self.view().read_op(op, &mut room, reply)?
+                    // The client cannot read the rest later, because the writes may change it.
+                    if self.view().read_op(op, &mut room, reply)?
+                        && self.env.version() >= WHOLE_READS_FROM
+                        && !branch.ops.iter().all(|op| op.is_read())
+                    {
+                        return Err(CommandFailure::ReplyTooLong);
+                    }
                 }
                 Op::Put { key, value, lease } => {
                     self.change(key, Change::Set(value), Some(lease))

@@ -119,6 +119,9 @@ pub(super) fn txn(connection: &mut Connection, script: &Script) -> Result<Outcom
         .map(|branch| branch.iter().map(Statement::op).collect::<Vec<_>>());
     let response = connection.txn(Txn::new(&compares, &then, &otherwise))?;
     let (title, ops) = if response.succeeded { ("SUCCESS", then) } else { ("FAILURE", otherwise) };
+    let lacks_keys =
+        response.results.iter().zip(&ops).any(|(result, &op)| is_truncated(result, op));
+    let has_written = !ops.iter().all(Op::is_read);
     let mut lines = vec![title.to_owned()];
     let results =
         response.results.iter().zip(ops).map(|(result, op)| add_result(result, op, &mut lines));
@@ -127,23 +130,32 @@ pub(super) fn txn(connection: &mut Connection, script: &Script) -> Result<Outcom
         &lines,
         json!({"succeeded": response.succeeded, "results": results, "revision": response.revision}),
     );
-    if !response.succeeded {
-        outcome.status = Status::No;
-        (outcome.json["ok"], outcome.json["error"]) = (json!(false), json!("conflict"));
-        outcome.json["message"] = json!("a compare does not hold");
-    }
+    let (error, message) = match (lacks_keys, response.succeeded) {
+        (true, _) => ("truncated", if has_written { TRUNCATED_WRITE } else { TRUNCATED_READ }),
+        (false, false) => ("conflict", "a compare does not hold"),
+        (false, true) => return Ok(outcome),
+    };
+    (outcome.status, outcome.error) = (Status::No, lacks_keys.then(|| message.to_owned()));
+    (outcome.json["ok"], outcome.json["error"]) = (json!(false), json!(error));
+    outcome.json["message"] = json!(message);
     Ok(outcome)
+}
+
+const TRUNCATED_READ: &str =
+    "the reply is full, so a prefix read lacks keys. Use `kvctl get --prefix`";
+const TRUNCATED_WRITE: &str = "the reply is full, so a prefix read lacks keys. The writes were applied. After \
+    `hovercraft-ctl upgrade`, the store refuses such a transaction";
+
+/// Whether a prefix read has ended before its limit, for lack of room in the reply.
+fn is_truncated(result: OpResult<'_>, op: Op<'_>) -> bool {
+    matches!((result, op), (OpResult::Range { entries, more: true }, Op::GetPrefix { limit, .. })
+        if entries.len() < limit as usize)
 }
 
 fn add_result(result: OpResult<'_>, op: Op<'_>, lines: &mut Vec<String>) -> Value {
     lines.push(String::new());
     match (result, op) {
-        (OpResult::Range { entries, more }, Op::GetPrefix { keys_only, limit, .. }) => {
-            if more && limit == u32::MAX {
-                eprintln!(
-                    "kvctl: the reply is full, so a prefix read lacks keys. Use `kvctl get --prefix`"
-                );
-            }
+        (OpResult::Range { entries, more }, Op::GetPrefix { keys_only, .. }) => {
             let pairs: Vec<_> = entries.iter().map(|it| add_entry(it, keys_only, lines)).collect();
             json!({"pairs": pairs, "more": more})
         }

@@ -106,3 +106,21 @@ fn errors_name_their_remedy() {
         .unwrap();
     assert!(store.says("put k v").error.contains("group test runs the service redis"));
 }
+
+#[test]
+fn a_truncated_transaction_is_no_success() {
+    let store = upgraded(Mode::Raft);
+    for key in 0..9 {
+        assert!(fed(&store, &format!("put q/{key}"), &[b'v'; 200_000]).status.success());
+    }
+    for (script, status, error) in [
+        ("\nget q/ --prefix --limit 2", 0, r#""ok":true"#),
+        ("\nget q/ --prefix --limit 9", 1, "Use `kvctl get --prefix`"),
+        ("\nget q/ --prefix\ndel q/ --prefix", 1, "reply_too_long"),
+        ("\ndel q/ --prefix", 0, r#""deleted":9"#),
+    ] {
+        let output = fed(&store, "txn -w json", script.as_bytes());
+        assert_eq!(output.status.code(), Some(status), "{script}");
+        assert!(String::from_utf8(output.stdout).unwrap().contains(error), "{script}");
+    }
+}

@@ -17,12 +17,13 @@
 //!   operations of all clients, unless an audit shows others.
 //! - V3. Anything else is "undecided", with the reasons.
 
-use r2p2::service::Service;
+use r2p2::service::{Service, SnapshotBytes};
 
 use crate::audits::Audits;
 use crate::black_box;
 use crate::describe;
 use crate::history::{Operation, OperationOutcome};
+use crate::machine;
 use crate::placing::{Place, Placement, Placing, Role};
 use crate::reads;
 use crate::replay::{Compared, Replay};
@@ -92,9 +93,50 @@ pub fn check(
     states: &[NodeState],
     options: &Options,
 ) -> Verdict {
+    let options =
+        &Options { begin: machine::renumber(audits, service, options), ..options.clone() };
+    let upgrades = machine::possible_upgrades(audits, options);
+    let mut initial = Vec::new();
+    if upgrades.len() > 1 {
+        let (mut snapshot, mut piece) = (service.snapshot(), [0; 4_096]);
+        while let len @ 1.. = snapshot.read(&mut piece) {
+            initial.extend_from_slice(&piece[..len]);
+        }
+    }
+    let first = check_with(history, audits, service, states, options, upgrades[0]);
+    if first.violations_found.is_empty() || upgrades.len() == 1 {
+        return first;
+    }
+    let mut again = |upgraded_at| {
+        service.restore(&mut SnapshotBytes::new(initial.clone())).ok()?;
+        Some(check_with(history, audits, service, states, options, upgraded_at))
+    };
+    let violations = |verdict: &Verdict| verdict.violations_found.values().sum::<u64>();
+    let mut best = (violations(&first), upgrades[0]);
+    for &upgraded_at in &upgrades[1..] {
+        match again(upgraded_at) {
+            Some(verdict) if violations(&verdict) > 0 => {
+                best = best.min((violations(&verdict), upgraded_at))
+            }
+            verdict => return verdict.unwrap_or(first),
+        }
+    }
+    // A later check continues from the state that belongs to the verdict.
+    again(best.1).unwrap_or(first)
+}
+
+/// Checks under the assumption that configurations before the index `upgraded_at` set version 1.
+fn check_with(
+    history: &[Operation],
+    audits: &Audits,
+    service: &mut dyn Service,
+    states: &[NodeState],
+    options: &Options,
+    upgraded_at: u64,
+) -> Verdict {
     let mut findings = Findings::new(history, describe::texts(options.known));
     let (placement, compared) = if options.log {
-        exactly(audits, service, states, options, &mut findings)
+        exactly(audits, service, states, options, upgraded_at, &mut findings)
     } else {
         (Placement::default(), Compared::default())
     };
@@ -158,6 +200,7 @@ fn exactly<'a>(
     service: &mut dyn Service,
     states: &[NodeState],
     options: &Options,
+    upgraded_at: u64,
     findings: &mut Findings<'a>,
 ) -> (Placement, Compared) {
     let history = findings.history;
@@ -167,7 +210,7 @@ fn exactly<'a>(
     let named = named.map(|operation| operation.index).max();
     let last = audits.last().max(applied.unwrap_or(0)).max(named.unwrap_or(0)).max(options.begin);
     let mut placement = Placing::new(audits, findings).run(last, applied, options);
-    let replay = Replay::new(audits, service, options, findings);
+    let replay = Replay::new(audits, service, options, upgraded_at, findings);
     let mut compared = replay.run(&placement, states);
     reads::settle(&mut placement, &mut compared, findings);
     check_real_time(&placement.places, findings);

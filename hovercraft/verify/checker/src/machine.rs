@@ -1,7 +1,7 @@
 //! Replays the entries that the leader appends for a state machine: ticks and configurations (design HC23).
 //!
 //! The audit says where they are, but not which version a configuration sets. The replay takes the highest version of
-//! the reference service. That is exact for the key-value store, whose only version above 0 is 1.
+//! the reference service. For the key-value store, the check also tries each entry as the upgrade from version 1 to 2.
 //!
 //! Invariants:
 //! - M1. The reference service gets each such entry at its index and log time, before any later operation.
@@ -13,7 +13,7 @@ use kv::{Command, Store};
 use r2p2::service::events::Event;
 use r2p2::service::{Context, Service};
 
-use crate::audit::AuditRecord;
+use crate::audit::{AuditKind, AuditRecord};
 use crate::audits::Audits;
 use crate::check::{KnownService, Options};
 use crate::verdict::Findings;
@@ -23,6 +23,37 @@ use crate::verdict::Findings;
 pub fn kv_reference() -> Box<dyn Service> {
     Box::new(Runtime::new(Store::default()))
 }
+
+/// The indexes from which configurations may set the highest version instead of version 1. The likeliest is first.
+pub(crate) fn possible_upgrades(audits: &Audits, options: &Options) -> Vec<u64> {
+    let is_store = options.known == KnownService::Kv && options.log;
+    let configurations = audits.iter().filter(|it| is_store && it.configures_service());
+    [0].into_iter().chain(configurations.map(|it| it.index.saturating_add(1))).collect()
+}
+
+/// Returns the index after which the audits begin. If they show that a restore has renumbered the store's log, the
+/// reference service learns of it.
+pub(crate) fn renumber(audits: &Audits, service: &mut dyn Service, options: &Options) -> u64 {
+    let is_first_entry = |it: &&AuditRecord| {
+        it.kind == AuditKind::Internal
+            && it.index % 100 == 1
+            && it.index > RENUMBERED_MIN
+            && it.index - 1 > options.begin
+    };
+    match audits.iter().next().filter(is_first_entry) {
+        Some(first) if options.known == KnownService::Kv && options.begin > 0 => {
+            service.handle_event(
+                &Context { index: first.index - 1, ..context(first) },
+                Event::Renumbered { backup: options.begin },
+            );
+            first.index - 1
+        }
+        _ => options.begin,
+    }
+}
+
+/// A renumbered log continues after a multiple of 100 that is above this index.
+const RENUMBERED_MIN: u64 = 100_000_000_000;
 
 /// What the replay can still compare with the cluster.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -38,18 +69,27 @@ pub(crate) struct MachineEntries<'a> {
     audits: &'a Audits,
     /// The last index that the reference service has passed.
     passed: u64,
+    /// Configurations before this index set version 1.
+    upgraded_at: u64,
+    is_store: bool,
     /// What remains comparable if the version is not known.
     without_version: Comparable,
     pub(crate) comparable: Comparable,
 }
 
 impl<'a> MachineEntries<'a> {
-    pub(crate) fn new(audits: &'a Audits, options: &Options, findings: &Findings<'_>) -> Self {
+    pub(crate) fn new(
+        audits: &'a Audits,
+        options: &Options,
+        upgraded_at: u64,
+        findings: &Findings<'_>,
+    ) -> Self {
         let has_commands = findings.history.iter().any(|it| Command::is_command(&it.request));
-        let is_basic = options.known == KnownService::Kv && !has_commands;
+        let is_store = options.known == KnownService::Kv;
+        let is_basic = is_store && !has_commands;
         let without_version = if is_basic { Comparable::Replies } else { Comparable::Nothing };
         let comparable = Comparable::RepliesAndHashes;
-        Self { audits, passed: options.begin, without_version, comparable }
+        Self { audits, passed: options.begin, upgraded_at, is_store, without_version, comparable }
     }
 
     /// Passes the entries up to `last` (M1).
@@ -95,7 +135,8 @@ impl<'a> MachineEntries<'a> {
                 });
             }
             Some(support) => {
-                let event = Event::Configure { version: *support.versions.end(), settings: None };
+                let version = if index < self.upgraded_at { 1 } else { *support.versions.end() };
+                let event = Event::Configure { version, settings: None };
                 service.handle_event(&context(record), event);
             }
         }
@@ -111,6 +152,9 @@ impl<'a> MachineEntries<'a> {
         let reason = || format!("index {first} may be a tick or a configuration of the service");
         if machine.status().next_timer_us.is_some() {
             self.limit(Comparable::Nothing, findings, reason);
+        } else if self.is_store && machine.status().version == 1 {
+            // The replies of version 2 differ only where version 1 truncates a read and still writes.
+            self.limit(Comparable::Replies, findings, reason);
         } else if machine.status().version < *machine.support().versions.end() {
             self.limit(self.without_version, findings, reason);
         }

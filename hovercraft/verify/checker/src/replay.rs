@@ -41,10 +41,11 @@ impl<'a, 'b> Replay<'a, 'b> {
         audits: &'a Audits,
         service: &'b mut dyn Service,
         options: &'b Options,
+        upgraded_at: u64,
         findings: &'b mut Findings<'a>,
     ) -> Self {
         let (reply, compared) = (Vec::new(), Compared::default());
-        let machine = MachineEntries::new(audits, options, findings);
+        let machine = MachineEntries::new(audits, options, upgraded_at, findings);
         Self { audits, service, options, findings, machine, reply, compared }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hovercraft_machine::Runtime;
 use hovercraft_machine::harness::Harness;
+use r2p2::service::events::Event;
 use r2p2::service::{Context, Reply, Service};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -181,6 +182,67 @@ fn version_1_follows_the_model() {
     {
         assert!(seen.iter().any(|text| text.contains(case)), "no run had {case}");
     }
+}
+
+/// Under a tight reply limit, a command has the model's whole reply and effect, or changes nothing.
+#[test]
+fn version_2_follows_the_model_across_restores_and_under_tight_limits() {
+    let everything = [Op::GetPrefix { prefix: b"", from: b"", limit: 9, keys_only: false }];
+    let everything = Command::Txn(Txn::new(&[], &everything, &[]));
+    let (mut refusals, mut restores) = (0, 0);
+    for seed in 0..12 {
+        let (mut store, mut random) = (Runtime::new(Store::new(SMALL)), Random::new(seed));
+        store.handle_event(&Context::default(), Event::Configure { version: 2, settings: None });
+        let mut model = Model { capacity: SMALL, index: 1, revision: 1, ..Model::default() };
+        let mut backup = (store.clone(), model.clone());
+        for _ in 0..600 {
+            match random.below(60) {
+                0..=2 => backup = (store.clone(), model.clone()),
+                3 => {
+                    store.restore(&mut *backup.0.snapshot()).unwrap();
+                    model = Model { index: model.index + 100, ..backup.1.clone() };
+                    let context = Context { index: model.index, log_time_us: 0 };
+                    store.handle_event(&context, Event::Renumbered { backup: backup.1.index });
+                    restores += 1;
+                }
+                _ => {}
+            }
+            model.index += 1;
+            let bytes = match random.below(5) {
+                0 => encoded(Command::Txn(Txn::new(
+                    &[],
+                    &[
+                        random.op(&model),
+                        Op::GetPrefix { prefix: b"", from: b"", limit: 9, keys_only: true },
+                        random.op(&model),
+                    ],
+                    &[],
+                ))),
+                _ => random.command(&model),
+            };
+            let (command, index, before) =
+                (Command::parse(&bytes).unwrap(), model.index, model.clone());
+            let mut run = |bytes: &[u8], limit| {
+                describe(CommandResponse::parse(&execute(&mut store, index, bytes, limit)).unwrap())
+            };
+            let expected = model.command(command);
+            // A command that writes no key may return a page.
+            let limit =
+                if model.revision == index { 20 + random.below(120) as usize } else { 1 << 20 };
+            match run(&bytes, limit) {
+                reply if reply == "Failed(ReplyTooLong)" && model.revision == index => {
+                    (model, refusals) = (before, refusals + 1)
+                }
+                reply => assert_eq!(reply, expected, "seed {seed}: {command:?}"),
+            }
+            assert_eq!(
+                run(&encoded(everything), 1 << 20),
+                model.command(everything),
+                "seed {seed}"
+            );
+        }
+    }
+    assert!((100..1_500).contains(&refusals) && restores > 50, "{refusals} {restores}");
 }
 
 #[test]

@@ -304,3 +304,15 @@ fn correct_histories_with_all_operations_have_no_violation() {
         assert_eq!(truths, (Truth::True, Some(Truth::Undecided)), "seed {seed}: {verdict}");
     }
 }
+
+#[test]
+fn the_check_finds_the_entry_that_upgrades_to_version_2() {
+    let mut cluster = Cluster::new();
+    for version in [1, 2, 2] {
+        let context = cluster.append(AuditRecord::service_configuration);
+        cluster.store.handle_event(&context, Event::Configure { version, settings: None });
+        cluster.send(&command(Command::LeaseGrant { ttl_ms: 99 }));
+        let verdict = cluster.check();
+        assert!(verdict.linearizable == Truth::True && !verdict.more_state, "{verdict}");
+    }
+}
