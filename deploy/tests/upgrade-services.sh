@@ -40,6 +40,8 @@ roll() {
     replace 1 "$new" empty
     serve 2 "$new"
     stop observer
+    # Release 0.2.0 cannot read a converted directory.
+    rm -r stored/observer
     start_observer "$earlier"
     replace 2 "$new"
     serve 1 "$earlier"

@@ -17,6 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 #[path = "../../../hovercraft/node/tests/support/addresses.rs"]
 mod addresses;
+#[path = "cluster/histories.rs"]
+mod histories;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -81,15 +83,23 @@ impl Site {
             format!("(groups: [(mode: raft, timing: {timing}, limits: ({limits}), members: [{members}])])"),
         )
         .unwrap();
+        let mut site =
+            Self { cluster: Cluster::load(&config).unwrap(), directory, nodes: Vec::new() };
+        site.restart("");
+        site
+    }
+
+    /// Replaces all nodes. `more` has further arguments, one per line.
+    fn restart(&mut self, more: &str) {
         let start = |id| {
             let mut node = Command::new(std::env::current_exe().unwrap());
-            node.args(["--exact", "node", "--ignored", "--nocapture"]);
-            node.env(WORDS, format!("--udp\n--\n--config\n{}\n--id\n{id}", config.display()));
-            let log = File::create(directory.join(format!("node-{id}.log"))).unwrap();
+            node.args(["--exact", "node", "--ignored", "--nocapture"]).current_dir(&self.directory);
+            node.env(WORDS, format!("--udp\n--\n--config\ncluster.ron\n--id\n{id}\n{more}"));
+            let log = File::create(self.directory.join(format!("node-{id}.log"))).unwrap();
             Process(node.stdout(Stdio::null()).stderr(log).spawn().unwrap())
         };
-        let nodes = (1..=nodes).map(start).collect();
-        Self { cluster: Cluster::load(&config).unwrap(), directory, nodes }
+        self.nodes.clear();
+        self.nodes = (1..=self.cluster.groups[0].members.len()).map(start).collect();
     }
 
     fn connect(&self) -> Connection {

@@ -28,6 +28,9 @@ pub(crate) struct NodeArgs {
     /// the same file. Ignored when joining an existing cluster
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
+    /// Restore a backup that had a client access list although cluster.ron has none. Every client is then admitted
+    #[arg(long, requires = "restore")]
+    pub(crate) restore_open: bool,
     /// Run an observer instead of a member, with this admin address. An observer follows the log over TCP, and does not
     /// vote
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["id", "restore"])]

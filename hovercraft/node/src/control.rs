@@ -266,6 +266,10 @@ impl Watch {
                     info!("the network thread responds again");
                 }
                 self.compare(&view);
+                let was_member = self.last.as_ref().is_some_and(|it| it.counters.births > 0);
+                if view.counters.births > 0 && !was_member && view.origin != 0 {
+                    crate::restore::check_renumbered(handle.plan(), view.status.commit);
+                }
                 self.last = Some(view);
             }
             Err(error) if !self.told_silent => {

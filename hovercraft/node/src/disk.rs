@@ -14,9 +14,10 @@ use dataplane::udp::Waker;
 use hovercraft::application::Application;
 use hovercraft::disk::{Found, FoundError};
 use hovercraft::replica::Replica;
+use hovercraft::snapshot::Beginning;
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::Mode;
-use hovercraft_storage::{Folder, Identity, Opened, Owner, StorageError};
+use hovercraft_storage::{Folder, Identity, Name, Opened, Owner, StorageError};
 use r2p2::service::Service;
 use tracing::{info, warn};
 
@@ -41,6 +42,32 @@ const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` 
 const BOOTSTRAPPED_WITHOUT_KEY: &str = "its cluster has no cluster key, and a key cannot be added in place. Remove `key_file` from \
     cluster.ron to start it again. To add a key, save a backup and restore it into empty directories \
     (docs/operations/recovery.md)";
+
+/// The mode in the identity of an observer's directory. No member starts on it.
+pub(crate) const OBSERVER_MODE: &str = "observer";
+
+/// What to do about corruption in an observer's directory.
+pub(crate) const OBSERVER_REMEDY: &str = "If the members serve, move the directory aside, and the observer fetches the \
+    state again. Otherwise save the readable part with `hovercraft-node recover --output FILE DIRECTORY`. If that \
+    fails, the directory's .snapshot file is an older backup, which `hovercraft-ctl snapshot show` checks";
+
+/// The file that marks an observer's directory of release 0.2.0, until its conversion is complete.
+pub(crate) const OLD_OBSERVER_SNAPSHOT: &str = "observer.snapshot";
+
+/// Fails for a directory that has data which only an observer can read.
+pub(crate) fn refuse_unconverted(path: &Path) -> Result<(), StorageError> {
+    // A member may keep a backup of that name in its own directory.
+    let identity = std::fs::read_to_string(path.join(Name::Identity.to_string()));
+    let is_members =
+        identity.is_ok_and(|text| !text.contains(&format!("\nmode {OBSERVER_MODE}\n")));
+    if is_members || !path.join(OLD_OBSERVER_SNAPSHOT).exists() {
+        return Ok(());
+    }
+    Err(StorageError::Unusable(format!(
+        "{OLD_OBSERVER_SNAPSHOT} marks this as the directory of an observer of release 0.2.0. No member can use it. \
+         Start an observer on it to complete its conversion, and the tools can then read it"
+    )))
+}
 
 /// A node's data directory, locked and scanned.
 #[derive(Debug)]
@@ -68,7 +95,7 @@ impl Disk {
             let cause = StorageError::Unusable(NOT_MOUNTED.to_owned());
             return Err(StartError::Storage { path, cause });
         }
-        let folder = take(|| Folder::take(&path));
+        let folder = refuse_unconverted(&path).and_then(|()| take(|| Folder::take(&path)));
         match folder.and_then(|folder| hovercraft_storage::open(folder, &new)) {
             Ok(opened) => {
                 plan.replica.incarnation = opened.survey.identity.incarnation;
@@ -78,11 +105,11 @@ impl Disk {
         }
     }
 
-    /// Whether a cluster can still bootstrap here from the snapshot with this hash. Fails if the directory holds a
+    /// Whether a cluster can still bootstrap here from this snapshot. Fails if the directory holds a
     /// cluster that started from another state.
-    pub(crate) fn awaits_bootstrap(&self, origin: u64) -> Result<bool, StartError> {
+    pub(crate) fn awaits_bootstrap(&self, origin: &Beginning) -> Result<bool, StartError> {
         match &self.opened.survey.membership {
-            Some(one) if one.origin != origin => {
+            Some(one) if ![origin.hash(), origin.proposed_hash()].contains(&one.origin) => {
                 let cause = StorageError::Unusable(format!(
                     "the data directory holds cluster {:016x}, and --restore would bootstrap another one. To keep this \
                      cluster, omit --restore. To return to the snapshot, move the data directories of all nodes aside",

@@ -27,7 +27,7 @@ use crate::plan::Plan;
 use crate::recovery::running::Extender;
 use crate::replay::new_halves;
 use crate::start_error::StartError;
-use crate::{machine, snapshot_io, snapshots};
+use crate::{machine, restore, snapshot_io};
 
 /// Both halves, ready to run, and the handle for querying them.
 pub(crate) struct Halves<S, Q> {
@@ -152,7 +152,7 @@ fn beginning<S: Service + Send + 'static>(
     })?;
     let disk = Disk::open(plan)?;
     let origin =
-        plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
+        plan.restore.as_ref().map(|file| restore::origin(file, plan, make())).transpose()?;
     let (mut replica, mut application) = new_halves(plan, service, now());
     application.set_limits(&plan.group.limits);
     replica.set_secondary_addresses(plan.group.secondaries.clone());
@@ -163,9 +163,10 @@ fn beginning<S: Service + Send + 'static>(
     if !plan.access.is_open() {
         replica.set_first_access(plan.access.clone());
     }
-    if let Some(origin) = origin
-        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(origin.hash()))?
+    if let Some((origin, file)) = origin.zip(plan.restore.as_ref())
+        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(&origin))?
     {
+        restore::compare(file, &origin, plan)?;
         replica.begin_with(origin);
     }
     let both = (&mut replica, &mut application);

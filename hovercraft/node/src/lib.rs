@@ -119,6 +119,7 @@ mod rdma;
 mod recovery;
 mod replay;
 pub mod report;
+mod restore;
 mod services;
 mod settings;
 mod shipping;

@@ -10,11 +10,12 @@
 //! Invariants:
 //! - V1. The state is the cluster's state at one committed index, and that index never decreases.
 //! - V2. The first snapshot fixes the cluster ID. No later input of another cluster is accepted.
-//! - V3. With a data directory, an entry is durable before it is executed.
+//! - V3. With a data directory, an entry is durable before it is executed, and a snapshot before its index is reported.
 //! - V4. After an entry that it cannot execute, the observer executes nothing more, and reports why.
 
 mod connection;
 mod executor;
+mod migration;
 mod receiver;
 mod sources;
 mod start;

@@ -43,6 +43,8 @@ pub struct Plan {
     pub(crate) rdma: Option<String>,
     /// The snapshot file to bootstrap a new cluster from.
     pub(crate) restore: Option<PathBuf>,
+    /// Whether that may turn client authentication off.
+    pub(crate) restore_open: bool,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
     /// Whether the process exits when the node stops.
@@ -155,6 +157,7 @@ impl Plan {
             card: None,
             rdma: None,
             restore: None,
+            restore_open: false,
             execution: Arc::default(),
             owns_process: false,
             cluster,
@@ -193,6 +196,12 @@ impl Plan {
     #[must_use]
     pub fn restoring(self, file: Option<PathBuf>) -> Self {
         Self { restore: file, ..self }
+    }
+
+    /// Sets whether a backup with a client access list may be restored without one, as with `--restore-open`.
+    #[must_use]
+    pub fn restoring_open(self, restore_open: bool) -> Self {
+        Self { restore_open, ..self }
     }
 
     /// The node's incarnation, which changes whenever the node starts without its previous state.

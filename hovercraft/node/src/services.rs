@@ -237,7 +237,10 @@ fn plan<'a>(
 ) -> Result<(&'a Known, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
-    let plan = Plan { owns_process: true, ..plan.restoring(args.restore.clone()) };
+    let plan = Plan {
+        owns_process: true,
+        ..plan.restoring(args.restore.clone()).restoring_open(args.restore_open)
+    };
     let known = services.find(&plan.cluster, &plan.group)?;
     let plan = match back_end {
         BackEnd::Udp => plan,

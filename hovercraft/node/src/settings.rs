@@ -147,10 +147,15 @@ fn incarnation(start: SystemTime, random: u64) -> Incarnation {
     Incarnation::from_wire(number.max(1))
 }
 
+/// When an incarnation began, in milliseconds since 1970.
+pub(crate) fn started_ms(incarnation: u64) -> u64 {
+    incarnation >> RANDOM_BITS
+}
+
 /// How long ago an incarnation began, by the wall clock.
 pub(crate) fn age_of(incarnation: u64) -> Option<Duration> {
     let began =
-        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(incarnation >> RANDOM_BITS))?;
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(started_ms(incarnation)))?;
     began.elapsed().ok()
 }
 

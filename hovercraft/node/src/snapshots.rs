@@ -1,25 +1,21 @@
-//! Operator snapshots: saving one as a backup, and bootstrapping a cluster from one.
+//! Operator snapshots: taking one for a backup, and reading its file.
 //!
 //! They are taken like the snapshots for other nodes, and are read on the requester's thread.
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read as _, Seek};
+use std::io::{self, BufReader, Read as _};
 use std::path::Path;
 use std::sync::{MutexGuard, TryLockError};
 
 use crossbeam::channel::{self, RecvTimeoutError};
-use hovercraft::snapshot::{Beginning, Taken};
+use hovercraft::snapshot::Taken;
 use hovercraft::wire::NoSnapshot;
-use hovercraft_config::Mode;
-use r2p2::service::{Service, Snapshot, snapshot_hash};
+use r2p2::service::Snapshot;
 use thiserror::Error;
-use tracing::{info, warn};
 
 use crate::handle::{AskError, Handle};
-use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, NetworkQuestion};
-use crate::start_error::StartError;
 
 /// Timeout for the application thread to take the snapshot. It must first execute all earlier commands in the ring.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -102,7 +98,7 @@ impl Handle {
 
 /// The bytes of a file, and the error that ended them, if any.
 pub(crate) struct FileBytes {
-    file: BufReader<File>,
+    pub(crate) file: BufReader<File>,
     pub(crate) error: Option<io::Error>,
 }
 
@@ -130,66 +126,4 @@ impl Snapshot for FileBytes {
             0
         })
     }
-}
-
-/// Loads the snapshot file that a new cluster bootstraps from.
-pub(crate) fn origin<S: Service + Send + 'static>(
-    file: &Path,
-    plan: &Plan,
-    service: S,
-) -> Result<Beginning, StartError> {
-    let refused = |why: String| StartError::Restore { file: file.display().to_string(), why };
-    if plan.group.mode == Mode::Unreplicated {
-        return Err(refused("mode unreplicated has no bootstrap. Omit this option".to_owned()));
-    }
-    let mut bytes = FileBytes::open(file).map_err(|error| refused(error.to_string()))?;
-    if bytes.file.fill_buf().is_ok_and(crate::features::is_rdb) {
-        return imported(file, bytes, plan, service).map_err(refused);
-    }
-    let origin = Beginning::read(service, &mut bytes);
-    if let Some(error) = bytes.error {
-        return Err(refused(error.to_string()));
-    }
-    let origin = origin.map_err(|error| {
-        refused(format!("{error}; `hovercraft-ctl snapshot show` describes the file"))
-    })?;
-    let head = origin.head();
-    info!(
-        file = %file.display(),
-        origin = format_args!("{:016x}", origin.hash()),
-        of_cluster = format_args!("{:016x}", head.cluster_id),
-        index = %head.point.index,
-        "a new cluster will bootstrap from this snapshot. It is ignored if this node joins an existing cluster"
-    );
-    if let Some(index) = head.panicked {
-        warn!(%index, "this snapshot was saved after a service panic: the request at this index may be partly applied");
-    }
-    Ok(origin)
-}
-
-/// Loads a Redis RDB file that a new cluster bootstraps from.
-fn imported<S: Service + Send + 'static>(
-    file: &Path,
-    mut bytes: FileBytes,
-    plan: &Plan,
-    mut service: S,
-) -> Result<Beginning, String> {
-    if plan.group.service != "redis" {
-        return Err(format!("an RDB file is for `service: redis`, not {}", plan.group.service));
-    }
-    let hash = snapshot_hash(&mut bytes);
-    bytes.file.rewind().map_err(|error| error.to_string())?;
-    let restored = service.restore(&mut bytes);
-    if let Some(error) = bytes.error {
-        return Err(error.to_string());
-    }
-    restored.map_err(
-        |_| "the Redis server cannot load this RDB file. Check it with `redis-check-rdb`",
-    )?;
-    info!(
-        file = %file.display(),
-        origin = format_args!("{hash:016x}"),
-        "a new cluster will bootstrap from this RDB file. It is ignored if this node joins an existing cluster"
-    );
-    Ok(Beginning::imported(service, hash, plan.replica.group.clone()))
 }

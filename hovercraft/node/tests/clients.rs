@@ -10,8 +10,8 @@ use hovercraft_client::{Client, ConnectError, Kind, Options};
 use hovercraft_config::{Cluster, ClusterKey};
 use kv::{Request, Response};
 
-use crate::support::processes::{CTL, ctl, said, start};
-use crate::support::{Files, PATIENCE, STEADY_TIMING, increment, increment_once, wait_for};
+use crate::support::processes::{CTL, NODE, Process, ctl, log, log_of, said, start};
+use crate::support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 const RIGHTS: [&str; 3] = ["read", "write", "operate"];
 
@@ -160,4 +160,36 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     assert!(said(&ctl(&files.config, &["clients", "apply"])).2.contains("Pass --open"));
     assert_eq!(said(&ctl(&files.config, &["clients", "apply", "--open"])).0, Some(0));
     assert_eq!(increment_once(&mut files.client(), b"n"), 4);
+}
+
+#[test]
+fn a_restore_drops_the_access_list_only_on_request_and_names_other_changes() {
+    let files = files(r#"idle: sleep, limits: (request_max: "900KiB")"#);
+    name(&files, &RIGHTS, "");
+    let nodes = start(&files, &[1, 2, 3]);
+    assert_eq!(increment_once(&mut connect(&files, Some("write"), PATIENCE).unwrap(), b"n"), 1);
+    let backup = files.directory.join("backup");
+    assert!(ctl(&files.config, &["snapshot", "save", backup.to_str().unwrap()]).status.success());
+    drop(nodes);
+
+    let open = Files::new(1, &format!("idle: sleep, {TIMING}"));
+    let restore = |more: &[&str]| {
+        let mut node = Command::new(NODE);
+        node.args(["--", "--id", "1", "--config"]).arg(&open.config).arg("--restore").arg(&backup);
+        Process(
+            node.args(more)
+                .stderr(std::fs::File::create(log_of(&open, 1)).unwrap())
+                .spawn()
+                .unwrap(),
+        )
+    };
+    assert_eq!(restore(&[]).end(), Some(1));
+    assert!(log(&open, 1).contains("add --restore-open"));
+    let _node = restore(&["--restore-open"]);
+    assert_eq!(increment_once(&mut open.client(), b"n"), 2);
+    assert!(
+        log(&open, 1).contains("changes limits.request_max from 900KiB to 256KiB"),
+        "{}",
+        log(&open, 1)
+    );
 }

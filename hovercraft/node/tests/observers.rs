@@ -14,6 +14,8 @@ use serde_json::Value;
 use crate::support::processes::{NODE, Process, ctl, said, start};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
+mod damage;
+
 /// An observer's process.
 struct Observer {
     process: Process,
@@ -117,6 +119,27 @@ fn put(client: &mut hovercraft_client::Client, value: &[u8]) -> u64 {
     client.call(Kind::Write, &request).unwrap().index
 }
 
+/// The files with this extension, by name.
+fn files_in(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let all = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
+    let mut found: Vec<_> =
+        all.filter(|path| path.extension().is_some_and(|it| it == extension)).collect();
+    found.sort();
+    found
+}
+
+fn flip_bit(file: &Path, offset: usize) {
+    let mut bytes = fs::read(file).unwrap();
+    bytes[offset] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+fn verify(files: &Files, directory: &Path) -> (Option<i32>, Value) {
+    let (code, out, err) =
+        said(&ctl(&files.config, &["storage", "verify", directory.to_str().unwrap(), "--json"]));
+    (code, serde_json::from_str(&out).unwrap_or_else(|_| panic!("{err}")))
+}
+
 fn metric(observer: &Observer, name: &str) -> u64 {
     let text = String::from_utf8(get(observer.address, "/metrics", PATIENCE).unwrap()).unwrap();
     let name = format!("hovercraft_observer_{name} ");
@@ -176,19 +199,23 @@ fn an_observer_resumes_from_its_disk_and_is_promoted_after_a_disaster() {
     let observer = Observer::start(&files, 1, &[]);
     observer.reaches(put(&mut client, b"first"));
     let stored = files.directory.join("data/observer");
-    let size = || fs::metadata(stored.join("observer.snapshot")).unwrap().len();
+    let size = || Some(files_in(&stored, "snapshot").last()?.metadata().ok()?.len());
     (0..12).for_each(|_| _ = put(&mut client, &[7; 100_000]));
-    wait_for("a checkpoint", || (size() > 100_000).then_some(()));
+    wait_for("a checkpoint", || (size() > Some(100_000)).then_some(()));
+    wait_for("the release of the first log file", || {
+        (!stored.join("000000000000.log").exists()).then_some(())
+    });
     increment(&mut client, b"counter", 50);
     let index = put(&mut client, b"before the kill");
     observer.reaches(index);
     drop(observer);
 
     // A torn write, and entries that the observer misses.
-    let files_there = fs::read_dir(&stored).unwrap().map(|file| file.unwrap().path());
-    let logs: Vec<_> = files_there.filter(|path| path.extension().unwrap() == "log").collect();
-    assert_eq!(logs.len(), 1, "the checkpoint has replaced the first log file");
-    fs::write(&logs[0], [fs::read(&logs[0]).unwrap(), vec![2, 0, 0, 1, 0, 9]].concat()).unwrap();
+    let end = &verify(&files, &stored).1["end"];
+    flip_bit(
+        &stored.join(end["file"].as_str().unwrap()),
+        usize::try_from(end["offset"].as_u64().unwrap()).unwrap(),
+    );
     increment(&mut client, b"counter", 50);
     let observer = Observer::start(&files, 1, &[]);
     assert!(observer.reaches(1)["applied"].as_u64() >= Some(index), "the state never goes back");

@@ -154,3 +154,22 @@ fn hc11c_a_cluster_is_born_from_a_backup_that_all_its_first_members_have() {
     let counters = files.status(late).unwrap().counters;
     assert_eq!(counters.replica["snapshots_installed"], 1, "never the log over an empty service");
 }
+
+/// A node whose service has another name does not renumber, like one of an earlier release (HC14).
+#[test]
+fn a_restore_keeps_its_indexes_if_a_founder_cannot_renumber() {
+    let backup =
+        PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../src/snapshot/format-1.snapshot"));
+    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let mut other = files.cluster.clone();
+    other.groups[0].service = "store".to_owned();
+    let plan = Plan::new(other, None, Some(3)).unwrap().restoring(Some(backup.clone()));
+    let _nodes = [
+        start(&files, 1, Some(&backup)),
+        start(&files, 2, Some(&backup)),
+        Node::start(plan, Kv::default).unwrap(),
+    ];
+    assert_eq!(increment_once(&mut files.client(), b"new counter"), 1);
+    files.equal_states(&[1, 2, 3]);
+    assert!((25..1_000).contains(&files.status(1).unwrap().commit));
+}

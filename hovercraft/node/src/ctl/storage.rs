@@ -10,6 +10,7 @@ use stdio::eprintln;
 
 use super::{REFUSED, say};
 use crate::admin_client::size;
+use crate::disk::{OBSERVER_MODE, OBSERVER_REMEDY, refuse_unconverted};
 use crate::execution;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -53,6 +54,7 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
 
 fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
     let mut directory = Folder::look_at(dir)?;
+    refuse_unconverted(dir)?;
     if verifies {
         directory.drop_cached()?;
     }
@@ -66,6 +68,16 @@ fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
     Ok(survey)
 }
 
+/// The member's ID, or `None` for an observer.
+fn member(survey: &Survey) -> Option<u8> {
+    let owner = &survey.identity.owner;
+    (owner.mode != OBSERVER_MODE).then(|| owner.member.number())
+}
+
+fn remedy(survey: &Survey) -> &'static str {
+    member(survey).map_or(OBSERVER_REMEDY, |_| Damage::REMEDY)
+}
+
 fn as_json(survey: &Survey, verified: bool, interrupted: Option<u64>) -> Value {
     let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
     let snapshots = survey.snapshot.iter().map(|&(point, bytes)| {
@@ -75,14 +87,14 @@ fn as_json(survey: &Survey, verified: bool, interrupted: Option<u64>) -> Value {
     let files =
         survey.files.iter().map(|(name, bytes)| json!({"file": name.to_string(), "bytes": bytes}));
     let damage = survey.damage.as_ref().map(|Damage { file, offset, what }| {
-        json!({"file": file.to_string(), "offset": offset, "what": what, "remedy": Damage::REMEDY})
+        json!({"file": file.to_string(), "offset": offset, "what": what, "remedy": remedy(survey)})
     });
     json!({
         "format": FORMAT,
         "cluster": owner.cluster,
         "cluster_id": survey.membership.as_ref().map(|one| format!("{:016x}", one.cluster_id)),
         "group": owner.group,
-        "member": owner.member.number(),
+        "member": member(survey),
         "mode": owner.mode,
         "service": owner.service,
         "incarnation": format!("{:016x}", survey.identity.incarnation.to_wire()),
@@ -121,7 +133,11 @@ fn as_text(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String 
                 owner.cluster, owner.group, owner.mode, owner.service
             ),
         ),
-        ("member", format!("{}, incarnation {incarnation:016x}", owner.member.number())),
+        (
+            "member",
+            member(survey)
+                .map_or("none".to_owned(), |id| format!("{id}, incarnation {incarnation:016x}")),
+        ),
         ("term", standing.term.to_wire().to_string()),
         (
             "vote",
@@ -159,7 +175,7 @@ fn as_text(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String 
     match &survey.damage {
         Some(damage) => lines.extend([
             ("DAMAGED", format!("{damage}. The lines above describe the readable part")),
-            ("what to do", Damage::REMEDY.to_owned()),
+            ("what to do", remedy(survey).to_owned()),
         ]),
         None if verified || survey.snapshot.is_none() => lines.push(("damage", "none".to_owned())),
         None => lines.push((

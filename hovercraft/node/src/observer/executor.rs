@@ -1,6 +1,7 @@
 //! The executor thread: it stores and executes what the receiver passes on, and answers queries in between.
 
 use core::time::Duration;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,7 +18,7 @@ use raft_core::ids::LogIndex;
 use tracing::info;
 
 use super::receiver::{Input, build};
-use super::store::Store;
+use super::store::{Directory, Store};
 use super::{NO_STATE, Observer, Query};
 use crate::access::Publishing;
 use crate::gateway::Port;
@@ -38,6 +39,8 @@ pub(super) struct Executor<S> {
     /// The limit in force, in bytes.
     reply_max: usize,
     store: Option<Store>,
+    /// When the last batch arrived.
+    stored_at: Instant,
     /// The last executed entry, or 0 without a state.
     applied: u64,
     began: Instant,
@@ -62,37 +65,44 @@ impl<S: Service + Send + 'static> Executor<S> {
             reply_max,
             tap,
             store: None,
+            stored_at: began,
             applied: 0,
             began,
         }
     }
 
     /// Restores the state from the data directory, and keeps it there from now on.
-    pub(super) fn load(&mut self, mut store: Store, make: &dyn Fn() -> S) -> Result<(), String> {
+    pub(super) fn load(
+        &mut self,
+        directory: &Directory,
+        make: &dyn Fn() -> S,
+    ) -> Result<(), String> {
         let observer = Arc::clone(&self.observer);
-        if let Some(built) = store.read_snapshot(|bytes| build(&observer, make(), bytes))? {
+        let contents = directory.read(|bytes| build(&observer, make(), bytes))?;
+        let mut executed = Ok(());
+        if let Some(built) = contents.snapshot(make, observer.plan.replica.seed)? {
             let cluster_id = built.network.head.cluster_id;
             self.install(built)?;
-            let mut executed = Ok(());
-            store.read_log(|records| {
+            contents.replay(|record| {
                 if executed.is_ok() {
-                    executed = self.execute(records);
+                    executed = self.execute(self.began.elapsed(), record);
                 }
             })?;
-            // Nothing is published until here, so no client sees an index below the one before the restart (V1).
             observer.state().bound_to = Some(cluster_id);
-            self.publish();
-            executed.unwrap_or_else(|why| observer.stop(why));
             info!(applied = self.applied, "resumed from the data directory");
         }
-        self.store = Some(store);
+        // With a full disk, the observer still provides a backup.
+        let started = contents.into_store().map(|store| self.store = Some(store));
+        // Nothing is published until here, so no client sees an index below the one before the restart (V1).
+        self.publish();
+        executed.and(started).unwrap_or_else(|why| observer.stop(why));
         Ok(())
     }
 
     /// Returns if the receiver has failed.
     pub(super) fn run(&mut self, inputs: &Receiver<Input>, queries: &Receiver<Query>) {
         loop {
-            let mut batch = Vec::new();
+            let mut batch = VecDeque::new();
             select! {
                 recv(inputs) -> input => match input {
                     Ok(input) => batch.extend([input].into_iter().chain(inputs.try_iter())),
@@ -111,20 +121,51 @@ impl<S: Service + Send + 'static> Executor<S> {
         }
     }
 
-    /// Stores a batch with one sync (V3), and executes it.
-    fn apply(&mut self, mut batch: Vec<Input>, queries: &Receiver<Query>) -> Result<(), String> {
-        if let Some(store) = self.store.as_mut().filter(|_| !batch.is_empty()) {
-            store.write(&mut batch)?;
+    /// Stores the entries of a batch with one sync (V3), and executes them.
+    fn apply(
+        &mut self,
+        mut batch: VecDeque<Input>,
+        queries: &Receiver<Query>,
+    ) -> Result<(), String> {
+        if batch.is_empty() {
+            let is_idle = self.stored_at.elapsed() >= IDLE_TURN;
+            return self.store.as_mut().filter(|_| is_idle).map_or(Ok(()), Store::seal);
         }
-        for input in batch {
+        self.stored_at = Instant::now();
+        self.store_entries(&batch)?;
+        while let Some(input) = batch.pop_front() {
             match input {
-                Input::Entries(records, _credit) => self.execute(&records)?,
-                Input::Snapshot(built, _) => self.install(*built)?,
+                Input::Entries(records, _credit) => {
+                    let now = self.began.elapsed();
+                    Record::all(&records).try_for_each(|record| self.execute(now, record))?;
+                }
+                Input::Snapshot(built) => {
+                    let durable = self.applied;
+                    self.install(*built)?;
+                    self.store_state().inspect_err(|_| self.applied = durable)?;
+                    self.store_entries(&batch)?;
+                }
             }
             self.publish();
             queries.try_iter().take(queries.len()).for_each(|query| self.answer(query));
         }
         Ok(())
+    }
+
+    /// Stores the entries before the batch's first snapshot.
+    fn store_entries(&mut self, batch: &VecDeque<Input>) -> Result<(), String> {
+        let Some(store) = &mut self.store else { return Ok(()) };
+        for input in batch {
+            let Input::Entries(records, _) = input else { break };
+            store.append(records)?;
+        }
+        store.flush()
+    }
+
+    fn store_state(&mut self) -> Result<(), String> {
+        let taken = self.store.is_some().then(|| self.snapshot(false)).transpose()?;
+        let Some((store, mut taken)) = self.store.as_mut().zip(taken) else { return Ok(()) };
+        store.install(&taken.head().clone(), &mut *taken)
     }
 
     fn publish(&mut self) {
@@ -154,35 +195,30 @@ impl<S: Service + Send + 'static> Executor<S> {
         Ok(())
     }
 
-    /// Executes the records that are not applied yet.
-    fn execute(&mut self, mut records: &[u8]) -> Result<(), String> {
-        let now = self.began.elapsed();
-        while let Some((Record { index, entry, bytes }, rest)) = Record::split(records) {
-            records = rest;
-            if index <= self.applied {
-                continue;
-            }
-            let observed =
-                self.replica.observe_entry(now, (LogIndex::from_wire(index), entry), bytes);
-            observed.map_err(|error| match error {
-                FoundError::Unreadable => format!(
-                    "entry {index} needs a newer release. Restart the observer with the release of the members"
-                ),
-                error => format!("entry {index} cannot be executed: {error}"),
-            })?;
-            self.execute_commands(now);
-            if self.application.is_stopped() {
-                return Err(format!(
-                    "the service panicked at entry {index}, or lacks the version that this entry needs. The log has \
-                     its message. Restart the observer with the program of the members"
-                ));
-            }
-            self.applied = index;
-            if wire::entries::read(entry).is_some_and(|it| it.payload == Payload::Configuration)
-                && let Ok(configuration) = wire::configuration::decode(bytes)
-            {
-                self.follow_configuration(&configuration.data);
-            }
+    fn execute(
+        &mut self,
+        now: Duration,
+        Record { index, entry, bytes }: Record<'_>,
+    ) -> Result<(), String> {
+        let observed = self.replica.observe_entry(now, (LogIndex::from_wire(index), entry), bytes);
+        observed.map_err(|error| match error {
+            FoundError::Unreadable => format!(
+                "entry {index} needs a newer release. Restart the observer with the release of the members"
+            ),
+            error => format!("entry {index} cannot be executed: {error}"),
+        })?;
+        self.execute_commands(now);
+        if self.application.is_stopped() {
+            return Err(format!(
+                "the service panicked at entry {index}, or lacks the version that this entry needs. The log has \
+                 its message. Restart the observer with the program of the members"
+            ));
+        }
+        self.applied = index;
+        if wire::entries::read(entry).is_some_and(|it| it.payload == Payload::Configuration)
+            && let Ok(configuration) = wire::configuration::decode(bytes)
+        {
+            self.follow_configuration(&configuration.data);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The receiver thread: it follows one source at a time, checks what arrives, and passes it to the executor.
 
 use core::time::Duration;
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
@@ -14,7 +14,6 @@ use tracing::{info, warn};
 use super::Observer;
 use super::connection::{Connection, describe};
 use super::sources::{Candidate, NOT_CURRENT, Prober, is_useful};
-use super::store::Part;
 use crate::ends::Make;
 use crate::shipping::HEARTBEAT;
 use crate::shipping::frames::{Frame, Position, Record, invalid};
@@ -22,7 +21,7 @@ use crate::shipping::frames::{Frame, Position, Record, invalid};
 /// The read timeout during a snapshot. Its source may first have to execute a backlog of requests.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The limit on the bytes of entries that arrive during a snapshot.
+/// The limit on the bytes of entries that arrive while a snapshot is received or stored.
 const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// The limit on the bytes of entries that wait for the executor.
@@ -35,8 +34,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 pub(super) enum Input {
     /// Consecutive records.
     Entries(Vec<u8>, Credit),
-    /// A state, and its file if there is a data directory.
-    Snapshot(Box<Built>, Option<Part>),
+    Snapshot(Box<Built>),
 }
 
 /// Returns its bytes to the receiver when it is dropped.
@@ -57,6 +55,8 @@ pub(super) struct Receiver<S> {
     returned: (Sender<usize>, channel::Receiver<usize>),
     /// The last entry that was passed on, or 0 without a state.
     received: u64,
+    /// The index of the last snapshot that was passed on.
+    snapshot: u64,
 }
 
 impl<S: Service + Send + 'static> Receiver<S> {
@@ -66,7 +66,15 @@ impl<S: Service + Send + 'static> Receiver<S> {
         let received = observer.state().applied;
         observer.state().received = received;
         (
-            Self { observer, make, inputs, queued: 0, returned: channel::unbounded(), received },
+            Self {
+                observer,
+                make,
+                inputs,
+                queued: 0,
+                returned: channel::unbounded(),
+                received,
+                snapshot: 0,
+            },
             outputs,
         )
     }
@@ -162,7 +170,9 @@ impl<S: Service + Send + 'static> Receiver<S> {
         let end = Record::end_of(&records, self.received + 1).filter(|_| self.received > 0);
         let end = end.ok_or_else(|| invalid("the entries do not continue the log"))?; // V1
         self.queued -= self.returned.1.try_iter().sum::<usize>();
-        while self.queued > QUEUED_BYTES_MAX {
+        // Waiting for the disk could overrun the source's backlog, which would need another snapshot.
+        let is_storing = self.observer.state().applied < self.snapshot;
+        while self.queued > if is_storing { HELD_BYTES_MAX } else { QUEUED_BYTES_MAX } {
             self.queued -= self.returned.1.recv().map_err(io::Error::other)?;
         }
         self.queued += records.len();
@@ -182,20 +192,17 @@ impl<S: Service + Send + 'static> Receiver<S> {
             observer.stop(why.clone());
             io::Error::other(why)
         };
-        let part = observer.options.data_dir.as_deref().map(Part::create).transpose();
-        let mut incoming = Incoming::new(connection, part.map_err(stop)?);
+        let mut incoming = Incoming::new(connection);
         let built = build(&observer, (self.make)(), &mut incoming);
         // Reads the end frame.
         let is_longer = built.is_ok() && incoming.read(&mut [0]) > 0;
-        let Incoming { part, held, error, disk_error, .. } = incoming;
+        let Incoming { held, error, .. } = incoming;
         error.map_or(Ok(()), Err)?;
         let built = built.map_err(|error| {
             stop(format!(
                 "it cannot use the snapshot of its source: {error}. Run the same program as the members do"
             ))
         })?;
-        let synced = part.as_ref().map_or(Ok(()), |part| disk_error.map_or(part.sync(), Err));
-        synced.map_err(|error| stop(format!("it cannot store a snapshot: {error}")))?;
         let head = &built.network.head;
         let index = head.point.index.to_wire();
         if is_longer || head.cluster_id != cluster_id || index <= self.received {
@@ -204,7 +211,8 @@ impl<S: Service + Send + 'static> Receiver<S> {
         info!(index, "received a snapshot");
         observer.state().snapshots_received += 1;
         observer.state().bound_to = Some(cluster_id);
-        self.pass(Input::Snapshot(Box::new(built), part), index)?;
+        self.snapshot = index;
+        self.pass(Input::Snapshot(Box::new(built)), index)?;
         held.into_iter().try_for_each(|records| self.pass_entries(records))
     }
 }
@@ -254,10 +262,9 @@ fn copy_from(bytes: &[u8], at: &mut usize, buffer: &mut [u8]) -> usize {
     len
 }
 
-/// The bytes of a snapshot in a stream. It also writes them to a file, and holds the entries that arrive meanwhile.
+/// The bytes of a snapshot in a stream. It holds the entries that arrive meanwhile.
 struct Incoming<'a> {
     connection: &'a mut Connection,
-    part: Option<Part>,
     block: Vec<u8>,
     at: usize,
     has_ended: bool,
@@ -265,30 +272,24 @@ struct Incoming<'a> {
     /// The bytes of all entries that have arrived, including those beyond the limit.
     entry_bytes: usize,
     error: Option<io::Error>,
-    disk_error: Option<io::Error>,
 }
 
 impl<'a> Incoming<'a> {
-    fn new(connection: &'a mut Connection, part: Option<Part>) -> Self {
+    fn new(connection: &'a mut Connection) -> Self {
         Self {
             connection,
-            part,
             block: Vec::new(),
             at: 0,
             has_ended: false,
             held: Vec::new(),
             entry_bytes: 0,
             error: None,
-            disk_error: None,
         }
     }
 
     fn next_frame(&mut self) -> io::Result<()> {
         match self.connection.frames.read()? {
             Frame::Snapshot(bytes) => {
-                if let Some(part) = self.part.as_mut().filter(|_| self.disk_error.is_none()) {
-                    self.disk_error = part.file.write_all(bytes).err();
-                }
                 bytes.clone_into(&mut self.block);
                 self.at = 0;
             }

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::executor::Executor;
 use super::receiver::Receiver;
-use super::store::Store;
+use super::store::Directory;
 use super::{Observer, Query, sources};
 use crate::access::Publishing;
 use crate::admin::Admin;
@@ -85,8 +85,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
     plan.warnings.iter().for_each(|warning| warn!("{warning}"));
     let (service, address) = (make(), options.address);
     machine::check(&service, &plan.group)?;
-    let store =
-        options.data_dir.as_deref().map(|path| Store::open(path, &plan.group)).transpose()?;
+    let directory =
+        options.data_dir.as_deref().map(|path| Directory::lock(path, &plan)).transpose()?;
     let listener = TcpListener::bind(address).map_err(|error| {
         format!("--observe {address}: {error}. Use a free port at an address of this machine")
     })?;
@@ -107,7 +107,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
     info!(%address, group = observer.plan.group.name, "observer starts");
     let shared = Arc::clone(&observer);
     let executing = spawn("hc-executor", move || {
-        store.map_or(Ok(()), |store| executor.load(store, &*make))?;
+        directory.map_or(Ok(()), |directory| executor.load(&directory, &*make))?;
         let (receiver, inputs) = Receiver::new(Arc::clone(&shared), make);
         spawn("hc-receiver", move || receiver.run())?;
         spawn("hc-standby", move || sources::keep_standby(&shared))?;

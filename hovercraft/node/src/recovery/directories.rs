@@ -13,6 +13,7 @@ use raft_core::ids::{LogIndex, Member};
 use stdio::eprintln;
 
 use super::completeness;
+use crate::disk::{OBSERVER_MODE, refuse_unconverted};
 use crate::execution::{self, AnyService, Watched};
 use crate::plan::Plan;
 use crate::replay::{Replay, new_halves};
@@ -71,6 +72,7 @@ impl Survivor {
     /// `None` for a directory whose node never joined a cluster.
     fn read(path: &Path) -> Result<Option<Self>, StorageError> {
         let files = Folder::look_at(path)?;
+        refuse_unconverted(path)?;
         let mut survey = hovercraft_storage::survey(&files)?;
         let cluster_id = survey.membership.as_ref().map(|one| one.cluster_id);
         let Some(cluster_id) = cluster_id else {
@@ -105,8 +107,10 @@ impl Survivor {
         let survey = &self.opened.survey;
         let (id, last) = (self.member().id.number(), survey.last());
         let (index, term) = (last.index.to_wire(), last.term.to_wire());
+        let is_observer = survey.identity.owner.mode == OBSERVER_MODE;
+        let owner = if is_observer { "an observer".to_owned() } else { format!("node {id}") };
         let mut line =
-            format!("{}: node {id}, last index {index} of term {term}", self.path.display());
+            format!("{}: {owner}, last index {index} of term {term}", self.path.display());
         if let Some(damage) = &survey.damage {
             line += &format!("; READ ONLY IN PART: {damage}");
         }

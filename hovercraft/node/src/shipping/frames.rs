@@ -1,4 +1,4 @@
-//! The format of a log stream, and of an observer's log files. All numbers are big endian.
+//! The format of a log stream. All numbers are big endian.
 //!
 //! ```text
 //! frame:     kind 1 · length 4 · payload · MAC 16
@@ -72,6 +72,11 @@ impl<'a> Record<'a> {
         Some((Self { index: u64::from_be_bytes(*index), entry, bytes }, rest))
     }
 
+    /// The complete records in these bytes.
+    pub(crate) fn all(records: &'a [u8]) -> impl Iterator<Item = Self> {
+        core::iter::successors(Self::split(records), |&(_, rest)| Self::split(rest)).map(|it| it.0)
+    }
+
     /// The index after these records. `None` unless they are complete and consecutive from `next` on.
     pub(crate) fn end_of(mut records: &[u8], mut next: u64) -> Option<u64> {
         while !records.is_empty() {
@@ -127,10 +132,6 @@ impl<W: Write> FrameWriter<W> {
 
     pub(crate) fn key(&self) -> &MacKey {
         &self.chain.key
-    }
-
-    pub(crate) fn get_ref(&self) -> &W {
-        &self.out
     }
 
     pub(crate) fn write(&mut self, frame: Frame<'_>) -> io::Result<()> {

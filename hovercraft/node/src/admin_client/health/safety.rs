@@ -150,7 +150,8 @@ fn other_cluster(members: &[Verdict]) -> Option<String> {
     let (id, count) = members.iter().find_map(|member| Some((member.id, heard(member)?)))?;
     Some(format!(
         "another cluster has the same multicast address: node {id} has ignored {count} requests from its clients. \
-         Give each cluster its own `multicast` address. The nodes' logs name one such client"
+         Give each cluster its own `multicast` address. The nodes' logs name one such client. After a restore or \
+         an empty restart, these can also be old sessions of your own clients, which need no action"
     ))
 }
 
