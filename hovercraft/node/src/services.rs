@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 use std::error::Error;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -36,17 +37,49 @@ pub struct Services {
     known: Vec<Known>,
 }
 
+/// The data directories in which a bundled service keeps files of its own.
+#[cfg_attr(not(feature = "services"), expect(dead_code, reason = "only `server` has such files"))]
+enum DataDirs {
+    None,
+    Own(PathBuf),
+    /// Those of a recovery, which must not change.
+    Recovered(Vec<PathBuf>),
+}
+
+type MakeService = dyn Fn(&Group, &DataDirs) -> AnyService + Send + Sync;
+
+#[cfg(feature = "services")]
+fn make_server(group: &Group, data_dirs: &DataDirs) -> AnyService {
+    use hovercraft_storage::Name;
+    use server_service::{Server, Storage};
+
+    let storage = match data_dirs {
+        DataDirs::None => Storage::default(),
+        DataDirs::Own(path) => Storage::new(path.clone(), |name| match Name::parse(name)? {
+            Name::Snapshot(point) => Some(point.index.to_wire()),
+            _ => None,
+        }),
+        DataDirs::Recovered(paths) => Storage::read_only(paths),
+    };
+    Box::new(hovercraft_machine::Runtime::new(Server::with_storage(group, storage)))
+}
+
 /// A registered service.
 struct Known {
     name: &'static str,
-    make: Arc<dyn Fn(&Group) -> AnyService + Send + Sync>,
+    make: Arc<MakeService>,
 }
 
 impl Known {
     /// Creates instances of the service for the node of `plan`.
     fn factory(&self, plan: &Plan) -> Make<Watched> {
+        let own = plan.cluster.data_dir(&plan.group, plan.member.id);
+        self.factory_with(plan, own.map_or(DataDirs::None, DataDirs::Own))
+    }
+
+    fn factory_with(&self, plan: &Plan, data_dirs: DataDirs) -> Make<Watched> {
         let (make, group) = (Arc::clone(&self.make), plan.group.clone());
-        Watched::factory(Arc::new(move || make(&group)), &plan.execution)
+        Watched::factory(Arc::new(move || make(&group, &data_dirs)), &plan.execution)
     }
 }
 
@@ -64,7 +97,7 @@ impl Services {
         name: &'static str,
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
-        self.known.push(Known { name, make: Arc::new(move |group| Box::new(make(group))) });
+        self.known.push(Known { name, make: Arc::new(move |group, _| Box::new(make(group))) });
         self
     }
 
@@ -72,12 +105,12 @@ impl Services {
     #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
-        self.with("kv", |_| hovercraft_machine::Runtime::<kv::Store>::default())
+        let mut all = self
+            .with("kv", |_| hovercraft_machine::Runtime::<kv::Store>::default())
             .with("synthetic", |_| synthetic::Synthetic::new(synthetic::Pace::measure()))
-            .with("redis", |_| redis_service::Redis::start_or_end().into_machine())
-            .with(server_service::NAME, |group| {
-                hovercraft_machine::Runtime::new(server_service::Server::new(group))
-            })
+            .with("redis", |_| redis_service::Redis::start_or_end().into_machine());
+        all.known.push(Known { name: server_service::NAME, make: Arc::new(make_server) });
+        all
     }
 
     /// Creates a node whose event loops the caller drives. The network half receives and sends on the first queue. The
@@ -175,7 +208,7 @@ fn observe(
 ) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let (plan, options) = observer::plan(cluster, args, address)?;
-    let service = services.find(&plan.cluster, &plan.group)?.factory(&plan);
+    let service = services.find(&plan.cluster, &plan.group)?.factory_with(&plan, DataDirs::None);
     let ended = observer::run(plan, options, service);
     Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
 }
@@ -189,8 +222,9 @@ fn recover(services: &Services, args: directories::Args) -> ExitCode {
         let plan = recovery.plan().map_err(|why| (WRONG, why))?;
         let known =
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
-        let mut taken =
-            recovery.execute(&plan, &|| (known.make)(&plan.group)).map_err(|why| (FAILED, why))?;
+        let data_dirs = DataDirs::Recovered(recovery.paths());
+        let make = || (known.make)(&plan.group, &data_dirs);
+        let mut taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken).join("\n");
         Ok(format!("{}{caveats}\n", output.write(&mut taken)?))
     };
@@ -214,7 +248,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
         if group.settings.is_some() || group.service == "server" {
-            machine::check(&*(known.make)(group), group)
+            machine::check(&*(known.make)(group, &DataDirs::None), group)
                 .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
         features::check_xdp(group, false)?;

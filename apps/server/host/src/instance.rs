@@ -83,7 +83,13 @@ impl Instance {
         let directory = WorkDirectory::new(&options.directory)?;
         let cpu = restore::unpack(checkpoint, &directory)?;
         let mut instance = Self::new(Process::spawn(directory)?, cpu, options);
-        put(&mut instance.message, p::REPORT, options.trace.into(), 0, &[]);
+        put(
+            &mut instance.message,
+            p::REPORT,
+            options.trace.into(),
+            0,
+            &[options.host.is_some().into()],
+        );
         instance.command(p::RESTORE, 0)?;
         Ok(instance)
     }
@@ -123,7 +129,13 @@ impl Instance {
         put(out, p::DATA_DIRECTORY, source, 0, data.as_bytes());
         put(out, p::CPU, self.cpu.features, self.cpu.is_native.into(), &[]);
         put(out, p::HASHES, self.step.output_hash, self.step.call_hash, &[]);
-        put(out, p::REPORT, self.options.trace.into(), self.is_trial.into(), &[]);
+        put(
+            out,
+            p::REPORT,
+            self.options.trace.into(),
+            self.is_trial.into(),
+            &[self.options.host.is_some().into()],
+        );
         Input::Reseed(origin.seed).put(out);
         Input::Date(origin.date_us).put(out);
         self.command(p::START, origin.log_time_us)
@@ -231,7 +243,7 @@ impl Instance {
 
     fn command(&mut self, kind: u8, argument: u64) -> Result<(), Error> {
         put(&mut self.message, kind, argument, 0, &[]);
-        let result = self.process.exchange(&mut self.message);
+        let result = self.process.exchange(&mut self.message, self.options.host.as_deref());
         self.message.truncate(4);
         result?;
         let mut keep = |line: &[u8], is_notice| {

@@ -12,6 +12,7 @@
 extern crate alloc;
 
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
 #[path = "../../runtime/src/call_names.rs"]
@@ -25,6 +26,8 @@ mod messages;
 mod process;
 #[path = "../../runtime/src/protocol.rs"]
 mod protocol;
+mod query;
+mod recording;
 mod restore;
 
 pub use checkpoint::{Checkpoint, Digest};
@@ -33,6 +36,8 @@ pub use instance::{Instance, Keep};
 pub use manifest::Manifest;
 pub use messages::{Call, Exit, Input, Output, Step};
 pub use process::Interrupter;
+pub use query::{Answer, Host, Query};
+pub use recording::Recording;
 
 /// The most bytes that a connection holds in each direction.
 pub const WINDOW: u64 = protocol::WINDOW;
@@ -95,13 +100,16 @@ pub struct Options {
     pub directory: PathBuf,
     /// Whether to report each system call as [`Output::Call`].
     pub trace: bool,
+    /// What answers the server's reads of host files. Without it, the runtime reads them directly. So does the runtime
+    /// in a checkpoint of a release that lacks this field.
+    pub host: Option<Arc<Mutex<dyn Host>>>,
 }
 
 impl Default for Options {
     /// Servers inherit the priority and CPU affinity of the first thread that calls this.
     fn default() -> Self {
         process::prepare_spawner();
-        Self { directory: std::env::temp_dir(), trace: false }
+        Self { directory: std::env::temp_dir(), trace: false, host: None }
     }
 }
 
@@ -116,6 +124,10 @@ pub struct Error {
 impl Error {
     fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_incompatible: false }
+    }
+
+    fn copying(query: &Query, error: &io::Error) -> Self {
+        Self::new(format!("cannot copy the host's {}: {error}", query.path().display()))
     }
 
     fn incompatible(text: impl Into<String>) -> Self {

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use crate::protocol::{self as p, metadata_hash, mix_bytes, put, records, word};
-use crate::{Cpu, Error, Instance, Options, Origin, Program};
+use crate::protocol::{self as p, put, records, word};
+use crate::{Answer, Cpu, Error, Instance, Options, Origin, Program, Query, Recording};
 
 /// The longest trial start, on the server's clock and on the real one.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -71,10 +69,39 @@ impl Manifest {
     ///
     /// The first difference, and its remedy.
     pub fn check_host(&self) -> Result<(), Error> {
-        let facts = self
-            .facts
-            .keys()
-            .map(|(path, kind)| ((path.clone(), *kind), hash(path, *kind).unwrap_or(0)));
+        self.check_with(|query| query.read_host().ok().flatten())
+    }
+
+    /// Like [`Self::check_host`], for the result of [`Self::copy`].
+    ///
+    /// # Errors
+    ///
+    /// The first difference, and its remedy.
+    pub fn check(&self, copies: &Recording) -> Result<(), Error> {
+        self.check_with(|query| copies.get(query).flatten())
+    }
+
+    /// Copies each file from a source that has the right version of it, or else from the host.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be copied, or the copies differ from the manifest.
+    pub fn copy(&self, sources: &[Recording], to: &mut Recording) -> Result<(), Error> {
+        for ((path, kind), &hash) in &self.facts {
+            let query = Query { path: path.into(), kind: *kind };
+            let is_right = |answer| query.fact(answer).is_ok_and(|it| it == hash);
+            let source = sources.iter().find(|it| it.get(&query).is_some_and(is_right));
+            let answer = source.and_then(|it| it.get(&query)).map_or_else(|| query.read_host(), Ok);
+            answer.and_then(|it| to.add(&query, it)).map_err(|it| Error::copying(&query, &it))?;
+        }
+        self.check(to)
+    }
+
+    fn check_with(&self, answer: impl Fn(&Query) -> Answer) -> Result<(), Error> {
+        let facts = self.facts.keys().map(|(path, kind)| {
+            let query = Query { path: path.into(), kind: *kind };
+            ((path.clone(), *kind), query.fact(answer(&query)).unwrap_or(0))
+        });
         match self.difference(&Self { revision: p::REVISION, facts: facts.collect() }) {
             None => Ok(()),
             Some(difference) => Err(Error::incompatible(format!(
@@ -136,32 +163,5 @@ impl Manifest {
             records(bytes.get(8..)?).map(|it| ((OsStr::from_bytes(it.bytes).into(), it.a), it.b));
         let manifest = Self { revision: word(bytes), facts: facts.collect() };
         (manifest.to_bytes() == bytes).then_some(manifest)
-    }
-}
-
-/// Computes a fact as the runtime does.
-fn hash(path: &Path, kind: u64) -> io::Result<u64> {
-    let metadata = fs::symlink_metadata(path)?;
-    match kind {
-        p::FACT_METADATA => {
-            let target = fs::read_link(path).unwrap_or_default();
-            Ok(metadata_hash(metadata.mode(), metadata.len(), target.as_os_str().as_bytes()))
-        }
-        p::FACT_LISTING => {
-            let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().into_vec()));
-            let mut names = names.collect::<io::Result<Vec<_>>>()?;
-            names.sort();
-            Ok(names.iter().fold(1, |hash, name| mix_bytes(hash, name)))
-        }
-        _ if !metadata.is_file() => Ok(0),
-        _ => {
-            let (mut file, mut hash, mut chunk) =
-                (File::open(path)?.take(metadata.len()), 1, Vec::new());
-            while file.by_ref().take(p::CHUNK as u64).read_to_end(&mut chunk)? > 0 {
-                hash = mix_bytes(hash, &chunk);
-                chunk.clear();
-            }
-            Ok(hash)
-        }
     }
 }

@@ -1,9 +1,11 @@
 //! The runtime's work directory and processes, and the socket and the pipe to them.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, PipeReader, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -17,7 +19,9 @@ use app_common::directory::Directory;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
 
-use crate::Error;
+use crate::protocol::{self as p, records};
+use crate::query::read_chunks;
+use crate::{Answer, Error, Host, Query};
 
 /// The runtime of this build. It is empty on other architectures than x86-64.
 pub(crate) const RUNTIME: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/runtime"));
@@ -176,16 +180,45 @@ impl Process {
     }
 
     /// Sends a message, whose first four bytes are room for its length, and waits for the reply.
-    pub(crate) fn exchange(&mut self, message: &mut [u8]) -> Result<(), Error> {
+    /// `host` answers the queries that precede it.
+    pub(crate) fn exchange(
+        &mut self,
+        message: &mut [u8],
+        host: Option<&Mutex<dyn Host>>,
+    ) -> Result<(), Error> {
         self.reply_end = 4;
-        self.try_exchange(message).map_err(|_| self.cause_of_death())
+        self.send(message).map_err(|_| self.cause_of_death())?;
+        loop {
+            self.receive().map_err(|_| self.cause_of_death())?;
+            let asked = records(self.reply()).next().filter(|it| it.kind == p::QUERY);
+            let Some((asked, host)) = asked.zip(host) else { return Ok(()) };
+            let query = Query { path: OsStr::from_bytes(asked.bytes).into(), kind: asked.a };
+            let answer = host.lock().unwrap_or_else(PoisonError::into_inner).answer(&query);
+            answer.and_then(|it| self.send_answer(it)).map_err(|error| match error.kind() {
+                io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => self.cause_of_death(),
+                _ => Error::copying(&query, &error),
+            })?;
+        }
     }
 
-    fn try_exchange(&mut self, message: &mut [u8]) -> io::Result<()> {
+    fn send(&self, message: &mut [u8]) -> io::Result<()> {
         let len = u32::try_from(message.len() - 4).map_err(io::Error::other)?;
         message[..4].copy_from_slice(&len.to_le_bytes());
+        (&*self.socket).write_all(message)
+    }
+
+    fn send_answer(&self, answer: Answer) -> io::Result<()> {
         let mut socket = &*self.socket;
-        socket.write_all(message)?;
+        let Some(answer) = answer else { return socket.write_all(&p::UNREADABLE.to_le_bytes()) };
+        read_chunks(answer, |chunk| {
+            socket.write_all(&(chunk.len() as u64).to_le_bytes())?;
+            socket.write_all(chunk)
+        })?;
+        socket.write_all(&[0; 8])
+    }
+
+    fn receive(&mut self) -> io::Result<()> {
+        let mut socket = &*self.socket;
         if let Replies::Unknown(pipe) = &self.replies {
             let mut both = [PollFd::new(socket, PollFlags::IN), PollFd::new(pipe, PollFlags::IN)];
             retry_on_intr(|| poll(&mut both, None))?;

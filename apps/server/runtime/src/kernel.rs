@@ -45,6 +45,7 @@ pub(crate) struct Reply {
     pub(crate) call_hash: u64,
     pub(crate) has_calls: bool,
     pub(crate) has_facts: bool,
+    pub(crate) has_queries: bool,
     notices: BTreeSet<String>,
 }
 
@@ -186,7 +187,10 @@ impl Kernel {
             }
             p::CPU => (self.cpu_features, self.is_cpu_native) = (a, b != 0),
             p::HASHES => (self.reply.output_hash, self.reply.call_hash) = (a, b),
-            p::REPORT => (self.reply.has_calls, self.reply.has_facts) = (a != 0, b != 0),
+            p::REPORT => {
+                (self.reply.has_calls, self.reply.has_facts) = (a != 0, b != 0);
+                self.reply.has_queries = bytes == [1];
+            }
             p::SEED => self.random = Random::new(bytes),
             p::DATE => self.clock.set_date(a),
             _ if self.exit.is_some() => {}

@@ -34,7 +34,8 @@ pub(crate) const DATA_EXPORTED: u64 = 2;
 pub(crate) const CPU: u8 = 5;
 /// `a` and `b` are the hashes of output and calls to continue from.
 pub(crate) const HASHES: u8 = 6;
-/// `a` is 1 to report each call, and `b` is 1 to report each [`FACT`].
+/// `a` is 1 to report each call, and `b` is 1 to report each [`FACT`]. The bytes are `[1]` if the node answers
+/// each [`QUERY`].
 pub(crate) const REPORT: u8 = 7;
 
 // Inputs and outputs. `a` is the connection, where there is one.
@@ -64,6 +65,13 @@ pub(crate) const FILE: u8 = 28;
 pub(crate) const PROCESS: u8 = 29;
 /// The TCP ports on which the server listens have changed. The bytes have all of them, as 16-bit numbers.
 pub(crate) const LISTENING: u8 = 30;
+/// A message of its own during a command, which asks about a host file. `a` and the bytes are those of a [`FACT`].
+///
+/// The node sends [`UNREADABLE`], or chunks that each follow their 64-bit length and end with an empty one. All but the
+/// last chunk with bytes have the size [`CHUNK`]. Metadata is the mode (8), the size (8) and a link's target. A listing
+/// is the sorted [`names`].
+pub(crate) const QUERY: u8 = 31;
+pub(crate) const UNREADABLE: u64 = u64::MAX;
 
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.
@@ -113,6 +121,11 @@ pub(crate) fn records(mut rest: &[u8]) -> impl Iterator<Item = Record<'_>> {
         (bytes, rest) = tail.split_at_checked(len)?;
         Some(Record { kind: header[0], a: word(&header[1..]), b: word(&header[9..]), bytes })
     })
+}
+
+/// The names of a listing, which NUL bytes separate.
+pub(crate) fn names(listing: &[u8]) -> impl Iterator<Item = &[u8]> {
+    listing.split(|&byte| byte == 0).filter(|name| !name.is_empty())
 }
 
 /// The first eight bytes as a number. Missing bytes count as zero.

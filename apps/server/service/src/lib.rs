@@ -12,12 +12,15 @@
 #![forbid(unsafe_code)]
 
 pub mod control;
+mod journal;
 mod local;
 mod machine;
 pub mod members;
 mod proxies;
+mod replay;
 mod secret;
 mod snapshot;
+mod storage;
 mod supervisor;
 pub mod wire;
 
@@ -25,6 +28,7 @@ use core::fmt;
 
 use hovercraft_config::Group;
 use server_host::Program;
+pub use storage::Storage;
 
 /// The service's name in cluster.ron.
 pub const NAME: &str = "server";
@@ -45,10 +49,16 @@ impl Server {
     /// settings from the log.
     #[must_use]
     pub fn new(group: &Group) -> Self {
+        Self::with_storage(group, Storage::default())
+    }
+
+    /// Like [`Self::new`], for a node that replays its log from disk.
+    #[must_use]
+    pub fn with_storage(group: &Group, storage: Storage) -> Self {
         Self {
             supervisor: None,
             proxies: proxies::Proxies::default(),
-            local: local::Local::new(group),
+            local: local::Local::new(group, storage),
         }
     }
 }

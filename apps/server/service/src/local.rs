@@ -3,17 +3,20 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fs, thread};
 
 use app_common::directory::Directory;
 use hovercraft_config::Group;
-use server_host::{Cpu, Manifest, Options};
+use server_host::{Cpu, Manifest, Options, Recording, Step};
 
+use crate::journal::{Journal, TrialHost};
+use crate::replay::ReplayCheck;
 use crate::secret::Secret;
-use crate::wire::Description;
-use crate::{ServerSettings, program};
+use crate::storage::{Storage, temporary};
+use crate::wire::{Description, Launch};
+use crate::{Env, ServerSettings, or_exit, program};
 
 /// Unlike /tmp, this is on a disk on every common distribution.
 const WORK_DIR: &str = "/var/tmp";
@@ -29,6 +32,10 @@ type Trial = Arc<OnceLock<Result<Description, String>>>;
 /// Trial starts whose results are kept, for proxies that start at the same time.
 const TRIALS_MAX: usize = 8;
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 pub(crate) struct Local {
     work_dir: PathBuf,
     secret_file: Option<String>,
@@ -36,6 +43,11 @@ pub(crate) struct Local {
     options: Options,
     directory: OnceCell<Arc<Directory>>,
     trials: RefCell<VecDeque<(u64, Trial)>>,
+    /// The host files of the trial starts since the last launch.
+    trial_copies: Arc<Mutex<Vec<Recording>>>,
+    journal: Arc<Mutex<Journal>>,
+    pub(crate) replay: RefCell<ReplayCheck>,
+    pub(crate) storage: Storage,
     log: VecDeque<u8>,
     pub(crate) notices: VecDeque<String>,
     pub(crate) notices_total: u64,
@@ -46,7 +58,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(group: &Group) -> Self {
+    pub(crate) fn new(group: &Group, storage: Storage) -> Self {
         let server = group.server.clone().unwrap_or_default();
         Self {
             work_dir: server.work_dir.as_deref().unwrap_or(WORK_DIR).into(),
@@ -55,6 +67,10 @@ impl Local {
             options: Options::default(),
             directory: OnceCell::new(),
             trials: RefCell::default(),
+            trial_copies: Arc::default(),
+            journal: Arc::new(Journal::new(storage.clone()).into()),
+            replay: ReplayCheck::new(storage.clone()).into(),
+            storage,
             log: VecDeque::with_capacity(LOG_MAX),
             notices: VecDeque::new(),
             notices_total: 0,
@@ -86,7 +102,34 @@ impl Local {
         };
         let mut options = self.options.clone();
         directory.path().clone_into(&mut options.directory);
+        options.host = Some(Arc::<Mutex<Journal>>::clone(&self.journal));
         Ok(options)
+    }
+
+    /// Call this before the server is loaded or runs.
+    pub(crate) fn begin_step(&self, env: &Env) {
+        lock(&self.journal).begin_step(env.index(), env.log_time_us());
+    }
+
+    /// Call this before the step's output is used. It exits if the step cannot be replayed, or is a wrong replay (S1).
+    pub(crate) fn end_step(&self, env: &Env, step: Step) {
+        let saved = lock(&self.journal).end_step(step);
+        or_exit(
+            saved.map_err(|error| format!("cannot copy host files to the data directory: {error}")),
+        );
+        or_exit(self.replay.borrow_mut().after(env.index(), step));
+    }
+
+    /// Secures the host files of a launch against later changes.
+    pub(crate) fn prepare(&self, env: &Env, launch: &Launch) -> Result<(), String> {
+        let (work_dir, trials) = (self.options()?.directory, &mut lock(&self.trial_copies));
+        let prepared = lock(&self.journal).prepare(env.index(), launch, trials, &work_dir);
+        prepared.map_err(|error| error.to_string())
+    }
+
+    /// Makes the next server start from the host files of this launch.
+    pub(crate) fn use_files_of(&self, env: &Env, launch: &Launch) -> Result<(), String> {
+        self.prepare(env, launch).map(|()| lock(&self.journal).start(env.index()))
     }
 
     /// There is at least one.
@@ -120,12 +163,22 @@ impl Local {
     }
 
     fn begin_trial(&self, settings: &ServerSettings, is_restart: bool) -> Result<Trial, String> {
-        let (options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
+        let (mut options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
         let (program, settings) = (program(&settings.server), settings.text.clone());
         let (trial, directory) = (Trial::default(), self.directory());
-        let result = Arc::clone(&trial);
+        let (result, all_copies) = (Arc::clone(&trial), Arc::clone(&self.trial_copies));
+        let copies = temporary(&options.directory)
+            .map_err(|error| format!("cannot write to {}: {error}", options.directory.display()))?;
+        let host =
+            Arc::new(Mutex::new(TrialHost { copies: Some(copies), data: program.data.clone() }));
+        options.host = Some(Arc::<Mutex<TrialHost>>::clone(&host));
         let run = move || {
             let probed = Manifest::probe(&program, &options).map_err(|error| error.to_string());
+            if let Some(copies) = lock(&host).copies.take().filter(|_| probed.is_ok()) {
+                let mut all = lock(&all_copies);
+                all.insert(0, copies);
+                all.truncate(TRIALS_MAX);
+            }
             // A restart keeps the cluster's data, so the host's copy no longer matters.
             let manifest = probed.map(|all| match program.data.as_deref().filter(|_| is_restart) {
                 Some(data) => all.outside(data),

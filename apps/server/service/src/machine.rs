@@ -93,7 +93,9 @@ impl Server {
             }
             (None, Some(_)) => return Err(Refusal::Early),
             (None, None) => self.supervisor = Some(Supervisor::start(env, &self.local, &launch)),
-            (Some(supervisor), Some(grace_us)) => supervisor.stop(env, grace_us, launch),
+            (Some(supervisor), Some(grace_us)) => {
+                supervisor.stop(env, &self.local, grace_us, launch)
+            }
         }
         self.settle(env);
         Ok(starts.to_be_bytes())
@@ -268,6 +270,7 @@ impl Machine for Server {
 
     /// The byte streams now have a hole, so all connections end. Unless only a request is at fault, so does the server.
     fn on_skip(&mut self, env: &mut Env, only_request: bool) {
+        self.local.replay.get_mut().abandon();
         if let Some(supervisor) = self.supervisor.as_mut().filter(|_| !only_request) {
             supervisor.abort(env, &self.local);
         }

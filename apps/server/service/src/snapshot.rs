@@ -15,8 +15,9 @@ use server_host::{Checkpoint, Instance};
 use tracing::error;
 
 use crate::proxies::Proxies;
+use crate::storage::Own;
 use crate::supervisor::{State, Supervisor};
-use crate::wire::{Put, Take};
+use crate::wire::{Phase, Put, Take};
 use crate::{Server, or_exit};
 
 const MAGIC: [u8; 10] = *b"HCSERVER\x00\x01";
@@ -25,8 +26,20 @@ pub(crate) struct Image {
     front: Cursor<Vec<u8>>,
     checkpoint: Option<Result<Checkpoint, server_host::Error>>,
     wants_digest: bool,
+    /// The recordings to remove. The thread that reads the snapshot has the time for it.
+    obsolete: Option<(Own, u64)>,
     /// The checkpoint may outlive its service.
     _directory: Option<Arc<Directory>>,
+}
+
+/// The index up to which no replay needs the recordings.
+fn obsolete(server: &Server) -> Option<(Own, u64)> {
+    let (own, supervisor) = server.local.storage.own().zip(server.supervisor.as_ref())?;
+    let covered = own.covered()?;
+    // The files of a restart are recorded when its grace period begins, and are needed at its end.
+    let is_settled =
+        supervisor.phase() != Phase::Stopping && supervisor.state.agreed_index <= covered;
+    is_settled.then(|| (own.clone(), covered))
 }
 
 impl Image {
@@ -46,10 +59,19 @@ impl Image {
         front.put_u64(state.len() as u64);
         front.extend(state);
         let _directory = server.local.directory();
-        Self { front: Cursor::new(front), checkpoint, wants_digest: false, _directory }
+        Self {
+            front: Cursor::new(front),
+            checkpoint,
+            wants_digest: false,
+            obsolete: obsolete(server),
+            _directory,
+        }
     }
 
     fn next(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Some((own, covered)) = self.obsolete.take() {
+            own.prune(covered);
+        }
         if self.wants_digest
             && let Some(checkpoint) = self.checkpoint.take()
         {
@@ -87,6 +109,7 @@ pub(crate) fn restore(
 ) -> Result<(), RestoreError> {
     let mut input = SnapshotInput::new(snapshot);
     let (proxies, state) = read_front(&mut input).ok_or_else(|| input.error())?;
+    server.local.replay.get_mut().load();
     // The old server's memory is released first.
     (server.supervisor, server.proxies) = (None, proxies);
     if let Some(state) = state {

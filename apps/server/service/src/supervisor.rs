@@ -82,7 +82,7 @@ impl State {
         let agreed = &launch.description;
         let check = || {
             agreed.cpu.check_host().map_err(|error| error.to_string())?;
-            agreed.manifest.check_host().map_err(|error| error.to_string())?;
+            local.use_files_of(env, launch)?;
             let mut secrets = local.secrets()?.into_iter();
             let secret =
                 secrets.find(|it| it.fingerprint() == agreed.fingerprint).ok_or(DIFFERS)?;
@@ -193,7 +193,9 @@ impl Supervisor {
     pub(crate) fn start(env: &Env, local: &Local, launch: &Launch) -> Self {
         let mut state = State::agreed(env, local, launch);
         let origin = state.begin(env);
+        local.begin_step(env);
         let instance = or_exit(Instance::start(&state.program, &origin, &or_exit(local.options())));
+        local.end_step(env, instance.step());
         Self { state, instance: instance.into(), is_due: true }
     }
 
@@ -237,7 +239,10 @@ impl Supervisor {
     }
 
     /// Begins an operator's restart. A second one replaces the first.
-    pub(crate) fn stop(&mut self, env: &Env, grace_us: u64, mut launch: Launch) {
+    pub(crate) fn stop(&mut self, env: &Env, local: &Local, grace_us: u64, mut launch: Launch) {
+        if let Err(why) = local.prepare(env, &launch) {
+            warn!("this node will stop at the server's restart, unless this is corrected: {why}");
+        }
         let has_exited = matches!(self.state.stage, Stage::Waiting { .. });
         let deadline_us = env.log_time_us().saturating_add(if has_exited { 0 } else { grace_us });
         // Until the start, the field holds the offset of the date.
@@ -292,7 +297,9 @@ impl Supervisor {
 
     fn run(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) -> Option<Exit> {
         let instance = self.instance.get_mut();
+        local.begin_step(env);
         let step = or_exit(instance.run(env.log_time_us()));
+        local.end_step(env, step);
         for output in instance.outputs() {
             let id = match output {
                 Output::Data { connection, .. }
@@ -370,6 +377,9 @@ impl Supervisor {
             (self.state, keep) = (State { starts, crashes, last_exit, ..agreed }, Keep::Data);
         }
         let origin = self.state.begin(env);
-        or_exit(self.instance.get_mut().restart(&self.state.program, &origin, keep));
+        let instance = self.instance.get_mut();
+        local.begin_step(env);
+        or_exit(instance.restart(&self.state.program, &origin, keep));
+        local.end_step(env, instance.step());
     }
 }

@@ -177,6 +177,11 @@ impl Recovery {
         &self.survivors[0]
     }
 
+    /// The directories that hold the cluster, the chosen one first.
+    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+        self.survivors.iter().map(|one| one.path.clone()).collect()
+    }
+
     /// The settings of the node whose log is executed.
     pub(crate) fn plan(&self) -> Result<Plan, String> {
         let identity = &self.chosen().opened.survey.identity;

@@ -108,6 +108,28 @@ fn a_server_is_inspected_and_restarted() {
     assert_eq!(["status", "restart"].map(|it| site.ctl(&["server", it]).0), [Some(4); 2]);
 }
 
+#[test]
+fn a_recovery_uses_the_copies_of_host_files_that_no_snapshot_covers() {
+    let mut site = serving(true);
+    let (proxy, file) = (Proxy::start(&site), site.files.directory.join("host-file"));
+    assert_eq!(proxy.count(), "1 1");
+    let has = |id, directory, text| {
+        let mut files = fs::read_dir(site.directory(id).join(directory)).unwrap().flatten();
+        files.any(|it| it.file_name().to_string_lossy().contains(text))
+    };
+    wait_for("snapshots", || ALL.iter().all(|&id| has(id, ".", ".snapshot")).then_some(()));
+    fs::write(&file, "").unwrap();
+    assert_eq!(ask(&connect(proxy.address), "H"), "11");
+    assert_compares_equal(&site.files);
+    assert!(!has(1, "server", "start"), "a comparison removes the copies that a snapshot covers");
+    drop(proxy);
+    site.stop(&ALL);
+    fs::remove_file(file).unwrap();
+    site.run(Step::RecoverSurvivors, 1, &[DIRS]);
+    site.restore();
+    assert_eq!(Proxy::start(&site).count(), "12 2");
+}
+
 /// Makes the server spin with `command`. Returns the index that `health` names, and the server's processes.
 fn spin(site: &Site, proxy: Proxy, command: &str, advice: &str) -> (String, Vec<Value>) {
     let rows = status_with(site, "phase", "listening");

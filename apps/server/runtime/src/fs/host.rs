@@ -4,15 +4,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
+use super::source::Metadata;
 use super::{Body, InodeId, Lower, MISSING, content};
 use crate::abi::{AT_FDCWD, EACCES, Result, S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 use crate::kernel::Kernel;
-use crate::protocol::{
-    self as p, CHUNK, EXPORT_DIRECTORY, is_zero, metadata_hash, mix, mix_bytes, put,
-};
-use crate::sys::ffi::Argument::{Input, Number, Output};
+use crate::protocol::{self as p, EXPORT_DIRECTORY, is_zero, metadata_hash, mix, mix_bytes, put};
+use crate::sys::ffi::Argument::{Input, Number};
 use crate::sys::ffi::{FileCall, file_call};
-use crate::sys::{self, File, must, terminated};
+use crate::sys::{self, must, terminated};
 use crate::time::split;
 
 impl Kernel {
@@ -25,22 +24,18 @@ impl Kernel {
 
     /// Creates the inode for a name in a host directory. Sockets, pipes and devices count as missing.
     pub(super) fn look_up_on_host(&mut self, lower: &Lower, name: &[u8]) -> InodeId {
-        let (path, mut target) = ([&lower.path, &b"/"[..], name].concat(), [0; 4_096]);
-        let (mode, size, modified) = sys::status(&path).unwrap_or_default();
-        let len = file_call(FileCall::ReadLink, [Input(&terminated(&path)), Output(&mut target)])
-            .unwrap_or(0);
-        let target = &target[..len as usize];
-        // Only the times of an exported data directory are equal on all nodes.
-        let modified = if path.starts_with(b"/") { self.fs.started } else { modified };
+        let path = [&lower.path, &b"/"[..], name].concat();
+        let Metadata { mode, size, modified, target } =
+            self.host_metadata(&path).unwrap_or_default();
         if !lower.hides_files || mode & S_IFMT == S_IFDIR {
-            self.report(&path, p::FACT_METADATA, metadata_hash(mode, size, target));
+            self.report(&path, p::FACT_METADATA, metadata_hash(mode, size, &target));
         }
         match mode & S_IFMT {
             S_IFDIR => {
                 self.fs.create_directory(0o755, Some(Lower { path, ..*lower }), self.fs.started)
             }
             S_IFLNK if !lower.hides_files => {
-                self.fs.create(S_IFLNK | 0o777, Body::Symlink(target.to_vec()), self.fs.started)
+                self.fs.create(S_IFLNK | 0o777, Body::Symlink(target), self.fs.started)
             }
             S_IFREG if !lower.hides_files => {
                 let id = self.fs.create(S_IFREG | mode & 0o777, Body::HostFile(path), modified);
@@ -57,7 +52,7 @@ impl Kernel {
             return Ok(());
         };
         let path = if path.is_empty() { b"/".to_vec() } else { path };
-        let names = sys::list(&path);
+        let names = self.host_listing(&path);
         self.report(
             &path,
             p::FACT_LISTING,
@@ -76,15 +71,14 @@ impl Kernel {
     pub(crate) fn import(&mut self, id: InodeId) -> Result<()> {
         let Body::HostFile(path) = &self.fs[id].body else { return Ok(()) };
         let path = path.clone();
-        let Some(source) = sys::if_readable(File::open(&path, crate::abi::O_NONBLOCK)) else {
+        let (mut size, mut hash) = (0, 1);
+        let copied = self.host_content(&path, |bytes| {
+            (!is_zero(bytes)).then(|| sys::write_at(content::host_fd(id), size, bytes));
+            (size, hash) = (size + bytes.len() as u64, mix_bytes(hash, bytes));
+        });
+        if copied.is_none() {
             self.report(&path, p::FACT_CONTENT, 0);
             return Err(EACCES);
-        };
-        let (mut chunk, mut size, mut hash) = (vec![0; CHUNK], 0, 1);
-        while let len @ 1.. = must("read a host file", sys::read_at(source.0, size, &mut chunk)) {
-            let bytes = &chunk[..len as usize];
-            (!is_zero(bytes)).then(|| sys::write_at(content::host_fd(id), size, bytes));
-            (size, hash) = (size + len, mix_bytes(hash, bytes));
         }
         sys::truncate(content::host_fd(id), size);
         (self.fs[id].body, self.fs[id].size) = (Body::File { hash }, size);
@@ -114,7 +108,7 @@ impl Kernel {
     pub(super) fn hidden_data_path(&self) -> Option<Vec<u8>> {
         let data = &self.program.data;
         let path = &data[..=data.iter().rposition(|&byte| byte != b'/')?];
-        let is_link = || sys::status(path).is_some_and(|(mode, ..)| mode & S_IFMT == S_IFLNK);
+        let is_link = || self.host_metadata(path).is_some_and(|it| it.mode & S_IFMT == S_IFLNK);
         (self.program.data_source != p::DATA_FROM_HOST && !is_link()).then(|| path.to_vec())
     }
 
@@ -150,7 +144,7 @@ impl Kernel {
         }
         let path = match self.program.data_source {
             p::DATA_EXPORTED => Some(EXPORT_DIRECTORY.as_bytes().to_vec()),
-            p::DATA_FROM_HOST if sys::status(&data).is_some() => Some(data.clone()),
+            p::DATA_FROM_HOST if self.host_metadata(&data).is_some() => Some(data.clone()),
             p::DATA_FROM_HOST => {
                 return Err(format!(
                     "the data directory {shown} does not exist. Create it, with the server's initial files"

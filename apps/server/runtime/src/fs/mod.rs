@@ -19,6 +19,7 @@ mod host;
 mod locks;
 mod names;
 mod paths;
+mod source;
 mod synthetic;
 
 /// Inode numbers are never reused.

@@ -1,0 +1,128 @@
+//! Host files that change after the server has read them.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+
+use server_service::wire::Phase;
+
+use crate::support::{Nodes, PATIENCE, Process, ask, connect, wait_for};
+
+pub(crate) const ON_DISK: &str = r#"durability: disk, data_dir: "d{id}""#;
+
+/// A cluster that runs shell.c. `$H` is a host directory, whose file `file` contains `old`.
+pub(crate) struct Shell {
+    _proxy: Process,
+    pub(crate) nodes: Nodes,
+    pub(crate) host: PathBuf,
+    pub(crate) address: SocketAddr,
+}
+
+impl Shell {
+    pub(crate) fn new([at_start, at_exit]: [&str; 2], fields: &str) -> Self {
+        let server = format!(
+            r#"command: ["@/shell", {at_start:?}, {at_exit:?}], ports: [7000], environment: {{"H": "@/host"}}"#
+        );
+        let mut nodes = Nodes::stopped(&server, fields);
+        let [program, host] = ["shell", "host"].map(|name| nodes.directory.join(name));
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/shell.c");
+        assert!(Command::new("cc").args([source, "-o"]).arg(program).status().unwrap().success());
+        fs::create_dir(&host).unwrap();
+        fs::write(host.join("file"), "old\n").unwrap();
+        (1..=3).for_each(|id| nodes.start(id));
+        let (_proxy, address) = nodes.proxy("proxy");
+        let shell = Self { _proxy, nodes, host, address };
+        shell.run(":");
+        if fields == ON_DISK {
+            shell.nodes.wait_for_snapshots();
+        }
+        shell
+    }
+
+    /// Returns the commands' output as one line, once every node has executed them.
+    pub(crate) fn run(&self, commands: &str) -> String {
+        let output = ask(&connect(self.address), &format!("echo $( {commands})\n"), 1);
+        let mut control = self.nodes.control();
+        let date_us = control.status().unwrap().date_us;
+        for id in 1..=3 {
+            wait_for("node", || {
+                // A proxy's request advances the date on every node.
+                drop(connect(self.address));
+                control.status_of(self.nodes.admin(id)).ok().filter(|it| it.date_us > date_us)
+            });
+        }
+        output
+    }
+
+    pub(crate) fn power_cycle(&mut self) {
+        self.nodes.processes = [None, None, None];
+        (1..=3).for_each(|id| self.nodes.start(id));
+    }
+
+    /// The files in which a node has copies of host files.
+    fn recordings(&self, id: usize) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.nodes.directory.join(format!("d{id}/server")));
+        let paths = entries.into_iter().flatten().map(|it| it.unwrap().path());
+        paths.filter(|it| !it.ends_with("last-step")).collect()
+    }
+}
+
+#[test]
+fn a_replay_sees_the_contents_absences_and_listings_of_the_first_execution() {
+    let mut shell = Shell::new([":"; 2], ON_DISK);
+    let load = "(cd $H; cat file; test -e later || echo absent; echo *) >seen; cat seen";
+    assert_eq!(shell.run(load), "old absent file");
+    fs::rename(shell.host.join("file"), shell.host.join("later")).unwrap();
+    shell.power_cycle();
+    assert_eq!(shell.run("cat seen"), "old absent file");
+}
+
+#[test]
+fn a_node_stops_if_its_replay_differs_or_its_copies_are_damaged() {
+    let mut shell = Shell::new([":"; 2], ON_DISK);
+    assert_eq!(shell.run("cat $H/file"), "old");
+    shell.nodes.processes = [None, None, None];
+    fs::write(shell.host.join("file"), "new\n").unwrap();
+    shell.recordings(1).iter().for_each(|path| fs::remove_file(path).unwrap());
+    for path in shell.recordings(2) {
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[0] ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
+    shell.nodes.start(3);
+    for (id, cause) in [(1, "differs from its first execution"), (2, "the file is damaged")] {
+        shell.nodes.start(id);
+        let status =
+            wait_for("exit", || shell.nodes.processes[id - 1].as_mut()?.0.try_wait().unwrap());
+        assert_eq!(status.code(), Some(1));
+        assert!(shell.nodes.log(&id.to_string()).contains(cause));
+    }
+}
+
+fn edit_during_restart(fields: &str) {
+    let mut shell = Shell::new(["cat $H/file >>seen", ":"], fields);
+    let mut control = shell.nodes.control();
+    // The old server exits when the test kills it.
+    thread::spawn(move || control.restart(10 * PATIENCE));
+    let mut control = shell.nodes.control();
+    wait_for("grace period", || control.status().ok().filter(|it| it.phase == Phase::Stopping));
+    shell.run(":");
+    fs::write(shell.host.join("file"), "edited\n").unwrap();
+    if fields == ON_DISK {
+        shell.power_cycle();
+    }
+    ask(&connect(shell.address), "kill -9 $PPID\n", 1);
+    assert_eq!(shell.run("cat seen"), "old old");
+}
+
+#[test]
+fn a_restart_uses_the_files_of_its_trial() {
+    edit_during_restart("");
+}
+
+#[test]
+fn the_files_of_a_restart_survive_a_power_failure() {
+    edit_during_restart(ON_DISK);
+}
