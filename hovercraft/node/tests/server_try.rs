@@ -141,3 +141,8 @@ fn a_trial_that_tests_nothing_fails() {
         );
     }
 }
+
+#[test]
+fn files_outside_the_data_directory_are_listed() {
+    assert_eq!(report("W")["outside_data"], json!(["/tmp/saved"]));
+}

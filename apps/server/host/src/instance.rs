@@ -26,6 +26,8 @@ pub enum Keep {
     Everything,
     /// Only the data directory. The server's other files and the runtime are those of this machine again.
     Data,
+    /// Like [`Self::Data`], but it keeps what the old server has at the path of the new data directory.
+    NewData,
 }
 
 /// A server inside the runtime. Dropping it ends its processes.
@@ -46,6 +48,7 @@ pub struct Instance {
     last_lines: VecDeque<String>,
     /// A trial start reports the host files that it sees, and logs nothing.
     is_trial: bool,
+    lists_changed: bool,
 }
 
 impl Instance {
@@ -110,6 +113,7 @@ impl Instance {
             line: Vec::new(),
             last_lines: VecDeque::new(),
             is_trial: false,
+            lists_changed: false,
         }
     }
 
@@ -125,8 +129,7 @@ impl Instance {
         program.command.iter().for_each(|it| put(out, p::ARGUMENT, 0, 0, it.as_bytes()));
         program.environment.iter().for_each(|it| put(out, p::ENVIRONMENT, 0, 0, it.as_bytes()));
         program.ports.iter().for_each(|&port| put(out, p::PORT, port.into(), 0, &[]));
-        let data = program.data.as_deref().unwrap_or("/data");
-        put(out, p::DATA_DIRECTORY, source, 0, data.as_bytes());
+        put(out, p::DATA_DIRECTORY, source, 0, program.data_path().as_bytes());
         put(out, p::CPU, self.cpu.features, self.cpu.is_native.into(), &[]);
         put(out, p::HASHES, self.step.output_hash, self.step.call_hash, &[]);
         put(
@@ -182,7 +185,10 @@ impl Instance {
     /// As [`Self::start`]. The instance is then unusable.
     pub fn restart(&mut self, program: &Program, origin: &Origin, keep: Keep) -> Result<(), Error> {
         self.message.truncate(4);
-        if keep == Keep::Data {
+        if keep == Keep::NewData {
+            put(&mut self.message, p::DATA_DIRECTORY, 0, 0, program.data_path().as_bytes());
+        }
+        if keep != Keep::Everything {
             origin.cpu.check_host()?;
             self.command(p::EXPORT, 0)?;
             let process = spawn(&self.options)?;
@@ -195,6 +201,24 @@ impl Instance {
         self.launch(program, origin, p::DATA_EXPORTED)?;
         let _ = fs::remove_dir_all(self.process.directory.path().join(p::EXPORT_DIRECTORY));
         Ok(())
+    }
+
+    /// The files and symbolic links that are in the data directory, or that the server has created, written or moved.
+    /// Those at or below the absolute paths in `except` are left out. Invalid UTF-8 is replaced.
+    ///
+    /// # Errors
+    ///
+    /// If the runtime has failed, or comes from the checkpoint of a release without this function.
+    pub fn changed_files(&mut self, except: &[&str]) -> Result<Vec<String>, Error> {
+        if !self.lists_changed {
+            return Err(Error::new("the server's runtime is too old to list changed files"));
+        }
+        let inputs = std::mem::replace(&mut self.message, vec![0; 4]);
+        except.iter().for_each(|path| put(&mut self.message, p::PATH, 0, 0, path.as_bytes()));
+        self.command(p::LIST_CHANGED, 0)?;
+        self.message = inputs;
+        let paths = self.records().filter(|record| record.kind == p::PATH);
+        Ok(paths.map(|record| String::from_utf8_lossy(record.bytes).into_owned()).collect())
     }
 
     /// Freezes the state after the last step. The checkpoint can be read while the server runs, and after its end.
@@ -279,6 +303,7 @@ impl Instance {
                 }
                 p::DONE => {
                     self.step = Step::of(record);
+                    self.lists_changed = record.b & p::LISTS_CHANGED != 0;
                     if self.step.exit.is_some() && !self.line.is_empty() {
                         keep(&std::mem::take(&mut self.line), false);
                     }

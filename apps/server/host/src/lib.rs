@@ -42,6 +42,9 @@ pub use recording::Recording;
 /// The most bytes that a connection holds in each direction.
 pub const WINDOW: u64 = protocol::WINDOW;
 
+/// The directories whose files no server expects to survive a reboot.
+pub const VOLATILE: [&str; 4] = ["/dev", "/proc", "/run", "/sys"];
+
 /// A server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -61,6 +64,12 @@ impl Program {
     #[must_use]
     pub fn new(command: Vec<String>, ports: Vec<u16>) -> Self {
         Self { command, environment: Vec::new(), ports, data: None }
+    }
+
+    /// The path of the data directory, as the server sees it.
+    #[must_use]
+    pub fn data_path(&self) -> &str {
+        self.data.as_deref().unwrap_or("/data")
     }
 }
 

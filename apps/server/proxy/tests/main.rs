@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod host_files;
+mod restarts;
 mod starts;
 mod support;
 

@@ -158,7 +158,11 @@ impl Kernel {
             self.clock.begin_step(argument);
             self.fire_timers(self.clock.now);
         }
-        records(inputs).for_each(|record| self.apply(record));
+        if command == p::LIST_CHANGED {
+            self.list_changed(records(inputs).map(|record| record.bytes));
+        } else {
+            records(inputs).for_each(|record| self.apply(record));
+        }
         self.message = message;
         self.phase = Phase::Running;
         match command {
@@ -168,6 +172,7 @@ impl Kernel {
             }
             p::CHECKPOINT => self.begin_checkpoint(argument),
             p::RESTORE => self.begin_restore(),
+            p::LIST_CHANGED => self.finish(),
             p::EXPORT => {
                 self.export_data();
                 self.finish();
@@ -214,6 +219,7 @@ impl Kernel {
             if self.runnable.is_empty() { self.clock.next_us() } else { self.clock.step_us + 1 };
         let is_listening = self.exit.is_none() && self.is_listening();
         let flags = self.exit.map_or(0, |status| p::HAS_EXITED | u64::from(status) << 8);
+        let flags = flags | p::LISTS_CHANGED;
         self.report_ports();
         let Reply { clients, others, output_hash, call_hash, .. } = &mut self.reply;
         if !clients.is_empty() {

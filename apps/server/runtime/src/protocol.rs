@@ -72,6 +72,8 @@ pub(crate) const LISTENING: u8 = 30;
 /// is the sorted [`names`].
 pub(crate) const QUERY: u8 = 31;
 pub(crate) const UNREADABLE: u64 = u64::MAX;
+/// The bytes are an absolute path of the server.
+pub(crate) const PATH: u8 = 32;
 
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.
@@ -80,15 +82,20 @@ pub(crate) const START: u8 = 48;
 pub(crate) const RUN: u8 = 49;
 /// Freezes the state for the directory `checkpoint-{a}`.
 pub(crate) const CHECKPOINT: u8 = 50;
-/// Writes the data directory to [`EXPORT_DIRECTORY`].
+/// Writes the data directory to [`EXPORT_DIRECTORY`]. A [`DATA_DIRECTORY`] before it selects another one.
 pub(crate) const EXPORT: u8 = 51;
 /// Rebuilds the processes from `heap` and `memory-{process}`. It is the first command after a restore.
 pub(crate) const RESTORE: u8 = 52;
-/// `a` is the next deadline or `u64::MAX`. `b` has the two flags that follow, and the wait status from bit 8. The bytes
+/// `a` is the next deadline or `u64::MAX`. `b` has the three flags that follow, and the wait status from bit 8. The bytes
 /// are the hash of output, the hash of calls, and the host's ID of the first process.
 pub(crate) const DONE: u8 = 53;
 pub(crate) const IS_LISTENING: u64 = 1;
 pub(crate) const HAS_EXITED: u64 = 2;
+/// The runtime knows [`LIST_CHANGED`]. An earlier one would run the server instead.
+pub(crate) const LISTS_CHANGED: u64 = 4;
+/// Returns a [`PATH`] for each file and link that is in the data directory, or that the server has created, written or
+/// moved. It leaves out everything at or below each [`PATH`] of the message.
+pub(crate) const LIST_CHANGED: u8 = 54;
 
 /// A directory in the runtime's work directory.
 pub(crate) const EXPORT_DIRECTORY: &str = "export";

@@ -14,9 +14,12 @@ use hovercraft_config::Cluster;
 
 use crate::NAME;
 use crate::members::Members;
-use crate::wire::{self, Code, Description, Launch, Phase, Request, STATUS, Status, Take};
+use crate::restart::KILLED;
+use crate::wire::{
+    self, Code, Description, Launch, Phase, Request, RestartOptions, STATUS, Status, Take,
+};
 
-/// The usual time between SIGTERM and the kill.
+/// The usual time between the stop signal and the kill.
 pub const GRACE: Duration = Duration::from_secs(10);
 
 /// The interval between two questions to a node.
@@ -24,6 +27,13 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long the server may take to start.
 const START_MAX: Duration = Duration::from_secs(300);
+
+const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files would \
+                             be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
+                             without `--signal`, which keeps only the data directory of the running server";
+
+const WAS_KILLED: &str = "the old server did not exit within the grace period and was killed, so it may have lost data \
+                          as in a crash. Next time, raise `--grace`, or choose its stop signal with `--signal`";
 
 /// A failure. Its text names the cause and the remedy.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -114,7 +124,7 @@ impl Control {
             return Ok(Vec::new());
         }
         let launched = self.negotiate(index, false).and_then(|(launch, warnings)| {
-            self.launch(None, &launch)?;
+            self.launch(&Request::launch(None, &launch))?;
             Ok(warnings)
         });
         // Another proxy may have been faster.
@@ -122,26 +132,56 @@ impl Control {
             .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
     }
 
-    /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
-    /// old server gets SIGTERM, and is killed after `grace`. Returns a warning for each member that is down.
+    /// [`Self::restart_with`] and the default options.
     ///
     /// # Errors
     ///
-    /// A member differs or cannot run the server, in which case nothing changes. Or the new server exits.
+    /// As [`Self::restart_with`].
     pub fn restart(&mut self, grace: Duration) -> Result<Vec<String>, ControlError> {
+        self.restart_with(grace, &RestartOptions::default())
+    }
+
+    /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
+    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill, and for each
+    /// member that is down.
+    ///
+    /// # Errors
+    ///
+    /// Nothing changes if a member differs or cannot run the server, or if files would be lost. If the old server
+    /// writes such files while it stops, it starts again. It is also an error if the new server exits.
+    pub fn restart_with(
+        &mut self,
+        grace: Duration,
+        options: &RestartOptions,
+    ) -> Result<Vec<String>, ControlError> {
         let (index, old) = self.indexed_status()?;
-        let (starts, warnings) = if old.phase == Phase::NotStarted {
+        let (starts, mut warnings) = if old.phase == Phase::NotStarted {
             (0, self.start()?)
         } else {
+            let has_options = old.cancellation.is_some();
+            let needs_options =
+                !options.discards_all() || options.signal != RestartOptions::default().signal;
+            if needs_options && !has_options {
+                return Err(failed(NEEDS_UPGRADE));
+            }
             let (launch, warnings) = self.negotiate(index, true)?;
             let grace_us = grace.as_micros().try_into().unwrap_or(u64::MAX);
-            (self.launch(Some(grace_us), &launch)?, warnings)
+            let request = Request::restart(grace_us, &launch, has_options.then_some(options));
+            (self.launch(&request)?, warnings)
         };
         let began = Instant::now();
         loop {
             let status = self.status()?;
             let is_new = status.starts > starts;
+            let kill = (status.last_exit.as_deref() == Some(KILLED)).then_some(WAS_KILLED);
+            if let Some(why) = status.cancellation.filter(|why| is_new && !why.is_empty()) {
+                let kill = kill.map(|text| format!("\nwarning: {text}")).unwrap_or_default();
+                return Err(failed(format!(
+                    "the restart was cancelled, and the old server was started again on all its files. {why}{kill}"
+                )));
+            }
             if is_new && status.phase == Phase::Listening {
+                warnings.extend(kill.map(str::to_owned));
                 return Ok(warnings);
             }
             if status.starts > starts + 1 || (is_new && status.phase == Phase::Waiting) {
@@ -181,8 +221,7 @@ impl Control {
     }
 
     /// Returns the number of earlier starts.
-    fn launch(&mut self, grace_us: Option<u64>, launch: &Launch) -> Result<u64, ControlError> {
-        let request = Request::launch(grace_us, launch);
+    fn launch(&mut self, request: &[u8]) -> Result<u64, ControlError> {
         let max = self.cluster.group(self.options.group).map_or(0, |it| it.limits.request_max);
         if request.len() > max as usize {
             let len = request.len();
@@ -190,7 +229,7 @@ impl Control {
                 "the list of the server's files needs {len} bytes. Raise limits.request_max"
             )));
         }
-        let answer = self.call(Kind::Write, &request)?;
+        let answer = self.call(Kind::Write, request)?;
         result_of(&answer.body)?.and_then(|mut body| body.u64()).ok_or_else(foreign)
     }
 

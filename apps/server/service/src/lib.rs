@@ -18,6 +18,7 @@ mod machine;
 pub mod members;
 mod proxies;
 mod replay;
+mod restart;
 mod secret;
 mod snapshot;
 mod storage;

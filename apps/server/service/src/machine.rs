@@ -9,7 +9,9 @@ use server_host::Input;
 
 use crate::proxies::server_id;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
-use crate::wire::{Attach, Attached, Batch, Code, Launch, Phase, Record, Request, Status};
+use crate::wire::{
+    Attach, Attached, Batch, Code, Launch, Phase, Record, Request, RestartOptions, Status,
+};
 use crate::{Env, Server, ServerSettings, program, snapshot};
 
 const FOREIGN: &str = "this cluster runs the service `server`, and cannot parse the request. Connect through \
@@ -79,11 +81,11 @@ impl Server {
     fn launch(
         &mut self,
         env: &mut Env,
-        grace_us: Option<u64>,
+        restart: Option<(u64, RestartOptions)>,
         launch: Launch,
     ) -> Result<[u8; 8], Refusal> {
         let starts = self.supervisor.as_ref().map_or(0, |it| it.state.starts);
-        match (&mut self.supervisor, grace_us) {
+        match (&mut self.supervisor, restart) {
             (Some(_), None) => {}
             _ if launch.description.settings != env.settings().text => {
                 return Err("the settings changed during the trial start. Try again".into());
@@ -93,9 +95,9 @@ impl Server {
             }
             (None, Some(_)) => return Err(Refusal::Early),
             (None, None) => self.supervisor = Some(Supervisor::start(env, &self.local, &launch)),
-            (Some(supervisor), Some(grace_us)) => {
-                supervisor.stop(env, &self.local, grace_us, launch)
-            }
+            (Some(supervisor), Some((grace_us, options))) => supervisor
+                .stop(env, &self.local, grace_us, launch, options)
+                .map_err(Refusal::Because)?,
         }
         self.settle(env);
         Ok(starts.to_be_bytes())
@@ -192,6 +194,7 @@ impl Server {
         let Some(Supervisor { state, instance, .. }) = &self.supervisor else { return status };
         let is_alive = status.phase != Phase::Waiting;
         Status {
+            cancellation: (env.version() >= 3).then(|| state.restarts.cancellation.clone()),
             starts: state.starts,
             crashes: state.crashes,
             last_exit: Some(state.last_exit.clone()),
@@ -211,17 +214,19 @@ impl Server {
 impl Machine for Server {
     type Settings = ServerSettings;
 
-    /// Version 2 postpones the timer when a request has run the server.
-    const VERSIONS: RangeInclusive<u16> = 1..=2;
+    /// Version 2 postpones the timer when a request has run the server. Version 3 has [`RestartOptions`], and its
+    /// restarts lose no files without permission.
+    const VERSIONS: RangeInclusive<u16> = 1..=3;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
-        match Request::parse(request) {
+        match Request::parse_in(env.version(), request) {
             Some(Request::Batch(batch, records)) => answer(reply, self.apply(env, &batch, records)),
             Some(Request::Attach(attach)) => answer(reply, self.attach(env, &attach)),
             Some(Request::Start(launch)) => answer(reply, self.launch(env, None, launch)),
-            Some(Request::Restart { grace_us, launch }) => {
-                answer(reply, self.launch(env, Some(grace_us), launch))
-            }
+            Some(Request::Restart { grace_us, launch, options }) => answer(
+                reply,
+                self.launch(env, Some((grace_us, options.unwrap_or_default())), launch),
+            ),
             // Their results differ between nodes.
             Some(Request::Status | Request::Describe { .. }) => {
                 answer(reply, Err::<&[u8], _>("send this request as a read".into()))
@@ -236,7 +241,7 @@ impl Machine for Server {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
-        let result = match Request::parse(request) {
+        let result = match Request::parse_in(env.version(), request) {
             Some(Request::Status) => Ok(encoded(|to| self.status(env).put(to))),
             Some(Request::Describe { token }) => {
                 let described =
@@ -295,12 +300,12 @@ impl Machine for Server {
         self.supervisor.as_ref().map_or(0, |supervisor| supervisor.state.agreed_index)
     }
 
-    fn snapshot(&self, _version: u16) -> Box<dyn Snapshot> {
-        Box::new(snapshot::Image::of(self))
+    fn snapshot(&self, version: u16) -> Box<dyn Snapshot> {
+        Box::new(snapshot::Image::of(self, version))
     }
 
-    fn restore(&mut self, _version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        snapshot::restore(self, snapshot)
+    fn restore(&mut self, version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        snapshot::restore(self, version, snapshot)
     }
 
     #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]

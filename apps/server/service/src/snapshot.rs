@@ -43,12 +43,12 @@ fn obsolete(server: &Server) -> Option<(Own, u64)> {
 }
 
 impl Image {
-    pub(crate) fn of(server: &Server) -> Self {
+    pub(crate) fn of(server: &Server, version: u16) -> Self {
         let mut state = Vec::new();
         server.proxies.put(&mut state);
         state.push(server.supervisor.is_some().into());
         let checkpoint = server.supervisor.as_ref().map(|supervisor| {
-            supervisor.state.put(&mut state);
+            supervisor.state.put(version, &mut state);
             supervisor
                 .instance
                 .borrow_mut()
@@ -105,10 +105,11 @@ impl Snapshot for Image {
 
 pub(crate) fn restore(
     server: &mut Server,
+    version: u16,
     snapshot: &mut dyn Snapshot,
 ) -> Result<(), RestoreError> {
     let mut input = SnapshotInput::new(snapshot);
-    let (proxies, state) = read_front(&mut input).ok_or_else(|| input.error())?;
+    let (proxies, state) = read_front(version, &mut input).ok_or_else(|| input.error())?;
     server.local.replay.get_mut().load();
     // The old server's memory is released first.
     (server.supervisor, server.proxies) = (None, proxies);
@@ -128,13 +129,13 @@ pub(crate) fn restore(
     if matches!(input.read(&mut [0]), Ok(0)) { Ok(()) } else { Err(input.error()) }
 }
 
-fn read_front(input: &mut SnapshotInput<'_>) -> Option<(Proxies, Option<State>)> {
+fn read_front(version: u16, input: &mut SnapshotInput<'_>) -> Option<(Proxies, Option<State>)> {
     let (mut head, mut bytes) = ([0; MAGIC.len() + 8], Vec::new());
     input.read_exact(&mut head).ok()?;
     let len = head.strip_prefix(&MAGIC)?.u64()?;
     (input.take(len).read_to_end(&mut bytes).ok()? as u64 == len).then_some(())?;
     let mut from = &bytes[..];
     let proxies = Proxies::take(&mut from)?;
-    let state = if from.u8()? == 0 { None } else { Some(State::take(&mut from)?) };
+    let state = if from.u8()? == 0 { None } else { Some(State::take(version, &mut from)?) };
     from.is_empty().then_some((proxies, state))
 }

@@ -12,11 +12,10 @@ use tracing::{info, warn};
 
 use crate::local::Local;
 use crate::proxies::Proxies;
+use crate::restart::{KILLED, Restarts};
 use crate::secret::{DIFFERS, derive};
-use crate::wire::{Launch, Phase, Put, Record, Take};
+use crate::wire::{Launch, Phase, Put, Record, RestartOptions, Take};
 use crate::{Env, ServerSettings, or_exit, program};
-
-const SIGTERM: u8 = 15;
 
 /// The machine's only timer.
 const TIMER: u64 = 0;
@@ -40,7 +39,7 @@ pub(crate) const DATE_MAX_US: u64 = 9_000_000_000_000_000;
 #[derive(Debug)]
 enum Stage {
     Running,
-    /// The server got SIGTERM. It is replaced when it exits, or at the deadline.
+    /// The server got its stop signal. It is replaced when it exits, or at the deadline.
     Stopping {
         deadline_us: u64,
         next: Box<Launch>,
@@ -70,6 +69,7 @@ pub(crate) struct State {
     pub(crate) started_us: u64,
     /// The entry at which the nodes last read their hosts' files and secrets for a start.
     pub(crate) agreed_index: u64,
+    pub(crate) restarts: Restarts,
 }
 
 impl State {
@@ -111,6 +111,7 @@ impl State {
             started_index: 0,
             started_us: 0,
             agreed_index: env.index(),
+            restarts: Restarts { knows_files: env.version() >= 3, ..Restarts::default() },
         }
     }
 
@@ -127,7 +128,7 @@ impl State {
         Origin::new(self.next_seed(&[]), self.date_us(env), env.log_time_us(), self.cpu.clone())
     }
 
-    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+    pub(crate) fn put(&self, version: u16, to: &mut Vec<u8>) {
         to.put_bytes(self.settings.as_bytes());
         to.put_bytes(&self.cpu.to_bytes());
         to.extend(self.key);
@@ -150,9 +151,12 @@ impl State {
                 to.put_u64(*deadline_us);
             }
         }
+        if version >= 3 {
+            self.restarts.put(to);
+        }
     }
 
-    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+    pub(crate) fn take(version: u16, from: &mut &[u8]) -> Option<Self> {
         let settings = ServerSettings::from_text(&from.text()?).ok()?;
         Some(Self {
             program: program(&settings.server),
@@ -176,6 +180,7 @@ impl State {
                 2 => Stage::Waiting { deadline_us: from.u64()? },
                 _ => return None,
             },
+            restarts: if version >= 3 { Restarts::take(from)? } else { Restarts::default() },
         })
     }
 }
@@ -239,7 +244,25 @@ impl Supervisor {
     }
 
     /// Begins an operator's restart. A second one replaces the first.
-    pub(crate) fn stop(&mut self, env: &Env, local: &Local, grace_us: u64, mut launch: Launch) {
+    pub(crate) fn stop(
+        &mut self,
+        env: &Env,
+        local: &Local,
+        grace_us: u64,
+        mut launch: Launch,
+        options: RestartOptions,
+    ) -> Result<(), String> {
+        let signal = options.signal;
+        if !(1..=64).contains(&signal) {
+            return Err(format!("{signal} is not a signal. Use a number from 1 to 64"));
+        }
+        if env.version() >= 3 {
+            let (restarts, new) = (&mut self.state.restarts, program(&env.settings().server));
+            restarts
+                .plan(self.instance.get_mut(), [&self.state.program, &new], &options)
+                .map_err(|why| format!("the server was not restarted. {why}"))?;
+            (restarts.pending, restarts.cancellation) = (Some(options), String::new());
+        }
         if let Err(why) = local.prepare(env, &launch) {
             warn!("this node will stop at the server's restart, unless this is corrected: {why}");
         }
@@ -247,8 +270,9 @@ impl Supervisor {
         let deadline_us = env.log_time_us().saturating_add(if has_exited { 0 } else { grace_us });
         // Until the start, the field holds the offset of the date.
         launch.date_us = launch.date_us.wrapping_sub(env.log_time_us());
-        self.push(Input::Signal(SIGTERM));
+        self.push(Input::Signal(signal));
         self.state.stage = Stage::Stopping { deadline_us, next: Box::new(launch) };
+        Ok(())
     }
 
     pub(crate) fn wake(&mut self) {
@@ -364,18 +388,36 @@ impl Supervisor {
         }
     }
 
-    fn restart(&mut self, env: &Env, local: &Local) {
-        let mut keep = Keep::Everything;
-        if let Stage::Stopping { next, .. } = &mut self.state.stage {
-            if self.instance.get_mut().step().exit.is_none() {
-                self.state.last_exit = "killed after the grace period".to_owned();
-            }
-            next.date_us = next.date_us.wrapping_add(env.log_time_us());
-            let agreed = State::agreed(env, local, next);
-            let (starts, crashes) = (self.state.starts, self.state.crashes);
-            let last_exit = core::mem::take(&mut self.state.last_exit);
-            (self.state, keep) = (State { starts, crashes, last_exit, ..agreed }, Keep::Data);
+    /// Ends a grace period. The old program stays if it has meanwhile written files that must not be lost.
+    fn switch_program(&mut self, env: &Env, local: &Local) -> Keep {
+        let (state, instance) = (&mut self.state, self.instance.get_mut());
+        let Stage::Stopping { next, .. } = &mut state.stage else { return Keep::Everything };
+        if instance.step().exit.is_none() {
+            KILLED.clone_into(&mut state.last_exit);
         }
+        let planned = state.restarts.pending.take().map_or(Ok(Keep::Data), |options| {
+            let new = program(&ServerSettings::from_text(&next.description.settings)?.server);
+            state.restarts.plan(instance, [&state.program, &new], &options)
+        });
+        match planned {
+            Ok(keep) => {
+                next.date_us = next.date_us.wrapping_add(env.log_time_us());
+                let agreed = State::agreed(env, local, next);
+                let last_exit = core::mem::take(&mut state.last_exit);
+                *state =
+                    State { starts: state.starts, crashes: state.crashes, last_exit, ..agreed };
+                keep
+            }
+            Err(why) => {
+                warn!(?why, "the restart is cancelled, and the old server starts again");
+                state.restarts.cancellation = why;
+                Keep::Everything
+            }
+        }
+    }
+
+    fn restart(&mut self, env: &Env, local: &Local) {
+        let keep = self.switch_program(env, local);
         let origin = self.state.begin(env);
         let instance = self.instance.get_mut();
         local.begin_step(env);

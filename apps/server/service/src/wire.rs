@@ -18,6 +18,7 @@ mod records;
 mod status;
 
 pub(crate) use codec::{Put, Take};
+pub use launch::RestartOptions;
 pub(crate) use launch::{Description, Launch};
 pub use records::Record;
 pub use status::{Phase, Status};
@@ -75,6 +76,8 @@ pub(crate) enum Request<'a> {
     Restart {
         grace_us: u64,
         launch: Launch,
+        /// Only version 3 of the service accepts them.
+        options: Option<RestartOptions>,
     },
     Attach(Attach),
     Batch(Batch, &'a [u8]),
@@ -88,7 +91,15 @@ impl<'a> Request<'a> {
             1 => Self::Status,
             2 => Self::Describe { token: bytes.u64()? },
             3 => Self::Start(Launch::take(&mut bytes)?),
-            4 => Self::Restart { grace_us: bytes.u64()?, launch: Launch::take(&mut bytes)? },
+            4 => Self::Restart {
+                grace_us: bytes.u64()?,
+                launch: Launch::take(&mut bytes)?,
+                options: if bytes.is_empty() {
+                    None
+                } else {
+                    Some(RestartOptions::take(&mut bytes)?)
+                },
+            },
             5 => Self::Attach(Attach::new(bytes.array()?, bytes.u64()?, bytes.u32()?)),
             6 => {
                 let batch = Batch::new(bytes.u32()?, bytes.u64()?, bytes.u64()?, bytes.u64()?);
@@ -101,6 +112,12 @@ impl<'a> Request<'a> {
             _ => return None,
         };
         bytes.is_empty().then_some(request)
+    }
+
+    /// Parses a request as this version of the service does.
+    pub(crate) fn parse_in(version: u16, bytes: &'a [u8]) -> Option<Self> {
+        Self::parse(bytes)
+            .filter(|it| version >= 3 || !matches!(it, Self::Restart { options: Some(_), .. }))
     }
 
     fn begin(kind: u8) -> Vec<u8> {
@@ -118,6 +135,16 @@ impl<'a> Request<'a> {
         let mut request = Self::begin(if grace_us.is_some() { 4 } else { 3 });
         grace_us.into_iter().for_each(|grace_us| request.put_u64(grace_us));
         launch.put(&mut request);
+        request
+    }
+
+    pub(crate) fn restart(
+        grace_us: u64,
+        launch: &Launch,
+        options: Option<&RestartOptions>,
+    ) -> Vec<u8> {
+        let mut request = Self::launch(Some(grace_us), launch);
+        options.into_iter().for_each(|options| options.put(&mut request));
         request
     }
 }

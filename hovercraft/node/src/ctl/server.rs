@@ -14,7 +14,7 @@ use hovercraft_client::Options;
 use hovercraft_config::{Cluster, Member, Span};
 use serde_json::{Value, json};
 use server_service::control::Control;
-use server_service::wire::Status;
+use server_service::wire::{RestartOptions, Status};
 use stdio::eprintln;
 
 use super::service::Failure;
@@ -29,11 +29,18 @@ pub(super) enum ServerCommand {
     /// Restart the server on all members, with their installed packages and the settings in force
     ///
     /// All connections close, and only the server's data directory survives. Nothing changes if a running member has
-    /// other files or cannot start the server. The command returns when the new server listens.
+    /// other files or cannot start the server, or if the server has written files elsewhere. The command returns when
+    /// the new server listens.
     Restart {
-        /// How long the old server may take to exit after SIGTERM, before it is killed
+        /// How long the old server may take to exit after the signal, before it is killed
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
         grace: Duration,
+        /// The signal that asks the old server to exit. PostgreSQL needs INT while clients are connected
+        #[arg(long, value_name = "NAME", default_value = "TERM", value_parser = signal)]
+        signal: u8,
+        /// Allow the loss of the server's files at or below this path, outside its data directory. Can be repeated
+        #[arg(long, value_name = "PATH", value_parser = absolute)]
+        discard: Vec<String>,
     },
     /// Test on this machine whether a server runs deterministically. It needs no cluster
     ///
@@ -45,6 +52,25 @@ pub(super) enum ServerCommand {
 
 fn grace(text: &str) -> Result<Duration, String> {
     Ok(Span::typed(text).map_err(|error| format!("{error}; write it as 500ms or 2s"))?.0)
+}
+
+fn signal(text: &str) -> Result<u8, String> {
+    const SIGNALS: [(&str, u8); 7] = [
+        ("HUP", 1),
+        ("INT", 2),
+        ("QUIT", 3),
+        ("USR1", 10),
+        ("USR2", 12),
+        ("TERM", 15),
+        ("WINCH", 28),
+    ];
+    let name = text.to_ascii_uppercase();
+    let found = SIGNALS.iter().find(|it| it.0 == name.strip_prefix("SIG").unwrap_or(&name));
+    found.map(|it| it.1).ok_or_else(|| format!("use one of {}", SIGNALS.map(|it| it.0).join(", ")))
+}
+
+fn absolute(text: &str) -> Result<String, &'static str> {
+    text.starts_with('/').then(|| text.to_owned()).ok_or("write an absolute path")
 }
 
 /// Replaces control characters, which a terminal would interpret.
@@ -66,7 +92,11 @@ fn section(heading: &str, lines: &[String]) -> String {
 pub(super) fn run(cli: &Context<'_>, cluster: &Cluster, command: &ServerCommand) -> u8 {
     let done = Target::find(cli, cluster).and_then(|target| match command {
         ServerCommand::Status => Ok(status(cli, &target)),
-        ServerCommand::Restart { grace } => restart(cli, &target, *grace),
+        ServerCommand::Restart { grace, signal, discard } => {
+            let mut options = RestartOptions::default();
+            (options.signal, options.discard) = (*signal, discard.clone());
+            restart(cli, &target, *grace, &options)
+        }
         // It ran before a cluster file was read.
         ServerCommand::Try(_) => Ok(WRONG),
     });
@@ -100,7 +130,12 @@ impl Target {
     }
 }
 
-fn restart(cli: &Context<'_>, target: &Target, grace: Duration) -> Result<u8, Failure> {
+fn restart(
+    cli: &Context<'_>,
+    target: &Target,
+    grace: Duration,
+    options: &RestartOptions,
+) -> Result<u8, Failure> {
     let (leader, _) = target.seen.leader().ok_or_else(super::service::no_leader)?;
     // A request may have to wait for an election, or for a step of the starting server.
     let control = target.control(cli.timeout.max(Duration::from_secs(15)));
@@ -108,7 +143,8 @@ fn restart(cli: &Context<'_>, target: &Target, grace: Duration) -> Result<u8, Fa
     control.status_of(leader).map_err(|error| {
         (REFUSED, format!("cannot read the server's status: {error}. Run `hovercraft-ctl health`"))
     })?;
-    let warnings = control.restart(grace).map_err(|error| (REFUSED, error.to_string()))?;
+    let warnings =
+        control.restart_with(grace, options).map_err(|error| (REFUSED, error.to_string()))?;
     let warnings = printable_lines(warnings);
     if cli.json {
         say(&format!("{}\n", json!({"restarted": true, "warnings": warnings})));

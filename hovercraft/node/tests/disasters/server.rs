@@ -49,16 +49,19 @@ impl Drop for Proxy {
 /// Three nodes that run tests/support/server.c.
 fn serving(on_disk: bool) -> Site {
     let mut site = Site::new(3, on_disk, "");
-    let (directory, data) = (&site.files.directory, build(&site.files.directory));
-    let server =
-        format!(r#"command: ["./server"], ports: [7000], data: {data:?}, work_dir: {directory:?}"#);
+    let data = build(&site.files.directory);
+    serve(&mut site, &format!(r#"command: ["./server"], data: {data:?}"#));
+    site
+}
+
+fn serve(site: &mut Site, fields: &str) {
+    let server = format!("{fields}, ports: [7000], work_dir: {:?}", site.files.directory);
     site.edit("idle:", &format!("service: server, server: ({server}), idle:"));
     let node = site.files.directory.join("bin/hovercraft-node");
     fs::remove_file(&node).unwrap();
     std::os::unix::fs::symlink(crate::support::processes::NODE, node).unwrap();
     site.start(&ALL);
     site.healthy();
-    site
 }
 
 /// Waits until the status of each member has this value.
@@ -81,9 +84,14 @@ fn a_server_is_inspected_and_restarted() {
     let (_, out, _) = site.ctl(&["server", "status"]);
     assert!(out.contains("started  [2J") && !out.contains(['\x1b', '\x07']), "{out:?}");
 
-    let (code, out, err) = site.ctl(&["server", "restart", "--grace", "0"]);
+    assert_eq!(ask(&connect(proxy.address), "Wx\n"), "x");
+    let (code, _, err) = site.ctl(&["server", "restart"]);
+    assert!(code == Some(1) && err.contains("\n  /tmp/saved\n"), "{err}");
+    let (code, out, err) =
+        site.ctl(&["server", "restart", "--grace", "0", "--discard", "/tmp", "--signal", "INT"]);
     assert_eq!(code, Some(0), "{out}{err}");
     assert_eq!(proxy.count(), "1 3", "only the data directory survives");
+    status_with(&site, "last_exit", "was killed by signal 2");
 
     assert_eq!(ask(&connect(proxy.address), "K"), "");
     status_with(&site, "last_exit", "was killed by signal 11");
@@ -128,6 +136,30 @@ fn a_recovery_uses_the_copies_of_host_files_that_no_snapshot_covers() {
     site.run(Step::RecoverSurvivors, 1, &[DIRS]);
     site.restore();
     assert_eq!(Proxy::start(&site).count(), "12 2");
+}
+
+#[test]
+fn a_new_data_directory_keeps_its_files_or_else_gets_the_old_ones() {
+    let mut site = Site::new(3, false, "");
+    let directory = site.files.directory.clone();
+    let (program, [first, second]) =
+        (build(&directory), ["first", "second"].map(|it| directory.join(it)));
+    [&first, &second].into_iter().for_each(|it| fs::create_dir(it).unwrap());
+    let script = format!("cd {}; exec {}/server", first.display(), program.display());
+    serve(&mut site, &format!(r#"command: ["sh", "-c", {script:?}]"#));
+    let proxy = Proxy::start(&site);
+    assert_eq!(proxy.count(), "1 1");
+    let restart = |site: &Site| {
+        assert_eq!(site.ctl(&["settings", "apply"]).0, Some(0));
+        let (code, out, err) = site.ctl(&["server", "restart"]);
+        assert_eq!(code, Some(0), "{out}{err}");
+        proxy.count()
+    };
+    site.edit("work_dir:", &format!("data: {first:?}, work_dir:"));
+    assert_eq!(restart(&site), "1 2");
+    site.edit("/first;", "/second;");
+    site.edit("/first\"", "/second\"");
+    assert_eq!(restart(&site), "1 3");
 }
 
 /// Makes the server spin with `command`. Returns the index that `health` names, and the server's processes.

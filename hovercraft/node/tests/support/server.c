@@ -23,6 +23,7 @@ static void execute(int client, int file, char command) {
         dprintf(client, "%d %ld\n", ++counter, (long)lseek(file, 0, SEEK_END));
         break;
     case 'H': dprintf(client, "%d\n", counter += 10 * !access("../host-file", F_OK)); break;
+    case 'W': close(creat("/tmp/saved", 0600)); break;
     case 'O': dprintf(client, "random %016lx\n", hardware_random()); break;
     case 'C': lseek(file, hardware_random() >> 24, SEEK_SET); break;
     case 'M': secret = hardware_random(); break;

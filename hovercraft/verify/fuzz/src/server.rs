@@ -124,7 +124,9 @@ fn encode(request: &Request<'_>) -> Vec<u8> {
         Request::Status => STATUS.to_vec(),
         Request::Describe { token } => Request::describe(*token),
         Request::Start(launch) => Request::launch(None, launch),
-        Request::Restart { grace_us, launch } => Request::launch(Some(*grace_us), launch),
+        Request::Restart { grace_us, launch, options } => {
+            Request::restart(*grace_us, launch, options.as_ref())
+        }
         Request::Attach(attach) => attach.to_request(),
         Request::Batch(batch, records) => {
             assert!(are_records(records));

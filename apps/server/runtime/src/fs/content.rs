@@ -137,7 +137,7 @@ impl FileSystem {
 
     /// Call this before a range of a file changes.
     pub(crate) fn prepare_write(&mut self, inode: InodeId, start: u64, end: u64) {
-        self[inode].body = Body::File { hash: 0 };
+        (self[inode].body, self[inode].is_changed) = (Body::File { hash: 0 }, true);
         self.frozen
             .checkpoints
             .retain_mut(|checkpoint| checkpoint.preserve(inode, start, end).is_some());

@@ -142,6 +142,7 @@ impl Kernel {
         if !is_first {
             return Ok(());
         }
+        self.fs.inodes.iter_mut().for_each(|(&id, inode)| inode.is_changed = id == top);
         let path = match self.program.data_source {
             p::DATA_EXPORTED => Some(EXPORT_DIRECTORY.as_bytes().to_vec()),
             p::DATA_FROM_HOST if self.host_metadata(&data).is_some() => Some(data.clone()),

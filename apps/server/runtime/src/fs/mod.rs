@@ -14,6 +14,7 @@ use crate::descriptors::Device;
 use crate::kernel::Kernel;
 
 mod calls;
+mod changes;
 pub(crate) mod content;
 mod host;
 mod locks;
@@ -73,6 +74,8 @@ pub(crate) struct Inode {
     /// The time of the last change, in nanoseconds since 1970.
     modified: u64,
     body: Body,
+    /// The host does not have it in this form or place. For a directory, that holds for everything below it.
+    is_changed: bool,
 }
 
 impl Inode {
@@ -95,6 +98,8 @@ pub(crate) struct FileSystem {
     pub(crate) needs_collection: bool,
     /// The time that host files show.
     started: u64,
+    /// Names that were never looked up count as missing, so that resolving a path has no effect.
+    is_host_hidden: bool,
     pub(crate) frozen: content::Frozen,
     pub(crate) locks: locks::Locks,
 }
@@ -125,7 +130,7 @@ impl FileSystem {
             content::host_fd(id);
         }
         let size = if let Body::Symlink(target) = &body { target.len() as u64 } else { 0 };
-        self.inodes.insert(id, Inode { mode, links: 0, size, modified, body });
+        self.inodes.insert(id, Inode { mode, links: 0, size, modified, body, is_changed: false });
         id
     }
 
@@ -204,6 +209,7 @@ impl Kernel {
         ensure(self.fs[place.parent].links > 0, crate::abi::ENOENT)?;
         let now = self.clock.date();
         let id = make(&mut self.fs, now);
+        self.fs[id].is_changed = true;
         self.fs[place.parent].modified = now;
         self.fs.set_entry(place.parent, &place.name, id).map(|()| id)
     }

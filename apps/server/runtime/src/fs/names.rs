@@ -83,6 +83,7 @@ impl Kernel {
             Some(old) => self.check_removal(&to, old, self.fs[id].is_directory())?,
             None => {}
         }
+        self.fs[id].is_changed = true;
         self.change_entry(&to, id).and(self.change_entry(&from, MISSING))
     }
 

@@ -21,13 +21,14 @@ pub(super) struct Place {
 impl Kernel {
     pub(super) fn look_up(&mut self, parent: InodeId, name: &[u8]) -> Result<Option<InodeId>> {
         ensure(name.len() <= 255, ENAMETOOLONG)?;
+        let is_host_hidden = self.fs.is_host_hidden;
         let directory = self.fs.directory(parent)?;
         let id = match (name, directory.entries.get(name), &directory.lower) {
             (b".", ..) => parent,
             (b"..", ..) => directory.parent,
             (_, Some(&id), _) => id,
             (_, None, None) => MISSING,
-            _ if directory.absent.contains(name) => MISSING,
+            _ if is_host_hidden || directory.absent.contains(name) => MISSING,
             (_, None, Some(lower)) => {
                 let lower = lower.clone();
                 let id = self.look_up_on_host(&lower, name);

@@ -77,3 +77,34 @@ impl core::fmt::Debug for Launch {
             .finish_non_exhaustive()
     }
 }
+
+/// How a restart treats the old server.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct RestartOptions {
+    /// The number of the signal that asks it to exit, from 1 to 64. The default is SIGTERM.
+    pub signal: u8,
+    /// Absolute paths at or below which its files may be lost. The data directory survives anyway.
+    pub discard: Vec<String>,
+}
+
+impl Default for RestartOptions {
+    fn default() -> Self {
+        Self { signal: 15, discard: Vec::new() }
+    }
+}
+
+impl RestartOptions {
+    pub(crate) fn discards_all(&self) -> bool {
+        self.discard.iter().any(|path| path == "/")
+    }
+
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.push(self.signal);
+        to.put_list(&self.discard, |to, path| to.put_bytes(path.as_bytes()));
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        Some(Self { signal: from.u8()?, discard: from.list(Take::text)? })
+    }
+}

@@ -15,7 +15,7 @@ pub enum Phase {
     Starting,
     /// It accepts connections.
     Listening,
-    /// It got SIGTERM for a restart.
+    /// It was asked to exit for a restart.
     Stopping,
     /// It has exited repeatedly, and starts again after a delay.
     Waiting,
@@ -74,6 +74,8 @@ pub struct Status {
     pub log: Vec<String>,
     /// The runtime's last notices, such as unsupported system calls, likewise.
     pub notices: Vec<String>,
+    /// Why the last restart went back to the old server, or nothing. It is `None` before version 3 of the service.
+    pub(crate) cancellation: Option<String>,
 }
 
 impl Status {
@@ -90,6 +92,7 @@ impl Status {
         for texts in [&self.command, &self.log, &self.notices] {
             to.put_list(texts, |to, text| to.put_bytes(text.as_bytes()));
         }
+        self.cancellation.iter().for_each(|text| to.put_bytes(text.as_bytes()));
     }
 
     /// Parses a whole reply. Later releases may append fields.
@@ -113,6 +116,7 @@ impl Status {
             command: from.list(Take::text)?,
             log: from.list(Take::text)?,
             notices: from.list(Take::text)?,
+            cancellation: from.text(),
         })
     }
 }

@@ -45,6 +45,7 @@ pub(super) struct Instances {
     /// The first one serves the clients. The last one is restored from its checkpoints.
     all: [Instance; 3],
     options: Options,
+    data: String,
     restore_at: Instant,
 }
 
@@ -55,7 +56,12 @@ impl Instances {
         let mut options = Options::default();
         options.trace = true;
         let start = || Instance::start(program, &origin, &options);
-        Ok(Self { all: [start()?, start()?, start()?], options, restore_at: Instant::now() })
+        Ok(Self {
+            data: program.data_path().to_owned(),
+            all: [start()?, start()?, start()?],
+            options,
+            restore_at: Instant::now(),
+        })
     }
 
     pub(super) fn first(&self) -> &Instance {
@@ -124,11 +130,13 @@ impl Instances {
         }
     }
 
-    /// Records whether memory and files are equal, after a last restore.
+    /// Records the files outside the data directory, and whether memory and files are equal, after a last restore.
     pub(super) fn compare_states(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
         if outcome.connections > 0 {
             self.restore(outcome)?;
         }
+        let kept = [&server_host::VOLATILE[..], &[&self.data]].concat();
+        outcome.outside_data = super::printable_lines(self.all[0].changed_files(&kept)?);
         let digests = self.all.iter_mut().map(|instance| instance.checkpoint()?.digest());
         let digests = digests.collect::<Result<Vec<_>, Error>>()?;
         let first = &digests[0];

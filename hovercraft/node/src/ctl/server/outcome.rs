@@ -46,6 +46,8 @@ pub(super) struct Outcome {
     pub(super) exit: Option<String>,
     /// Why the trial has failed, apart from differences.
     pub(super) problems: Vec<String>,
+    /// The files that the server has written outside its data directory.
+    pub(super) outside_data: Vec<String>,
     pub(super) notices: Vec<String>,
     pub(super) log: Vec<String>,
 }
@@ -112,6 +114,7 @@ impl Outcome {
         if let Some(exit) = &self.exit {
             text += &format!("server:       {exit}\n");
         }
+        text += &section("files outside `data`, which a restart cannot keep", &self.outside_data);
         text += &section("notices of the runtime", &self.notices);
         if !self.problems.is_empty() {
             text += &section("end of the server's log", &self.log);

@@ -1,0 +1,53 @@
+//! What a restart does to the old server and its files.
+
+use std::time::Duration;
+
+use server_service::wire::RestartOptions;
+
+use crate::host_files::Shell;
+use crate::support::PATIENCE;
+
+/// Restarts with SIGINT. The paths are relative to `$H`.
+fn restart(shell: &Shell, discard: &[&str]) -> Result<Vec<String>, String> {
+    let mut options = RestartOptions::default();
+    options.signal = 2;
+    options.discard.extend(discard.iter().map(|it| shell.host.join(it).display().to_string()));
+    shell.nodes.control().restart_with(PATIENCE, &options).map_err(|error| error.to_string())
+}
+
+fn names_in(refusal: &str) -> Vec<&str> {
+    refusal.lines().filter_map(|line| line.strip_prefix("  ")?.rsplit('/').next()).collect()
+}
+
+#[test]
+fn files_outside_data_are_discarded_only_with_permission() {
+    let shell = Shell::new([":"; 2], "");
+    assert_eq!(
+        shell.run("ln -s $H link; echo new >>link/file; echo 1 >a; mv a $H/moved; echo >/run/pid"),
+        ""
+    );
+    assert_eq!(names_in(&restart(&shell, &[]).unwrap_err()), ["file", "moved"]);
+    assert_eq!(names_in(&restart(&shell, &["moved", "fi"]).unwrap_err()), ["file"]);
+    assert_eq!(shell.nodes.control().status().unwrap().starts, 1);
+    assert_eq!(shell.run("cat link/*"), "old new 1");
+    assert_eq!(restart(&shell, &["."]), Ok(Vec::new()));
+    assert_eq!(shell.run("cat link/*"), "old");
+}
+
+#[test]
+fn a_file_that_the_server_saves_at_its_exit_cancels_the_restart() {
+    let shell = Shell::new([":", "echo keys >$H/dump"], "");
+    let error = restart(&shell, &[]).unwrap_err();
+    assert!(error.contains("cancelled") && names_in(&error) == ["dump"], "{error}");
+    assert_eq!(shell.run("cat $H/dump"), "keys");
+    assert_eq!(restart(&shell, &["dump"]), Ok(Vec::new()));
+}
+
+#[test]
+fn a_kill_is_reported_and_the_right_signal_avoids_it() {
+    let shell = Shell::new([":", "echo clean >>exits"], "");
+    let warnings = shell.nodes.control().restart(Duration::ZERO).unwrap();
+    assert!(matches!(&warnings[..], [one] if one.contains("was killed")), "{warnings:?}");
+    assert_eq!(restart(&shell, &[]), Ok(Vec::new()));
+    assert_eq!(shell.run("cat exits"), "clean");
+}
