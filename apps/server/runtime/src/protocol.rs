@@ -86,8 +86,8 @@ pub(crate) const CHECKPOINT: u8 = 50;
 pub(crate) const EXPORT: u8 = 51;
 /// Rebuilds the processes from `heap` and `memory-{process}`. It is the first command after a restore.
 pub(crate) const RESTORE: u8 = 52;
-/// `a` is the next deadline or `u64::MAX`. `b` has the three flags that follow, and the wait status from bit 8. The bytes
-/// are the hash of output, the hash of calls, and the host's ID of the first process.
+/// `a` is the next deadline or `u64::MAX`. `b` has the three flags that follow, and the wait status from bit 8. The
+/// bytes are the hash of output, the hash of calls, and the host's ID of the first process.
 pub(crate) const DONE: u8 = 53;
 pub(crate) const IS_LISTENING: u64 = 1;
 pub(crate) const HAS_EXITED: u64 = 2;

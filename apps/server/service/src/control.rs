@@ -28,8 +28,8 @@ const POLL: Duration = Duration::from_millis(20);
 /// How long the server may take to start.
 const START_MAX: Duration = Duration::from_secs(300);
 
-const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files would \
-                             be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
+const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files \
+                             would be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
                              without `--signal`, which keeps only the data directory of the running server";
 
 const WAS_KILLED: &str = "the old server did not exit within the grace period and was killed, so it may have lost data \
