@@ -90,6 +90,35 @@ fn a_backup_from_before_the_password_does_not_open_the_proxy() {
 }
 
 #[test]
+fn a_file_that_requires_a_login_outweighs_a_backup_with_an_open_default_user() {
+    testing::needs!("redis-server");
+    let (mut redis, server) = SharedRedis::serve();
+    redis.lock().upgrade();
+    change(&mut Running::before(&server).client(), "acl setuser old on >secret");
+    let mut backup = redis.snapshot();
+    let file = env::temp_dir().join(format!("hovercraft-open-{}.acl", process::id()));
+    let start = |rules: &str, replaces| {
+        fs::write(&file, format!("user app on >secret\nuser default {rules}\n")).unwrap();
+        let mut options = ProxyOptions::default();
+        (options.users.acl_file, options.users.replace_users) = (Some(file.clone()), replaces);
+        Running::try_with(&server, Settings::default(), &options)
+    };
+    let running = start("off >secret ON nopass", false).unwrap();
+    for rules in
+        ["", "on", "on nopass OFF", "on nopass >a", "on nopass resetpass", "on nopass reset"]
+    {
+        assert!(start(rules, false).err().unwrap().contains("requires a login"), "{rules}");
+    }
+    assert_eq!(running.client().ask("acl users"), "*[default old]");
+    // This proxy has never seen a cluster that requires a login, but its file now does.
+    redis.restore(&mut *backup).unwrap();
+    stays_closed(&running, DENIED);
+    stays_closed(&start("off", true).unwrap(), NO_LOGIN);
+    stays_closed(&running, NO_LOGIN);
+    fs::remove_file(file).unwrap();
+}
+
+#[test]
 fn a_password_that_was_removed_is_not_expected_after_a_restart() {
     testing::needs!("redis-server");
     let (redis, server) = SharedRedis::serve();

@@ -11,7 +11,7 @@ use stdio::eprintln;
 
 use super::Door;
 use crate::conversation::Conversation;
-use crate::users::admission::{Protection, State};
+use crate::users::admission::{Protection, State, requires_login};
 use crate::users::{UserOptions, read_file};
 
 /// The error for the clients of a proxy in [`State::Refusing`].
@@ -44,12 +44,20 @@ impl Door {
             self.own_work(Instant::now());
         }
         let loaded = options.acl_file.as_ref().zip(self.house.users.load_reply.as_ref());
-        loaded.map_or(Ok(()), |(file, reply)| report_load(file, reply))
+        loaded.map_or(Ok(()), |(file, reply)| report_load(file, reply))?;
+        ensure!(
+            self.house.users.requires_login || !self.house.users.admission.file_requires_login,
+            "--acl-file requires a login, but the cluster's user default needs none. A restore of an older backup can \
+             cause this. To replace the cluster's users with those of the file, add --replace-users once. To admit \
+             clients without a password, end the file's rules for default with `on nopass`"
+        );
+        Ok(())
     }
 
     fn load_file(&mut self, file: &Path, mode: &str) -> Result<(), String> {
         let mut step = vec![LOAD.into(), mode.into()];
         step.extend(read_file(file)?);
+        self.house.users.admission.file_requires_login = requires_login(&step[2..]);
         // Even an invalid file occupies every server, so a retry needs a changed file.
         if self.house.users.load_step != step {
             self.control.send(LOAD, &step, true);
@@ -136,10 +144,10 @@ impl Door {
             (false, true) => {
                 eprintln!(
                     "hovercraft-redis: refusing all clients, because the user default is less protected than before \
-                     the cluster became unreachable. A restart in memory mode or a restore can cause this. Write an ACL \
-                     file that protects the user default, start another proxy with --acl-file FILE --replace-users \
-                     --listen 127.0.0.1:0, and stop it once it listens. A restart of this proxy would instead admit \
-                     clients as the unprotected user default"
+                     the cluster became unreachable, or than --acl-file requires. A restart in memory mode or a \
+                     restore can cause this. Write an ACL file that protects the user default, start another proxy \
+                     with --acl-file FILE --replace-users --listen 127.0.0.1:0, and stop it once it listens. A restart \
+                     of this proxy without --acl-file would instead admit clients as the unprotected user default"
                 );
                 for (id, one) in &mut self.connections {
                     one.conversation.deny_access(DENIED);

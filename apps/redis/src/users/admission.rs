@@ -3,6 +3,8 @@
 //! The cluster that registers the proxy again may be empty, or restored from a backup. Its users can then be more
 //! permissive, although no client has changed them.
 
+use redis_machine::users::DEFAULT;
+
 /// What stops a client that gives no password.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Protection {
@@ -13,13 +15,33 @@ pub(crate) enum Protection {
     Login,
 }
 
+/// Whether the lines of an ACL file, with hashed passwords, leave the user `default` off or without `nopass`.
+pub(crate) fn requires_login(lines: &[Vec<u8>]) -> bool {
+    lines.iter().any(|line| {
+        let mut words = line.split(|&byte| byte == b' ');
+        let is_default = words.next() == Some(DEFAULT.as_bytes());
+        let (mut is_on, mut is_nopass) = (false, false);
+        for rule in words {
+            match &rule.to_ascii_lowercase()[..] {
+                b"on" => is_on = true,
+                b"off" => is_on = false,
+                b"nopass" => is_nopass = true,
+                b"resetpass" | [b'#', ..] => is_nopass = false,
+                b"reset" => (is_on, is_nopass) = (false, false),
+                _ => {}
+            }
+        }
+        is_default && !(is_on && is_nopass)
+    })
+}
+
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum State {
     #[default]
     Serving,
     /// The clients' commands wait until the cluster has reported its protection.
     Checking,
-    /// The cluster has less protection than it had.
+    /// The cluster has less protection than it had, or than the ACL file requires.
     Refusing,
 }
 
@@ -27,6 +49,8 @@ pub(crate) enum State {
 pub(crate) struct Admission {
     state: State,
     expected: Protection,
+    /// As of the last time that the ACL file could be read.
+    pub(crate) file_requires_login: bool,
 }
 
 impl Admission {
@@ -48,8 +72,9 @@ impl Admission {
     }
 
     pub(crate) fn on_report(&mut self, protection: Protection) {
-        if self.state == State::Serving || protection >= self.expected {
-            *self = Self { state: State::Serving, expected: protection };
+        let needed = if self.file_requires_login { Protection::Login } else { self.expected };
+        if self.state == State::Serving || protection >= needed {
+            (self.state, self.expected) = (State::Serving, protection);
         } else {
             self.state = State::Refusing;
         }
