@@ -1,12 +1,12 @@
 //! The proxy's part in `maxmemory`. It forwards the keys that reads have used to the log, and it knows which commands
-//! to refuse when a transaction queues them.
+//! to refuse when a transaction queues them. It also carries measurements of real memory into the log.
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
 use redis_machine::codec::Coded;
-use redis_machine::memory::{Report, USED};
+use redis_machine::memory::{MEASURE, Report, USED};
 
 use crate::control::Control;
 
@@ -32,9 +32,18 @@ pub(crate) struct Memory {
     sent: BTreeMap<Vec<u8>, u64>,
     /// [`Report::refused`] of the latest reply.
     refused: Vec<u8>,
+    /// The reply to the last [`MEASURE`].
+    pub(crate) measurement: Vec<u8>,
 }
 
 impl Memory {
+    /// Logs the last measurement, and asks for the next one.
+    pub(crate) fn measure(&mut self, control: &mut Control) {
+        if !control.awaits(MEASURE) {
+            control.send(MEASURE, &[MEASURE.into(), mem::take(&mut self.measurement)], true);
+        }
+    }
+
     /// Takes in a reply's report, or its absence.
     pub(crate) fn receive(&mut self, report: Option<Vec<u8>>, now: Instant) {
         let Some(report) = report.and_then(|bytes| Report::take(&mut &bytes[..])) else {

@@ -71,7 +71,7 @@ impl Sink {
 impl Machine for Sink {
     type Settings = ();
 
-    const VERSIONS: RangeInclusive<u16> = 0..=1;
+    const VERSIONS: RangeInclusive<u16> = 0..=2;
 
     fn execute(&mut self, _: &mut Env, _: &[u8], _: &mut Reply<'_>) -> Outcome {
         Outcome::Failed

@@ -82,7 +82,7 @@ fn a_proxy_keeps_data_with_timers_out_of_the_log() {
     assert!(client.ask("restore h 0 \x10payload").contains("checksum"));
     assert_eq!(
         client.ask(&format!("{RAISE}; config get hovercraft-rules")),
-        "+OK; *[hovercraft-rules 3]"
+        "+OK; *[hovercraft-rules 4]"
     );
 }
 

@@ -14,6 +14,7 @@ use crate::commands::{Draw, PLAIN, UNSTEADY};
 use crate::replicas::{Entry, Log, apply};
 use crate::support::{Client, Running, encoded, eventually, server, shown};
 
+mod hidden;
 mod resident;
 
 const POLICIES: [&str; 8] = [
@@ -57,12 +58,17 @@ fn parse(mut reply: &[u8]) -> (String, Report) {
     (all.collect::<Vec<_>>().join("; "), report.unwrap_or_default())
 }
 
-/// One server with rules 3.
+/// One server that can have a limit.
 struct Alone(Log, Redis);
 
 impl Alone {
     fn with(settings: &str) -> Self {
-        let (log, [redis]) = Log::upgraded();
+        Self::of_version(2, settings)
+    }
+
+    fn of_version(version: u16, settings: &str) -> Self {
+        let (log, [mut redis]) = Log::begin();
+        redis.upgrade_to(version);
         let mut alone = Self(log, redis);
         assert_eq!(alone.write(&format!("config set {settings}")), "+OK");
         alone
@@ -110,9 +116,12 @@ fn change(draw: &mut Draw) -> String {
 fn the_accounted_size_equals_a_new_measurement_after_any_command() {
     testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
-        // A value that has shrunk keeps its large encoding, which a new measurement cannot know.
-        let mut one =
-            Alone::with("maxmemory 1gb hash-max-listpack-entries 0 zset-max-listpack-entries 0");
+        // A value that has shrunk keeps its large encoding, which a new measurement cannot know. Version 2 also
+        // remembers removed elements.
+        let mut one = Alone::of_version(
+            1,
+            "maxmemory 1gb hash-max-listpack-entries 0 zset-max-listpack-entries 0",
+        );
         for _ in 0..30 {
             let commands: Vec<String> = (0..100).map(|_| change(&mut draw)).collect();
             // `encoded` would turn the `~` of an approximate trim into a space.
@@ -148,10 +157,17 @@ fn a_trimmed_stream_is_accounted_within_one_run_of_its_entries() {
 #[test]
 fn replicas_evict_the_same_keys_whatever_they_read_however_they_batch_and_after_snapshots() {
     testing::needs!("redis-server");
-    for mut draw in Draw::seeds() {
+    for (version, mut draw) in
+        (1..=2).flat_map(|version| Draw::seeds().map(move |it| (version, it)))
+    {
         let (mut log, [mut reader, mut batched, mut restored]) = Log::upgraded();
         let (mut reported, mut refused) = (0, 0);
         for round in 0..16 {
+            if round == 1 {
+                for redis in [&mut reader, &mut batched, &mut restored] {
+                    redis.upgrade_to(version);
+                }
+            }
             let (policy, limit) = (POLICIES[round / 2], 835 + draw.below(20));
             let set = format!("config set maxmemory {limit}kb maxmemory-policy {policy}");
             let mut batch = vec![log.entry(0, &encoded(&set), false)];
@@ -303,9 +319,12 @@ fn settings_are_checked_and_need_rules_3() {
     );
     let mut metrics = Vec::new();
     one.1.export_metrics(&mut |metric| metrics.push(format!("{}={}", metric.name, metric.value)));
+    let resident = metrics.remove(4).replace('=', ":");
+    assert!(number(&resident, "redis_resident_bytes") > 1 << 20);
     assert_eq!(
         metrics.join(" "),
-        "redis_maxmemory_bytes=3145728 redis_used_memory_bytes=819200 redis_evictable_bytes=0 redis_evicted_keys=0"
+        "redis_maxmemory_bytes=3145728 redis_used_memory_bytes=819200 redis_evictable_bytes=0 redis_evicted_keys=0 \
+         redis_import_failed=0 redis_import_idle_seconds=0"
     );
 }
 

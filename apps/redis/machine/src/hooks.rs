@@ -275,9 +275,14 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                 },
                 (wire::CLOCK, _) => return server.reply(server.ask(&[b"time"]).at(1)),
                 (wire::BEGIN, name) => machine.begin(server, &name.concat()),
-                (memory::STATUS, _) => return server.reply_string(&memory::status()),
-                (wire::UPGRADE, _) => {
-                    machine.raise_rules(rules::OF_VERSION_1);
+                (memory::STATUS, _) => return server.reply_string(&machine.status()),
+                (wire::UPGRADE, version) => {
+                    let is_second = version == [b"2"];
+                    machine.raise_rules(if is_second {
+                        rules::OF_VERSION_2
+                    } else {
+                        rules::OF_VERSION_1
+                    });
                     Ok(())
                 }
                 (wire::FORK, [folder]) => {

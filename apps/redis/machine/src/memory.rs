@@ -20,18 +20,20 @@ use crate::codec::Coded;
 use crate::hooks::{self, Caller, Event};
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
-use crate::{Bytes, DATABASES, Key, key};
+use crate::{DATABASES, Key, key};
 
 mod change;
 pub(crate) mod flags;
 pub(crate) mod ledger;
+pub(crate) mod measurement;
 mod size;
 mod streams;
 
 use change::Change;
 use flags::Flags;
 use ledger::{Ledger, Policy};
-use size::Encodings;
+pub(crate) use size::script_size;
+use size::{Encodings, Kind};
 
 /// The error for a command that may add data while the cluster is out of memory.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -42,10 +44,15 @@ pub const USED: &str = "memory-used";
 /// The internal step after which the job's commands do not count as uses, for `CLIENT NO-TOUCH`.
 pub const NO_TOUCH: &str = "memory-no-touch";
 
+/// The internal step that logs a measurement of real memory. Followed by the string that the proxy's previous such step
+/// returned, or an empty one. Before rules 4, the reply is an error.
+pub const MEASURE: &str = "memory-measure";
+
 /// The number of the mail that carries a [`Report`]. It belongs to one reply, and is not replicated or acknowledged.
 pub const REPORT: u64 = u64::MAX - 49;
 
 /// `hc.memory` returns the limit, the used bytes, the evictable bytes and the number of evicted keys, between spaces.
+/// The resident bytes follow, then 1 if an import has failed, and the seconds since an import last made progress.
 pub const STATUS: &str = "hc.memory";
 
 /// A reply reports no more uses than fit into this many bytes.
@@ -231,10 +238,13 @@ fn apply(
     changes: &[(Key, Change)],
     log_us: u64,
 ) {
-    let groups = changes.iter().filter(|(key, change)| {
-        matches!(change, Change::Groups) && ledger.streams.contains_key(key)
+    let without_event = changes.iter().filter(|(key, change)| match change {
+        Change::Groups | Change::Group(..) => ledger.streams.contains_key(key),
+        Change::Bits => ledger.get(key).is_none_or(|record| record.kind == Kind::String),
+        _ => false,
     });
-    let mut changed: Vec<(Key, bool)> = groups.map(|(key, _)| (key.clone(), false)).collect();
+    let mut changed: Vec<(Key, bool)> =
+        without_event.map(|(key, _)| (key.clone(), false)).collect();
     let mut moved = None;
     for pending in pending {
         match pending {
@@ -364,13 +374,4 @@ pub(crate) fn object(server: &Server, name: &str, words: &[&[u8]]) -> Value {
             "ERR idle times are not tracked: set maxmemory, or a maxmemory-policy such as allkeys-lru",
         ),
     }
-}
-
-/// See [`STATUS`].
-pub(crate) fn status() -> Bytes {
-    let numbers = LEDGER.with_borrow(|ledger| {
-        let used = if ledger.is_active() { ledger.used() } else { 0 };
-        [ledger.limit, used, ledger.evictable(), ledger.evicted]
-    });
-    numbers.map(|number| number.to_string()).join(" ").into()
 }

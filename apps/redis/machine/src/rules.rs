@@ -7,6 +7,7 @@
 //!   offset in a sorted set selects nothing. `CONFIG SET hovercraft-rules 2` enables them.
 //! - Rules 3 come with version 1 of the service, which the cluster enters only if all members support it. They add
 //!   timers, wake-up events, the proxy's internal steps, and all features that need more replicated state.
+//! - Rules 4 come with version 2. They count more kinds of memory toward `maxmemory`, and add logged measurements.
 
 use std::cell::Cell;
 
@@ -22,6 +23,9 @@ pub const LATEST: u8 = 2;
 
 /// The rules of version 1 of the service.
 pub const OF_VERSION_1: u8 = 3;
+
+/// The rules of version 2 of the service.
+pub(crate) const OF_VERSION_2: u8 = 4;
 
 /// Types of hashes with expiring fields in an RDB file or a `DUMP` payload: 22 to 25 in Redis, 22 in Valkey.
 const EXPIRING_HASHES: std::ops::RangeInclusive<u8> = 22..=25;

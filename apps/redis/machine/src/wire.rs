@@ -20,7 +20,7 @@ pub const CLOCK: &str = "hc.clock";
 /// `hc.begin NAME` prepares the server for entries, and loads [`STATE_FILE`] if it exists. `NAME` is its flavour and
 /// version.
 pub const BEGIN: &str = "hc.begin";
-/// `hc.upgrade ""` enables [`crate::rules::OF_VERSION_1`].
+/// `hc.upgrade VERSION` enables the [rules](crate::rules) of that version of the service. An empty version is 1.
 pub const UPGRADE: &str = "hc.upgrade";
 /// The code of the error with which [`BEGIN`] rejects an RDB file.
 pub const UNSUPPORTED_DATA: &str = "UNSUPPORTED";

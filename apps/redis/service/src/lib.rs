@@ -112,7 +112,17 @@ impl Redis {
     /// Enables the rules of version 1. All replicas must do this at the same position in the log, as
     /// [`RedisMachine`] does.
     pub fn upgrade(&mut self) {
-        self.server.get_mut().command(UPGRADE);
+        self.upgrade_to(1);
+    }
+
+    /// Like [`Self::upgrade`], for version 1 or 2.
+    ///
+    /// # Panics
+    ///
+    /// The version is another one.
+    pub fn upgrade_to(&mut self, version: u16) {
+        assert!(matches!(version, 1 | 2), "the service cannot upgrade to version {version}");
+        self.server.get_mut().command(UPGRADE, version.to_string().as_bytes());
     }
 
     fn complete(

@@ -1,7 +1,7 @@
 //! The service as a state machine with versions, one timer and one event stream.
 //!
-//! Version 0 is the service of earlier releases. Version 1 has rules 3. The server decides whom to wake and when the
-//! timer is due, and this file only passes that on.
+//! Version 0 is the service of earlier releases. Version 1 has rules 3, and version 2 has rules 4. The server decides
+//! whom to wake and when the timer is due, and this file only passes that on.
 
 use core::ops::RangeInclusive;
 
@@ -41,7 +41,7 @@ fn act(env: &mut Env, actions: Actions<'_>) {
 impl Machine for RedisMachine {
     type Settings = ();
 
-    const VERSIONS: RangeInclusive<u16> = 0..=1;
+    const VERSIONS: RangeInclusive<u16> = 0..=2;
     const TRACKS_CLIENTS_FROM: Option<u16> = None;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
@@ -66,8 +66,10 @@ impl Machine for RedisMachine {
     }
 
     fn on_configure(&mut self, env: &mut Env, previous_version: u16) {
+        if env.version() > previous_version {
+            self.0.upgrade_to(env.version());
+        }
         if previous_version == 0 {
-            self.0.upgrade();
             let _ = env.open_stream(STREAM, StreamOptions::newest(STREAM_BYTES));
         }
     }

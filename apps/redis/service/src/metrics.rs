@@ -1,4 +1,4 @@
-//! The metrics of `maxmemory`. `hovercraft-ctl health` uses the three gauges.
+//! The metrics of `maxmemory` and of an import. `hovercraft-ctl health` uses the gauges.
 
 use r2p2::service::Metric;
 use redis_machine::memory::STATUS;
@@ -7,7 +7,7 @@ use crate::server::Server;
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus stores all values as floats")]
 pub(crate) fn export(server: &mut Server, report: &mut dyn FnMut(Metric)) {
-    let status = String::from_utf8_lossy(server.command(STATUS));
+    let status = String::from_utf8_lossy(server.command(STATUS, b""));
     let mut numbers = status.split(' ').map(|number| number.parse::<u64>().unwrap_or(0));
     let mut next = || numbers.next().unwrap_or(0);
     for (name, help) in [
@@ -21,4 +21,14 @@ pub(crate) fn export(server: &mut Server, report: &mut dyn FnMut(Metric)) {
         report(Metric::gauge(name, help, next() as f64));
     }
     report(Metric::counter("redis_evicted_keys", "Keys evicted because of maxmemory", next()));
+    for (name, help) in [
+        ("redis_resident_bytes", "Anonymous resident memory of this node's server"),
+        ("redis_import_failed", "1 if the import from another Redis server has failed"),
+        (
+            "redis_import_idle_seconds",
+            "Time since an import last made progress, or 0 without an import",
+        ),
+    ] {
+        report(Metric::gauge(name, help, next() as f64));
+    }
 }

@@ -109,9 +109,9 @@ impl Server {
         self.socket.get_ref().write_all(&self.bytes)
     }
 
-    /// A command without an argument, which cannot fail while the server works.
-    pub(crate) fn command(&mut self, command: &str) -> &[u8] {
-        self.send(command, b"").unwrap_or_else(|error| end(&self.process.blame(&error)));
+    /// A command that cannot fail while the server works.
+    pub(crate) fn command(&mut self, command: &str, argument: &[u8]) -> &[u8] {
+        self.send(command, argument).unwrap_or_else(|error| end(&self.process.blame(&error)));
         self.receive_or_end()
     }
 

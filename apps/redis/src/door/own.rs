@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use redis_machine::memory::MEASURE;
 use redis_machine::resp::{Value, integer};
 use redis_machine::wire::INTERNAL;
 use redis_machine::{rules, users};
@@ -60,6 +61,7 @@ impl Door {
     /// were sent under an earlier name get no reply.
     fn on_registered(&mut self, now: Instant) {
         self.wakeups.due = now;
+        self.house.memory.get_mut().measurement.clear();
         self.check_users();
         self.restart_heartbeat();
     }
@@ -70,6 +72,10 @@ impl Door {
             trim(&mut connection.conversation.output);
         }
         self.send_heartbeat();
+        // The proxy is not told of an upgrade to rules 4. Until then, the step only gets an error.
+        if self.house.rules >= rules::OF_VERSION_1 {
+            self.house.memory.get_mut().measure(&mut self.control);
+        }
         if self.refuses_clients() && !self.control.awaits(users::USERS) {
             self.check_users();
         }
@@ -92,6 +98,9 @@ impl Door {
             RULES => {
                 let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
                 self.house.rules = told.unwrap_or(self.house.rules);
+            }
+            MEASURE if !reply.is_error() => {
+                self.house.memory.get_mut().measurement = reply.bytes().to_vec();
             }
             HEARTBEAT => self.on_heartbeat(reply),
             QUESTION => self.on_question_sent(reply),

@@ -41,7 +41,7 @@ const SHAPES: [(&str, &str, &str); 15] = [
     ),
 ];
 
-fn resident_bytes(process: u64) -> u64 {
+pub(super) fn resident_bytes(process: u64) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
     number(&status.replace([' ', '\t'], "").replace("kB", ""), "RssAnon") << 10
 }

@@ -12,6 +12,7 @@ use super::Machine;
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, put_bytes};
 use crate::hooks::{self, EVENTS};
+use crate::memory::LEDGER;
 use crate::resp::{OK, Value, integer};
 use crate::server::Server;
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE, UNSUPPORTED_DATA};
@@ -62,11 +63,16 @@ impl Machine {
         CHANNELS.set(channels);
         if let Some(value) = self.state.settings.get(rules::SETTING.as_bytes()) {
             let known = integer(value).and_then(|it| u8::try_from(it).ok());
-            rules::raise(known.filter(|&it| it <= rules::OF_VERSION_1).ok_or(NOT_UNDERSTOOD)?);
+            rules::raise(known.filter(|&it| it <= rules::OF_VERSION_2).ok_or(NOT_UNDERSTOOD)?);
         }
         if rules::at_least(3) {
             self.extended = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
         }
+        if rules::at_least(4) {
+            let measurement = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
+            LEDGER.with_borrow_mut(|ledger| ledger.measurement = measurement);
+        }
+        self.count_scripts();
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
         self.install_users(server)?;
         for script in &self.state.scripts {
@@ -122,6 +128,9 @@ impl Machine {
     fn put_extended(&self, out: &mut Bytes) {
         if rules::at_least(3) {
             self.extended.put(out);
+        }
+        if rules::at_least(4) {
+            LEDGER.with_borrow(|ledger| ledger.measurement.put(out));
         }
     }
 

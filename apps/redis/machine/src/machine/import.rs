@@ -10,8 +10,10 @@
 //! - I3. Clients cannot change keys until the import ends.
 //! - I4. A cut-over succeeds only if every write up to its offset was applied without an error.
 
+use std::time::Instant;
+
 use super::Machine;
-use crate::codec::coded;
+use crate::codec::{Local, coded};
 use crate::commands::Command;
 use crate::resp::{self, Value, integer};
 use crate::server::{Server, Type};
@@ -32,6 +34,16 @@ const KEEP_VALUES: &str = "acl client config discard eval_ro pfcount psubscribe 
 /// Further commands that work while the copy is incomplete.
 const NEED_NO_VALUES: &str = "command dbsize echo info latency memory ping pubsub role select time";
 
+/// When this node last applied a follower's step, or loaded the state. Log time would stop without any proxy.
+#[derive(Debug)]
+struct Progress(Instant);
+
+impl Default for Progress {
+    fn default() -> Self {
+        Self(Instant::now())
+    }
+}
+
 /// The replicated state of an import.
 #[derive(Debug, Default)]
 pub(super) struct Import {
@@ -51,8 +63,10 @@ pub(super) struct Import {
     follower: u64,
     sequence: u64,
     error: String,
+    /// Only for metrics.
+    progress: Local<Progress>,
 }
-coded!(Import: phase, source, replication_id, offset, source_offset, db, clock_us, follower, sequence, error);
+coded!(Import: phase, source, replication_id, offset, source_offset, db, clock_us, follower, sequence, error, progress);
 
 impl Import {
     fn is_active(&self) -> bool {
@@ -62,6 +76,12 @@ impl Import {
     /// Whether the keys are only a part of the source's.
     pub(super) fn is_incomplete(&self) -> bool {
         matches!(self.phase.as_str(), LOADING | FAILED)
+    }
+
+    /// 1 if the import has failed, and the seconds since an active one made progress.
+    pub(super) fn gauges(&self) -> [u64; 2] {
+        let Local(Progress(at)) = self.progress;
+        [(self.phase == FAILED).into(), if self.is_active() { at.elapsed().as_secs() } else { 0 }]
     }
 
     /// Limits the cluster's time (I2).
@@ -200,6 +220,7 @@ impl Machine {
                         _ => self.apply_batch(server, rest)?,
                     }
                     self.extended.import.sequence += 1;
+                    self.extended.import.progress = Local::default();
                 }
             }
             _ => return Err(MALFORMED.to_owned()),

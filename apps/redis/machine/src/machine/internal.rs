@@ -2,10 +2,10 @@
 
 use super::Machine;
 use crate::Bytes;
-use crate::memory::{LEDGER, NO_TOUCH, USED};
+use crate::memory::{LEDGER, MEASURE, NO_TOUCH, USED};
 use crate::server::Server;
 use crate::wire::{Mail, News, PROXY_ITSELF, Said};
-use crate::{peers, resp};
+use crate::{peers, resp, rules};
 
 impl Machine {
     /// A step in a proxy's own job writes exactly one reply.
@@ -28,6 +28,9 @@ impl Machine {
                 self.peer_step(server, words, out)?
             }
             [name, pairs @ ..] if *name == USED.as_bytes() => self.record_uses(pairs, out)?,
+            [name, previous] if *name == MEASURE.as_bytes() && rules::at_least(4) => {
+                self.exchange_measurement(server, previous, out)?
+            }
             [name] if *name == NO_TOUCH.as_bytes() => super::memory::set_no_touch(true),
             _ => resp::put_error(out, "ERR unknown internal command"),
         }

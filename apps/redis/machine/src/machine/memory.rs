@@ -8,6 +8,7 @@ use crate::codec::Coded;
 use crate::hooks::{self, EVENTS, Event};
 use crate::memory::flags::{self, Flags, Script};
 use crate::memory::ledger::Choice;
+use crate::memory::measurement::{Measurement, resident_bytes};
 use crate::memory::{self, CURRENT, LEDGER, OUT_OF_MEMORY, REPORT, Report};
 use crate::resp::{self, OK, Value, integer};
 use crate::server::Server;
@@ -267,6 +268,58 @@ impl Machine {
             out.extend_from_slice(OK);
         }
         Ok(())
+    }
+
+    /// The internal step [`memory::MEASURE`].
+    pub(super) fn exchange_measurement(
+        &self,
+        server: &Server,
+        mut previous: &[u8],
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        if self.is_read {
+            return Err(Said::AsWrite);
+        }
+        let mut reply = Vec::new();
+        if LEDGER.with_borrow(|ledger| ledger.limit > 0) {
+            let given = Measurement::take(&mut previous).filter(|it| it.is_valid_at(self.log_us));
+            let accounted = LEDGER.with_borrow_mut(|ledger| {
+                ledger.measurement =
+                    ledger.measurement.into_iter().chain(given).max_by_key(|it| it.log_us);
+                ledger.accounted()
+            });
+            if let Some(measurement) = Measurement::of(server, accounted, self.log_us) {
+                measurement.put(&mut reply);
+            }
+        }
+        resp::put_string(out, &reply);
+        Ok(())
+    }
+
+    pub(super) fn drop_old_measurement(&self) {
+        if memory::is_active() {
+            LEDGER.with_borrow_mut(|ledger| {
+                ledger.measurement.take_if(|it| !it.is_valid_at(self.log_us))
+            });
+        }
+    }
+
+    /// See [`memory::STATUS`].
+    pub(crate) fn status(&self) -> Bytes {
+        let [failed, idle_seconds] = self.extended.import.gauges();
+        let numbers = LEDGER.with_borrow(|ledger| {
+            let used = if ledger.is_active() { ledger.used() } else { 0 };
+            [
+                ledger.limit,
+                used,
+                ledger.evictable(),
+                ledger.evicted,
+                resident_bytes(),
+                failed,
+                idle_seconds,
+            ]
+        });
+        numbers.map(|number| number.to_string()).join(" ").into()
     }
 
     /// Appends the [`Report`] to a reply, after its jobs.

@@ -7,12 +7,16 @@ use std::sync::OnceLock;
 use super::Machine;
 use crate::codec::coded;
 use crate::hooks::Caller;
+use crate::memory::{LEDGER, script_size};
 use crate::resp::Value;
 use crate::server::Server;
 use crate::{Bytes, budget, rules, tracking};
 
 /// Redis 7.4 and Valkey 8 keep this many scripts that were loaded only by `EVAL`.
 const KEPT: usize = 500;
+
+/// With rules 4, none of those is kept once scripts take an eighth of `maxmemory`, and more than this many bytes.
+const TOLERATED_BYTES: u64 = 256 << 10;
 
 const NO_WRITES: &[u8] = b"no-writes";
 
@@ -23,7 +27,7 @@ thread_local! {
     static READING_FUNCTIONS: RefCell<Option<BTreeSet<Bytes>>> = const { RefCell::new(None) };
 }
 
-/// The scripts that were loaded only by `EVAL`, on a server that would drop them.
+/// The scripts that were loaded only by `EVAL`, on a server that would drop them or under a memory limit.
 #[derive(Debug, Default)]
 pub(super) struct Evictable {
     /// The number of each script's last use, by its SHA-1 digest.
@@ -40,16 +44,16 @@ impl Evictable {
         }
     }
 
-    /// Removes all but the [`KEPT`] most recently used scripts, if there are many. Dropping scripts compiles all others
+    /// Removes all but the `kept` most recently used scripts, if there are many. Dropping scripts compiles all others
     /// again, so it waits until it can drop at least half of all `loaded` scripts.
-    fn take_surplus(&mut self, loaded: usize) -> BTreeSet<Bytes> {
-        let surplus = self.last_use.len().saturating_sub(KEPT);
+    fn take_surplus(&mut self, kept: usize, loaded: usize) -> BTreeSet<Bytes> {
+        let surplus = self.last_use.len().saturating_sub(kept);
         if surplus == 0 || 2 * surplus < loaded {
             return BTreeSet::new();
         }
         let mut uses: Vec<u64> = self.last_use.values().copied().collect();
-        let oldest_kept = *uses.select_nth_unstable(surplus).1;
-        let dropped = self.last_use.extract_if(.., |_, last_use| *last_use < oldest_kept);
+        let newest_dropped = *uses.select_nth_unstable(surplus - 1).1;
+        let dropped = self.last_use.extract_if(.., |_, last_use| *last_use <= newest_dropped);
         dropped.map(|(digest, _)| digest).collect()
     }
 }
@@ -93,10 +97,24 @@ fn drops_scripts(server: &Server) -> bool {
     })
 }
 
+/// The size above which all scripts of `EVAL` are dropped, if there is one.
+fn scripts_limit() -> Option<u64> {
+    let limit = LEDGER.with_borrow(|ledger| ledger.limit);
+    (rules::at_least(4) && limit > 0).then(|| TOLERATED_BYTES.max(limit / 8))
+}
+
 impl Machine {
+    /// Tells the ledger the size of all scripts.
+    pub(super) fn count_scripts(&self) {
+        let size = self.state.scripts.iter().map(|script| script_size(script)).sum();
+        LEDGER.with_borrow_mut(|ledger| ledger.scripts = size);
+    }
+
     /// Records a script that the server has loaded.
     fn add_script(&mut self, script: &[u8], digest: &[u8]) {
-        self.state.scripts.insert(script.to_vec());
+        if self.state.scripts.insert(script.to_vec()) {
+            LEDGER.with_borrow_mut(|ledger| ledger.scripts += script_size(script));
+        }
         if declares_no_writes(script) {
             READING_SCRIPTS
                 .with_borrow_mut(|known| known.as_mut().map(|all| all.insert(digest.into())));
@@ -113,13 +131,14 @@ impl Machine {
     /// After a successful `SCRIPT FLUSH`.
     pub(super) fn forget_scripts(&mut self) {
         self.state.scripts.clear();
+        self.count_scripts();
         self.extended.evictable_scripts = Evictable::default();
     }
 
     /// Before a script runs. Loads the script of an `EVAL` explicitly, because newer servers would drop it by its use
     /// on that node.
     pub(super) fn keep_script(&mut self, server: &Server, name: &str, script: &[u8]) {
-        let may_drop = rules::at_least(3) && drops_scripts(server);
+        let may_drop = rules::at_least(3) && (drops_scripts(server) || scripts_limit().is_some());
         match name {
             // `EVALSHA_RO` runs on one node, so it does not count as a use.
             "evalsha" if may_drop => {
@@ -149,13 +168,16 @@ impl Machine {
     /// The server can only drop all scripts, so the others are loaded again.
     fn drop_old_scripts(&mut self, server: &Server) {
         let scripts = &mut self.state.scripts;
-        let dropped = self.extended.evictable_scripts.take_surplus(scripts.len());
+        let size = LEDGER.with_borrow(|ledger| ledger.scripts);
+        let kept = if scripts_limit().is_some_and(|limit| size > limit) { 0 } else { KEPT };
+        let dropped = self.extended.evictable_scripts.take_surplus(kept, scripts.len());
         if dropped.is_empty() {
             return;
         }
         scripts.retain(|script| load(server, script).is_some_and(|it| !dropped.contains(&it)));
         server.ask(&[b"script", b"flush", b"sync"]);
         scripts.iter().for_each(|script| drop(load(server, script)));
+        self.count_scripts();
         budget::begin_anew(server);
     }
 
@@ -209,8 +231,8 @@ mod tests {
             scripts.last_use.insert(digest(number), 0);
             scripts.touch(&digest(number));
         }
-        assert_eq!(scripts.take_surplus(1_001), BTreeSet::new());
-        assert_eq!(scripts.take_surplus(1_000), (1..=500).map(digest).collect());
+        assert_eq!(scripts.take_surplus(KEPT, 1_001), BTreeSet::new());
+        assert_eq!(scripts.take_surplus(KEPT, 1_000), (1..=500).map(digest).collect());
         assert_eq!(scripts.last_use.len(), KEPT);
     }
 }

@@ -37,6 +37,7 @@ impl Machine {
         self.head = Head::default();
         chance::seed(index.rotate_left(32));
         self.expire(server, EXPIRED_PER_TICK);
+        self.drop_old_measurement();
         self.release_held_keys(server);
         let after_us = mem::replace(&mut self.extended.timers.woken_until_us, self.log_us);
         self.state.waiters.wake_timed_out(after_us, self.log_us);

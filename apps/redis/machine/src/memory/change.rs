@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::LEDGER;
 use super::ledger::Ledger;
 use super::size::{FIRST_PAGE, Kind, Record, Tally, next_page, share};
 use super::streams::{self, Id, Stream};
-use crate::Bytes;
 use crate::commands::{is_option, stream_options};
 use crate::resp::{self, Value, integer};
 use crate::server::Server;
+use crate::{Bytes, rules};
 
 /// What a command is about to do to a key.
 #[derive(Debug)]
@@ -25,6 +26,12 @@ pub(super) enum Change {
     Entries(Option<u64>, Vec<(Id, u64)>),
     /// It changes a stream's consumer groups. The server has no event for that.
     Groups,
+    /// It changes only this consumer group, whose consumers had this size before.
+    Group(Bytes, u64),
+    /// It removes most elements. The value keeps its encoding.
+    Most,
+    /// It may create or extend a string. The server has no event for that if all its operations overflow.
+    Bits,
     /// It sets the idle time in seconds, or the LFU counter.
     Restore(Option<u64>, Option<u8>),
 }
@@ -55,9 +62,13 @@ pub(super) fn expect<'a>(
             return vec![(key, elements(&[member])), (to, elements(&[member]))];
         }
         ("ltrim" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [from, to]) => {
-            let Some(tally) = removed_range(server, name, key, from, to) else { return Vec::new() };
-            Change::Elements(tally)
+            match removed_range(server, name, key, from, to) {
+                Some(tally) => Change::Elements(tally),
+                None if rules::at_least(4) => Change::Most,
+                None => return Vec::new(),
+            }
         }
+        ("bitfield", _) if rules::at_least(4) => Change::Bits,
         ("xadd", _) => Change::Entries(Some(streams::entry_size(fields(rest))), Vec::new()),
         ("xtrim", _) => Change::Entries(None, Vec::new()),
         ("xdel", _) => {
@@ -67,11 +78,17 @@ pub(super) fn expect<'a>(
                 ids.iter().filter_map(|&id| streams::find(server, key, id)).collect(),
             )
         }
-        ("xack" | "xclaim" | "xautoclaim" | "xsetid", _) => Change::Groups,
+        ("xack" | "xclaim" | "xautoclaim", _) => of_group(server, key, rest.first().copied()),
+        ("xsetid", _) => Change::Groups,
         (_, [key, ..]) if name.starts_with("xgroup|") => return vec![(key, Change::Groups)],
         ("xreadgroup", _) => {
-            let keys = words.get(stream_options(words).1..).unwrap_or_default();
-            return keys[..keys.len() / 2].iter().map(|&key| (key, Change::Groups)).collect();
+            let (options, keys) = words.split_at(stream_options(words).1);
+            // The option usually comes first. If it is repeated, the last one counts.
+            let is_first = is_option(words[1], "group")
+                && !options.iter().skip(4).any(|word| is_option(word, "group"));
+            let group = rest.first().copied().filter(|_| is_first);
+            let keys = keys[..keys.len() / 2].iter();
+            return keys.map(|&key| (key, of_group(server, key, group))).collect();
         }
         ("restore" | "restore-asking", [_, _, options @ ..]) => {
             let option =
@@ -82,6 +99,16 @@ pub(super) fn expect<'a>(
         _ => return popped(server, name, &words[1..]).unwrap_or_default(),
     };
     vec![(key, change)]
+}
+
+/// A change within one consumer group, in the form that is cheaper to measure.
+fn of_group(server: &Server, name: &[u8], group: Option<&[u8]>) -> Change {
+    let key = crate::key(server.db(), name);
+    let has_many = |ledger: &Ledger| ledger.streams.get(&key).is_some_and(Stream::has_many_groups);
+    match group.filter(|_| LEDGER.with_borrow(has_many)) {
+        Some(group) => Change::Group(group.to_vec(), streams::consumers_size(server, name, group)),
+        None => Change::Groups,
+    }
 }
 
 /// The elements that a command pops from a list or a sorted set.
@@ -282,15 +309,18 @@ pub(super) fn refresh(
                 stream.trim(len);
             }
             Some(Change::Groups) => stream.measure_groups(server, name),
+            Some(Change::Group(group, before)) => {
+                stream.resize_group(*before, streams::consumers_size(server, name, group));
+            }
             _ => *stream = Stream::measure(server, name),
         }
-        record.bytes = stream.bytes();
+        (record.bytes, record.vacancies) = (stream.bytes(), 0);
         return ledger.set(key, record);
     }
     if old.kind == Kind::Stream {
         ledger.streams.remove(key);
     }
-    let before = u64::from(old.count);
+    let (before, mut held) = (u64::from(old.count), old.count);
     let (gained, lost) = match change {
         Some(Change::Elements(tally)) if len > before => {
             let mut gained = *tally;
@@ -301,12 +331,16 @@ pub(super) fn refresh(
             (Tally::default(), share(tally.bytes, before - len, tally.count))
         }
         Some(Change::Within(words, lost)) => (read_named(server, words), *lost),
+        Some(Change::Most) => (measure(server, name, kind, len), old.bytes),
         _ => {
-            record.is_table = false;
+            (record.is_table, record.vacancies, record.width, held) = (false, 0, 0, 0);
             (measure(server, name, kind, len), old.bytes)
         }
     };
     record.bytes = (old.bytes + gained.bytes).saturating_sub(lost);
     record.is_table |= ledger.encodings.need_table(kind, len, &gained);
+    if rules::at_least(4) {
+        record.note_history(held, &gained);
+    }
     ledger.set(key, record);
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::rc::Rc;
 
-use super::size::{BASE, Encodings, Record, number_setting};
+use super::measurement::Measurement;
+use super::size::{BASE, Encodings, Record, number_setting, share};
 use super::streams::Stream;
 use crate::codec::{Coded, coded, put_bytes, take_bytes};
 use crate::commands::Fnv;
 use crate::server::Server;
-use crate::{Key, chance, key};
+use crate::{Key, chance, key, rules};
 
 /// The LFU counter of a new key, as in Redis.
 const NEW_FREQUENCY: u8 = 5;
@@ -175,6 +176,10 @@ pub(crate) struct Ledger {
     records: BTreeMap<Rc<[u8]>, Record>,
     pub(super) streams: BTreeMap<Key, Stream>,
     index: Index,
+    /// The size of the loaded scripts. It is derived from them, also while the ledger is not active.
+    pub(crate) scripts: u64,
+    /// The latest one in the log. Snapshots have it after the rest of the state, with rules 4.
+    pub(crate) measurement: Option<Measurement>,
 }
 
 /// No real key or data set is larger.
@@ -214,14 +219,24 @@ impl Ledger {
         self.limit > 0 || self.policy.choice != Choice::Nothing
     }
 
+    /// The size according to the model.
+    pub(crate) fn accounted(&self) -> u64 {
+        self.accounted_under(rules::in_force())
+    }
+
+    pub(crate) fn accounted_under(&self, rules: u8) -> u64 {
+        BASE + self.index.total + if rules >= 4 { self.scripts } else { 0 }
+    }
+
     /// `used_memory`.
     pub(crate) fn used(&self) -> u64 {
-        BASE + self.index.total
+        let accounted = self.accounted();
+        accounted.max(self.measurement.map_or(0, |it| it.floor(accounted)))
     }
 
     /// The part of [`Self::used`] that the policy may evict.
     pub(crate) fn evictable(&self) -> u64 {
-        self.index.evictable
+        share(self.used() - BASE, self.index.evictable, self.accounted() - BASE)
     }
 
     pub(crate) fn is_over_limit(&self) -> bool {
@@ -239,7 +254,7 @@ impl Ledger {
 
     /// Ends the accounting.
     pub(super) fn clear(&mut self) {
-        *self = Self { evicted: self.evicted, ..Self::default() };
+        *self = Self { evicted: self.evicted, scripts: self.scripts, ..Self::default() };
     }
 
     pub(super) fn flush_all(&mut self) {

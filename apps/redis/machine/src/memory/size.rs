@@ -1,6 +1,6 @@
 //! The size model: the bytes that a key counts toward `maxmemory`.
 //!
-//! The constants follow the data structures of Redis 7.0 with jemalloc. They are part of rules 3, because a change
+//! The constants follow the data structures of Redis 7.0 with jemalloc. They are part of the rules, because a change
 //! would make nodes evict different keys.
 
 use crate::codec::{Coded, coded};
@@ -16,6 +16,13 @@ const KEY: u64 = 60 + 110;
 const EXPIRY: u64 = 44 + 90;
 /// An entry of a hash table, with its bucket and the header of its string.
 const TABLE_ENTRY: u64 = 56;
+/// The buckets that a removed element leaves behind. A table that is being resized has two arrays of them.
+const VACANCY: u64 = 20;
+
+/// The server, its Lua interpreter and the machine each hold a script.
+pub(crate) fn script_size(script: &[u8]) -> u64 {
+    800 + 3 * allocation(script.len() as u64)
+}
 
 /// The type of a value. Types that only newer servers have count as strings.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -60,6 +67,8 @@ pub(super) struct Tally {
     longest: u64,
     /// Some element is not an integer.
     has_text: bool,
+    /// The bytes that the widest integer needs in a set of integers, unless `has_text`.
+    width: u8,
 }
 
 impl Tally {
@@ -73,7 +82,14 @@ impl Tally {
         self.count += 1;
         self.bytes += element.len() as u64;
         self.longest = self.longest.max(element.len() as u64);
-        self.has_text = self.has_text || integer(element).is_none();
+        if !self.has_text {
+            match integer(element) {
+                Some(number) if i16::try_from(number).is_ok() => self.width = self.width.max(2),
+                Some(number) if i32::try_from(number).is_ok() => self.width = self.width.max(4),
+                Some(_) => self.width = 8,
+                None => self.has_text = true,
+            }
+        }
     }
 
     pub(super) fn is_uniform(&self) -> bool {
@@ -150,24 +166,54 @@ pub(super) struct Record {
     pub(super) expires: bool,
     /// The logarithmic LFU counter, as of `used_us`.
     pub(super) frequency: u8,
+    /// With rules 4, the removed elements for which its hash table still has buckets.
+    pub(super) vacancies: u32,
+    /// With rules 4, the bytes of each element in a set of integers. As in the server, it does not fall.
+    pub(super) width: u8,
 }
+
+/// In the byte of `is_table`: the fields of rules 4 follow. Without them, a record has the encoding of rules 3.
+const HAS_HISTORY: u8 = 2;
 
 impl Coded for Record {
     fn put(&self, out: &mut Vec<u8>) {
         ((self.bytes, self.used_us), (u64::from(self.count), self.kind)).put(out);
-        (self.is_table, self.expires).put(out);
+        if (self.vacancies, self.width) == (0, 0) {
+            self.is_table.put(out);
+        } else {
+            out.extend([u8::from(self.is_table) | HAS_HISTORY, self.width]);
+            u64::from(self.vacancies).put(out);
+        }
+        self.expires.put(out);
         out.push(self.frequency);
     }
 
     fn take(input: &mut &[u8]) -> Option<Self> {
         let ((bytes, used_us), (count, kind)): (_, (u64, _)) = Coded::take(input)?;
-        let (is_table, expires) = Coded::take(input)?;
+        let flags = *input.split_off_first()?;
+        let (width, vacancies) = match flags & HAS_HISTORY {
+            0 => (0, 0),
+            _ => (*input.split_off_first()?, u64::take(input)?.try_into().ok()?),
+        };
+        let (is_table, expires) = (flags & 1 != 0, Coded::take(input)?);
         let (count, frequency) = (count.try_into().ok()?, *input.split_off_first()?);
-        Some(Self { bytes, used_us, count, kind, is_table, expires, frequency })
+        Some(Self { bytes, used_us, count, kind, is_table, expires, frequency, vacancies, width })
     }
 }
 
 impl Record {
+    /// Notes what the value keeps allocated after a change from `before` elements.
+    pub(super) fn note_history(&mut self, before: u32, gained: &Tally) {
+        let is_integer_set = self.kind == Kind::Set && !self.is_table;
+        self.width = if is_integer_set { self.width.max(gained.width) } else { 0 };
+        if self.is_table {
+            // The server shrinks a table that is less than a tenth full, by one step for each command.
+            let step = u32::from(before < self.vacancies / 9);
+            self.vacancies =
+                before.saturating_add(self.vacancies - step).saturating_sub(self.count);
+        }
+    }
+
     /// The bytes that the key counts toward the limit.
     pub(super) fn size(&self, key: &[u8]) -> u64 {
         let (name, count) = (key.len() as u64, u64::from(self.count));
@@ -178,7 +224,9 @@ impl Record {
             (Kind::List, _) => 112 + padded(self.bytes + 2 * count),
             (Kind::Hash, false) => allocation(8 + self.bytes + 4 * count),
             (Kind::Hash, true) => 96 + padded(self.bytes) + count * (TABLE_ENTRY + 12),
-            (Kind::Set, false) => allocation(8 + self.bytes / 2 + count),
+            (Kind::Set, false) => {
+                allocation(8 + (self.bytes / 2 + count).max(count * u64::from(self.width)))
+            }
             (Kind::Set, true) => 96 + padded(self.bytes) + count * TABLE_ENTRY,
             (Kind::SortedSet, false) => allocation(8 + self.bytes + 10 * count),
             (Kind::SortedSet, true) => 768 + padded(self.bytes) + count * (TABLE_ENTRY + 54),
@@ -187,6 +235,10 @@ impl Record {
         };
         let shared_name = allocation(16 + name);
         let expiry = if self.expires { EXPIRY + shared_name } else { 0 };
-        KEY + allocation(name + 3) + shared_name + expiry + value
+        KEY + allocation(name + 3)
+            + shared_name
+            + expiry
+            + value
+            + u64::from(self.vacancies) * VACANCY
     }
 }

@@ -3,15 +3,21 @@
 //! Only the server knows how many entries an approximate trim will remove, so they cannot be read beforehand. A stream
 //! is therefore recorded as runs of consecutive entries. A trim removes whole runs exactly, and a part of a run by its
 //! mean. The error is less than [`RUN_BYTES`], and it ends with that run.
+//!
+//! The server frees a deleted entry only with the last entry of its block. With rules 4, a run has the size of such a
+//! block, and likewise keeps the bytes of its deleted entries.
 
 use std::collections::BTreeMap;
 
 use super::size::{FIRST_PAGE, next_page, share};
-use crate::codec::coded;
+use crate::codec::{Coded, coded};
 use crate::resp::{Value, integer};
+use crate::rules;
 use crate::server::Server;
 
 const RUN_BYTES: u64 = 16 << 10;
+/// The default of `stream-node-max-bytes`.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// The ID, flags and lengths of an entry, and the header of each field and value.
 const ENTRY: u64 = 8;
@@ -47,6 +53,36 @@ pub(super) fn find(server: &Server, name: &[u8], (time, sequence): Id) -> Option
     entries(&server.ask(&[b"xrange", name, id.as_bytes(), id.as_bytes()])).next()
 }
 
+/// The sum of a field over a reply to `XINFO GROUPS` or `XINFO CONSUMERS`.
+fn total(reply: &Value, field: &str) -> u64 {
+    let numbers = reply.elements().iter().filter_map(|one| integer(one.field(field).bytes()));
+    numbers.map(i64::unsigned_abs).sum()
+}
+
+/// The size of a group's consumers and their pending entries.
+pub(super) fn consumers_size(server: &Server, name: &[u8], group: &[u8]) -> u64 {
+    let all = server.ask(&[b"xinfo", b"consumers", name, group]);
+    all.elements().len() as u64 * CONSUMER + total(&all, "pending") * PENDING
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Groups {
+    /// The size of the consumer groups and their pending entries.
+    bytes: u64,
+    /// With rules 4: listing all groups costs more than listing the consumers of an average group twice.
+    are_many: bool,
+}
+
+/// The flag is the highest bit, so that the encoding of rules 3 stays valid.
+impl Coded for Groups {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.bytes | u64::from(self.are_many) << 63).put(out);
+    }
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        u64::take(bytes).map(|it| Self { bytes: it & (u64::MAX >> 1), are_many: it >> 63 == 1 })
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Run {
     count: u64,
@@ -60,8 +96,7 @@ pub(super) struct Stream {
     runs: BTreeMap<Id, Run>,
     /// The sums over all runs.
     all: Run,
-    /// The size of the consumer groups and their pending entries.
-    groups: u64,
+    groups: Groups,
 }
 coded!(Stream: runs, all, groups);
 
@@ -82,15 +117,25 @@ impl Stream {
     }
 
     pub(super) fn measure_groups(&mut self, server: &Server, name: &[u8]) {
-        let size = |group: &Value| {
-            let number = |field| integer(group.field(field).bytes()).map_or(0, i64::unsigned_abs);
-            GROUP + number("consumers") * CONSUMER + number("pending") * PENDING
+        let all = server.ask(&[b"xinfo", b"groups", name]);
+        let (count, consumers) = (all.elements().len() as u64, total(&all, "consumers"));
+        self.groups = Groups {
+            bytes: count * GROUP + consumers * CONSUMER + total(&all, "pending") * PENDING,
+            are_many: rules::at_least(4) && count > 8 && count > 2 * consumers / count,
         };
-        self.groups = server.ask(&[b"xinfo", b"groups", name]).elements().iter().map(size).sum();
+    }
+
+    pub(super) fn has_many_groups(&self) -> bool {
+        self.groups.are_many
+    }
+
+    /// Takes a group's [`consumers_size`] before and after a command.
+    pub(super) fn resize_group(&mut self, before: u64, after: u64) {
+        self.groups.bytes = (self.groups.bytes + after).saturating_sub(before);
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.all.bytes + self.groups
+        self.all.bytes + self.groups.bytes
     }
 
     /// Records the entry that `XADD` has just added.
@@ -103,7 +148,8 @@ impl Stream {
     }
 
     fn append(&mut self, size: u64, id: impl FnOnce() -> Id) {
-        let run = match self.runs.last_entry().filter(|run| run.get().bytes + size <= RUN_BYTES) {
+        let most = if rules::at_least(4) { BLOCK_BYTES } else { RUN_BYTES };
+        let run = match self.runs.last_entry().filter(|run| run.get().bytes + size <= most) {
             Some(run) => run.into_mut(),
             None => self.runs.entry(id()).or_default(),
         };
@@ -115,7 +161,7 @@ impl Stream {
 
     pub(super) fn delete(&mut self, id: Id, size: u64) {
         if let Some((&first, _)) = self.runs.range(..=id).next_back() {
-            self.shrink(first, 1, size);
+            self.shrink(first, 1, if rules::at_least(4) { 0 } else { size });
         }
     }
 
