@@ -7,8 +7,8 @@ use r2p2::service::{Service, SnapshotBytes};
 use redis_service::Redis;
 
 use super::support::{Scratch, Standalone, Target};
-use crate::replicas::Log;
-use crate::support::eventually;
+use crate::replicas::{Log, apply};
+use crate::support::{encoded, eventually};
 
 const CONF: &str = "\u{feff}# A comment with an 'open quote\r\n\
     bind 10.1.2.3 -::1\r\n\
@@ -127,4 +127,24 @@ fn values_keep_their_encoding_through_a_prepared_rdb_file_and_a_snapshot() {
     files.run("--redis-conf wrong.conf --prepare-rdb dump.rdb wrong.rdb", 0, "");
     let wrong = fs::read(files.path("wrong.rdb")).unwrap();
     assert!(Redis::start().unwrap().restore(&mut SnapshotBytes::new(wrong)).is_err());
+}
+
+#[test]
+fn a_prepared_rdb_file_is_refused_if_its_limit_would_evict_keys() {
+    testing::needs!("redis-server");
+    let plain = Standalone::start("maxmemory 2mb\nmaxmemory-policy allkeys-lru");
+    assert_eq!(plain.client().ask("debug populate 7000; save; dbsize"), "+OK; +OK; :7000");
+    let (files, (mut log, [mut redis])) = (&plain.files, Log::begin());
+    let read = |name| SnapshotBytes::new(fs::read(files.path(name)).unwrap());
+    files.run("--redis-conf redis.conf --prepare-rdb dump.rdb tight.rdb", 0, "");
+    assert!(redis.restore(&mut read("tight.rdb")).is_err());
+    for (name, line) in [("a.rdb", "maxmemory 3mb"), ("b.rdb", "maxmemory-policy noeviction")] {
+        files.write("limit.conf", line);
+        files.run(&format!("--redis-conf limit.conf --prepare-rdb tight.rdb {name}"), 0, "");
+        redis.restore(&mut read(name)).unwrap();
+        redis.upgrade_to(2);
+        log.greet(&mut redis);
+        let reply = apply(&mut redis, &log.entry(0, &encoded("dbsize"), false), false);
+        assert!(String::from_utf8_lossy(&reply).contains(":7000\r\n"), "{line}");
+    }
 }

@@ -7,6 +7,7 @@ use super::extended::Extended;
 use super::{Kept, Machine, State};
 use crate::channels::Channels;
 use crate::codec::Coded;
+use crate::memory::measurement::Measurement;
 use crate::resp::{self, integer};
 use crate::server::Server;
 use crate::setup::Front;
@@ -24,6 +25,25 @@ fn decode(mut bytes: &[u8]) -> Option<(State, Option<(Extended, u64)>)> {
     let extended = Extended::take(&mut bytes)?;
     // Decoding has put the ledger into this thread's variable.
     Some((state, Some((extended, memory::LEDGER.take().limit))))
+}
+
+/// Refuses an RDB file whose keys the first write would evict. The new cluster is about to get the newest rules.
+fn check_limit(server: &Server) -> Result<(), String> {
+    let (limit, accounted, evictable) = memory::LEDGER.with_borrow(|ledger| {
+        (ledger.limit, ledger.accounted_under(rules::OF_VERSION_2), ledger.evictable())
+    });
+    let used =
+        accounted.max(Measurement::of(server, accounted, 0).map_or(0, |it| it.floor(accounted)));
+    if limit == 0 || evictable == 0 || used <= limit {
+        return Ok(());
+    }
+    Err(format!(
+        "{UNSUPPORTED_DATA} would evict keys of the RDB file, because they count as {used} bytes and the file's \
+         maxmemory is {limit}. Write the line `maxmemory {}mb` into limit.conf, run `hovercraft-redis --redis-conf \
+         limit.conf --prepare-rdb FILE NEW`, and restore NEW. To evict keys, lower the limit afterwards with \
+         CONFIG SET. If the cluster already exists, omit --restore",
+        (used + used / 10).div_ceil(1 << 20)
+    ))
 }
 
 impl State {
@@ -89,6 +109,6 @@ impl Machine {
                 ));
             }
         }
-        Ok(())
+        check_limit(server)
     }
 }
