@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::support::eventually;
 
+mod metrics;
 mod refusals;
 mod settings;
 mod support;

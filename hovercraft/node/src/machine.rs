@@ -16,7 +16,7 @@ use r2p2::service::{Metric, Service};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::metrics::describe;
-use crate::admin_client::responses::{MemoryReport, ServerReport};
+use crate::admin_client::responses::{MemoryReport, RedisReport, ServerReport};
 
 /// A metric of the node's own, which has the prefix of the service's.
 const RESERVED: &str = "serving";
@@ -113,6 +113,15 @@ impl ServiceView {
             limit: self.count("redis_maxmemory_bytes")?,
             used: self.count("redis_used_memory_bytes")?,
             evictable: self.count("redis_evictable_bytes")?,
+        })
+    }
+
+    /// The real memory and the state of an import, from the metrics of the service `redis`.
+    pub(crate) fn redis(&self) -> Option<RedisReport> {
+        Some(RedisReport {
+            resident_bytes: self.count("redis_resident_bytes")?,
+            has_import_failed: self.count("redis_import_failed")? != 0,
+            import_idle_seconds: self.count("redis_import_idle_seconds")?,
         })
     }
 

@@ -138,7 +138,11 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn start() -> Self {
-        let (server, files) = (server(), Scratch::new());
+        Self::of(server())
+    }
+
+    pub(super) fn of(server: TestServer) -> Self {
+        let files = Scratch::new();
         files.write("cluster.ron", server.config(&[]).replace("mode:", "service: redis, mode:"));
         Self { proxy: Running::before(&server), server, files }
     }

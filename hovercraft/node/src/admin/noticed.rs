@@ -103,6 +103,7 @@ impl Notices {
             service_versions: handle.boards().service_versions,
             machine: service.as_ref().and_then(|service| service.machine.clone()),
             memory: service.as_ref().and_then(|service| service.memory()),
+            redis: service.as_ref().and_then(|service| service.redis()),
             server: service.and_then(|service| service.server()),
             repairs: handle.boards().divergence.repairs(),
         }

@@ -5,6 +5,7 @@ mod disks;
 mod machines;
 mod memory;
 mod network;
+mod redis;
 mod releases;
 mod safety;
 mod server;
@@ -136,6 +137,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     // Without a majority the server cannot make progress, and other findings say why.
     cluster.extend(server::finding(group, &members).filter(|_| serves));
     cluster.extend(memory::finding(group, &members));
+    cluster.extend(redis::findings(group, &members, serves));
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
     let notes = notes.chain(server::note(group, &members));
     Health {

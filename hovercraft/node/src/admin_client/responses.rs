@@ -47,6 +47,8 @@ pub(crate) struct Noticed {
     pub(crate) server: Option<ServerReport>,
     /// The memory in use, if it runs the service `redis`.
     pub(crate) memory: Option<MemoryReport>,
+    /// More about the service `redis`. Release 0.2.0 does not send it.
+    pub(crate) redis: Option<RedisReport>,
 }
 
 /// The metrics of the service `redis` that `health` uses, in bytes.
@@ -56,6 +58,15 @@ pub(crate) struct MemoryReport {
     pub(crate) limit: u64,
     pub(crate) used: u64,
     pub(crate) evictable: u64,
+}
+
+/// The real memory of a node's Redis server, and the state of an import.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct RedisReport {
+    pub(crate) resident_bytes: u64,
+    pub(crate) has_import_failed: bool,
+    /// 0 without an import.
+    pub(crate) import_idle_seconds: u64,
 }
 
 /// The metrics of the service `server` that `health` uses.
