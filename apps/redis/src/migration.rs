@@ -29,6 +29,7 @@ use source::Source;
     .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf"]))]
 #[command(group = ArgGroup::new("remote").args(["follow", "cut_over", "apply_to"]))]
 #[command(group = ArgGroup::new("ending").args(["cut_over", "stop_following"]))]
+#[command(group = ArgGroup::new("trust").args(["remote_ca_cert_file", "remote_pinned_cert_file"]))]
 pub struct MigrationOptions {
     /// Copy this Redis server's data into the cluster, and apply its writes until --cut-over. Meanwhile the cluster
     /// is read-only.
@@ -71,14 +72,18 @@ pub struct MigrationOptions {
     /// Connect to that server with TLS, and trust the authorities in this PEM file.
     #[arg(long, value_name = "FILE", requires = "remote")]
     remote_ca_cert_file: Option<PathBuf>,
+    /// Connect to that server with TLS, and accept only a certificate that is in this file. It may be self-signed or
+    /// X.509 version 1. Its names and dates are not checked.
+    #[arg(long, value_name = "FILE", requires = "remote")]
+    remote_pinned_cert_file: Option<PathBuf>,
     /// The client certificate for that server.
-    #[arg(long, value_name = "FILE", requires_all = ["remote_ca_cert_file", "remote_key_file"])]
+    #[arg(long, value_name = "FILE", requires_all = ["trust", "remote_key_file"])]
     remote_cert_file: Option<PathBuf>,
     /// The private key of the client certificate.
     #[arg(long, value_name = "FILE", requires = "remote_cert_file")]
     remote_key_file: Option<PathBuf>,
     /// Accept a certificate of those authorities for any host name, as the replicas of Redis do.
-    #[arg(long, requires = "remote_ca_cert_file")]
+    #[arg(long, requires = "trust")]
     remote_any_name: bool,
 }
 

@@ -21,6 +21,7 @@ use stdio::eprintln;
 
 mod connector;
 mod files;
+mod pinned;
 
 pub(crate) use connector::Connector;
 
@@ -180,6 +181,10 @@ pub(crate) fn explain(error: &Error) -> String {
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "The CA file must contain the CA that signed the peer's certificate",
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "The server does not have the pinned certificate and its key. Check the address, and that \
+             --remote-pinned-cert-file is a copy of the server's tls-cert-file"
+        }
         Error::InvalidCertificate(CertificateError::Other(cause)) => {
             // rustls has no variants for these errors of its verifier.
             match format!("{cause:?}") {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::support::eventually;
 
 mod metrics;
+mod pinned;
 mod refusals;
 mod settings;
 mod support;

@@ -35,7 +35,9 @@ impl Source {
         }
         let identity = options.remote_cert_file.as_deref().zip(options.remote_key_file.as_deref());
         let connector = |ca| Connector::new(ca, identity, !options.remote_any_name);
-        let tls = options.remote_ca_cert_file.as_deref().map(connector).transpose()?;
+        let pinned =
+            options.remote_pinned_cert_file.as_deref().map(|it| Connector::pinned(it, identity));
+        let tls = options.remote_ca_cert_file.as_deref().map(connector).or(pinned).transpose()?;
         Ok(Self { address: address.to_owned(), login, tls })
     }
 

@@ -14,6 +14,7 @@ use rustls::{
     SignatureScheme, StreamOwned,
 };
 
+use super::pinned::Pinned;
 use super::{explain, files, provider};
 
 pub(crate) type ClientStream = StreamOwned<ClientConnection, TcpStream>;
@@ -31,13 +32,22 @@ impl Connector {
     ) -> anyhow::Result<Self> {
         let roots = Arc::new(files::authorities(ca)?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?;
+        Self::with(if checks_name { verifier } else { Arc::new(AnyName(verifier)) }, identity)
+    }
+
+    /// Accepts only a server whose own certificate is in `file`.
+    pub(crate) fn pinned(file: &Path, identity: Option<(&Path, &Path)>) -> anyhow::Result<Self> {
+        Self::with(Arc::new(Pinned::read(file)?), identity)
+    }
+
+    fn with(
+        verifier: Arc<dyn ServerCertVerifier>,
+        identity: Option<(&Path, &Path)>,
+    ) -> anyhow::Result<Self> {
         let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?;
-        let builder = if checks_name {
-            builder.with_webpki_verifier(verifier)
-        } else {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
-        };
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         Ok(Self(Arc::new(match identity {
             Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(
                 SingleCertAndKey::from(files::identity(certificate, key)?),
@@ -54,8 +64,15 @@ impl Connector {
         while tls.is_handshaking() {
             tls.complete_io(&mut socket).map_err(|error| {
                 let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+                let advice = match cause {
+                    Some(Error::InvalidCertificate(CertificateError::Other(_))) => {
+                        ". To accept the certificate as it is, give a copy of it with --remote-pinned-cert-file \
+                         instead of a CA file"
+                    }
+                    _ => "",
+                };
                 let cause = cause.map_or_else(|| error.to_string(), explain);
-                io::Error::new(error.kind(), format!("the TLS handshake failed: {cause}"))
+                io::Error::new(error.kind(), format!("the TLS handshake failed: {cause}{advice}"))
             })?;
         }
         Ok(StreamOwned::new(tls, socket))

@@ -18,7 +18,7 @@ use rustls::sign::CertifiedKey;
 
 /// A bundle of all public CAs has about 200 kB.
 const FILE_MAX: u64 = 4 << 20;
-const DER_SEQUENCE: u8 = 0x30;
+pub(super) const DER_SEQUENCE: u8 = 0x30;
 
 const DECRYPT: &str = "the key has a passphrase. Remove it with `openssl pkey -in FILE -out NEW`";
 
@@ -73,7 +73,7 @@ fn lacks(wanted: &str, blocks: &[Block]) -> anyhow::Error {
     }
 }
 
-fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+pub(super) fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let blocks = read(path)?;
     let mut found = Vec::new();
     for (n, block) in (1..).zip(&blocks) {
