@@ -1,18 +1,21 @@
 //! Sentinel discovery: a second port on which the proxy answers like a Redis Sentinel. See
 //! docs/guide/redis-sentinel.md.
 //!
-//! Every proxy can serve every client, so there is no election. Each proxy names itself as the master, and the other
-//! proxies as Sentinels.
+//! Every proxy can serve every client, so the choice of a master only keeps clients from reconnecting. The master
+//! announces an epoch in its heartbeats, which pass through the log. All proxies name the live one with the highest
+//! epoch, and then the highest address. A new master takes a higher epoch, so a returning proxy does not displace it.
 //!
 //! Invariants:
-//! - V1. A proxy names itself only while the cluster answers its heartbeats. Otherwise it closes the connection. Some
+//! - V1. A proxy names a master only while the cluster answers its heartbeats. Otherwise it closes the connection. Some
 //!   clients try their next Sentinel only after that, and not after an error or a null reply.
-//! - V2. When another proxy disappears, subscribers get `+switch-master`. Jedis fails over on nothing else.
+//! - V2. Subscribers get `+switch-master` only when a proxy that they may have been sent to is replaced. Jedis fails
+//!   over on nothing else, and ioredis reconnects on each such event.
 
+use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use app_common::proxy::read_password;
@@ -26,6 +29,12 @@ pub(crate) use session::Session;
 
 const DEFAULT_NAME: &str = "mymaster";
 
+/// How many proxies that are down stay listed. Containers may get a new address at each start.
+const DOWN_MAX: usize = 16;
+
+/// After this long between two answers, the cluster may have missed the other proxies' heartbeats too.
+const INTERRUPTION: Duration = Duration::from_millis(1_800);
+
 /// Options for Sentinel discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[non_exhaustive]
@@ -36,6 +45,10 @@ pub struct SentinelOptions {
     /// The master's name that Sentinel clients ask for. Default: mymaster.
     #[arg(long, value_name = "NAME", requires = "sentinel_listen")]
     pub sentinel_name: Option<String>,
+    /// Name this proxy as the master, instead of the one that the proxies agree on. Use it for a proxy beside its
+    /// application.
+    #[arg(long, requires = "sentinel_listen")]
+    pub sentinel_names_itself: bool,
     /// Require authentication on the Sentinel port. The first line of this file is the password.
     #[arg(long, value_name = "FILE", requires = "sentinel_listen")]
     pub sentinel_password_file: Option<PathBuf>,
@@ -104,13 +117,16 @@ struct Announcement {
     machine: String,
     master: (String, u16),
     sentinel: (String, u16),
+    /// 0 unless it is the master. `None` if it always names itself, as release 0.2.0 does.
+    epoch: Option<u64>,
 }
 
 impl Announcement {
     fn encode(&self) -> String {
-        let Self { id, master_name, machine, master, sentinel } = self;
+        let Self { id, master_name, machine, master, sentinel, epoch } = self;
+        let epoch = epoch.map(|epoch| format!(" {epoch}")).unwrap_or_default();
         format!(
-            "{id} {master_name} {machine} {} {} {} {}",
+            "{id} {master_name} {machine} {} {} {} {}{epoch}",
             master.0, master.1, sentinel.0, sentinel.1
         )
     }
@@ -123,6 +139,7 @@ impl Announcement {
             machine: words.next()?,
             master: (words.next()?, words.next()?.parse().ok()?),
             sentinel: (words.next()?, words.next()?.parse().ok()?),
+            epoch: words.next().and_then(|epoch| epoch.parse().ok()),
         })
     }
 
@@ -130,14 +147,37 @@ impl Announcement {
     fn has_address_of(&self, other: &Self) -> bool {
         self.sentinel == other.sentinel
     }
+
+    /// Whether both choose one master. Proxies on a loopback address do so only with those on their machine.
+    fn agrees_with(&self, other: &Self) -> bool {
+        let [here, there] = [self, other].map(|it| {
+            (is_loopback(&it.master.0) || is_loopback(&it.sentinel.0)).then_some(&it.machine)
+        });
+        self.epoch.is_some() && other.epoch.is_some() && here == there
+    }
 }
 
-/// A change among the other proxies.
+/// Another proxy.
 #[derive(Debug)]
-pub(crate) struct Change {
-    peer: Announcement,
-    is_up: bool,
+struct Peer {
+    said: Announcement,
+    /// When it counts as down, if the cluster no longer lists it.
+    down_at: Option<Instant>,
+    is_down: bool,
 }
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Event {
+    Joined,
+    Down,
+    Returned,
+    /// It is no longer the master.
+    Replaced,
+}
+
+/// A change among the proxies.
+#[derive(Debug)]
+pub(crate) struct Change(Event, Announcement);
 
 /// The state that all Sentinel connections of a proxy share.
 #[derive(Debug)]
@@ -146,7 +186,10 @@ pub(crate) struct Sentinel {
     /// The proxy listens on a wildcard, and no host is announced.
     follows_client: bool,
     password: Option<Vec<u8>>,
-    peers: Vec<Announcement>,
+    peers: Vec<Peer>,
+    /// The master, unless it is this proxy.
+    other_master: Option<Announcement>,
+    highest_epoch: u64,
     /// When the last heartbeat that was answered was sent.
     confirmed_at: Option<Instant>,
     since: Instant,
@@ -183,10 +226,13 @@ impl Sentinel {
                 machine: own_ip.to_string(),
                 master: address(master, options.announce_port),
                 sentinel: address(sentinel, options.announce_sentinel_port),
+                epoch: (!options.sentinel_names_itself).then_some(0),
             },
             follows_client: announced.is_none() && master.ip().is_unspecified(),
             password: options.password()?,
             peers: Vec::new(),
+            other_master: None,
+            highest_epoch: 0,
             confirmed_at: None,
             since: Instant::now(),
             sessions: Arc::default(),
@@ -208,29 +254,106 @@ impl Sentinel {
         self.confirmed_at.is_some_and(|at| now < at + DOWN_AFTER)
     }
 
+    fn master(&self) -> &Announcement {
+        self.other_master.as_ref().unwrap_or(&self.own)
+    }
+
     /// Takes the answer to a heartbeat, with the other proxies' announcements.
     pub(crate) fn confirm<'a>(
         &mut self,
         sent_at: Instant,
+        now: Instant,
         announcements: impl Iterator<Item = &'a [u8]>,
     ) -> Vec<Change> {
-        self.confirmed_at = Some(sent_at);
-        let mut peers: Vec<Announcement> = Vec::new();
-        for peer in announcements.filter_map(Announcement::decode) {
+        let was_interrupted =
+            self.confirmed_at.replace(sent_at).is_some_and(|at| now > at + INTERRUPTION);
+        let mut live: Vec<Announcement> = announcements.filter_map(Announcement::decode).collect();
+        live.retain(|peer| {
             let is_here = !is_loopback(&peer.sentinel.0) || peer.machine == self.own.machine;
-            let is_new = !peers.iter().chain([&self.own]).any(|one| one.has_address_of(&peer));
-            if is_here && is_new && peer.master_name == self.own.master_name {
-                peers.push(peer);
+            is_here && peer.master_name == self.own.master_name
+        });
+        // The cluster briefly lists a restarted proxy twice. The higher epoch counts, so a master stays the master.
+        live.sort_by_key(|peer| peer.epoch);
+        let mut changes = Vec::new();
+        for peer in &mut self.peers {
+            if !peer.is_down && !live.iter().any(|one| one.has_address_of(&peer.said)) {
+                let down_at = if was_interrupted { now + DOWN_AFTER } else { now };
+                peer.is_down = now >= *peer.down_at.get_or_insert(down_at);
+                changes.extend(peer.is_down.then(|| Change(Event::Down, peer.said.clone())));
             }
         }
-        let before = core::mem::replace(&mut self.peers, peers);
-        let only_in = |these: &[Announcement], those: &[Announcement], is_up| {
-            let only =
-                these.iter().filter(|one| !those.iter().any(|other| other.has_address_of(one)));
-            only.map(|peer| Change { peer: peer.clone(), is_up }).collect::<Vec<_>>()
-        };
-        let mut changes = only_in(&before, &self.peers, false);
-        changes.extend(only_in(&self.peers, &before, true));
+        changes.extend(live.into_iter().filter_map(|said| self.note_live(said)));
+        self.peers.sort_by_key(|peer| (peer.is_down, Reverse(peer.down_at)));
+        self.peers.truncate(self.peers.partition_point(|peer| !peer.is_down) + DOWN_MAX);
+        changes.extend(self.choose_master());
         changes
+    }
+
+    fn note_live(&mut self, said: Announcement) -> Option<Change> {
+        self.highest_epoch = self.highest_epoch.max(said.epoch.unwrap_or(0));
+        if said.has_address_of(&self.own) {
+            self.own.epoch = self.own.epoch.map(|own| own.max(said.epoch.unwrap_or(0)));
+            return None;
+        }
+        let peer = Peer { said: said.clone(), down_at: None, is_down: false };
+        let Some(known) = self.peers.iter_mut().find(|known| known.said.has_address_of(&said))
+        else {
+            self.peers.push(peer);
+            return Some(Change(Event::Joined, said));
+        };
+        core::mem::replace(known, peer).is_down.then_some(Change(Event::Returned, said))
+    }
+
+    fn choose_master(&mut self) -> Option<Change> {
+        let (before, own) = (self.master().clone(), &self.own);
+        let live = self.peers.iter().filter(|peer| !peer.is_down).map(|peer| &peer.said);
+        let candidates = live.filter(|peer| peer.agrees_with(own)).chain([own]);
+        let chosen = candidates.max_by_key(|one| (one.epoch, &one.sentinel));
+        self.other_master = chosen.filter(|one| !one.has_address_of(own)).cloned();
+        let epoch = match self.own.epoch? {
+            _ if self.other_master.is_some() => 0,
+            0 => self.highest_epoch.saturating_add(1),
+            held => held,
+        };
+        (self.own.epoch, self.highest_epoch) = (Some(epoch), self.highest_epoch.max(epoch));
+        (self.master().master != before.master).then_some(Change(Event::Replaced, before))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn v2_only_the_loss_of_the_master_replaces_it() {
+        use Event::{Down, Joined, Replaced, Returned};
+        let mut listeners = Listeners::from(TcpListener::bind("127.0.0.1:0").unwrap());
+        let address = listeners.add_sentinel("127.0.0.1:0", None).unwrap();
+        let options = SentinelOptions { announce_host: Some("own".into()), ..Default::default() };
+        let mut sentinel = Sentinel::open(&listeners, &options, &[address]).unwrap().unwrap();
+        let began = Instant::now();
+        let (first, other) = ("1 mymaster m a 1 a 2 7", "2 mymaster m z 1 z 2 0");
+        let local = "3 mymaster 127.0.0.1 127.0.0.1 1 127.0.0.1 2 99";
+        let steps: [(u64, &[&str], &[Event], &str); 9] = [
+            (0, &[first, other], &[Joined, Joined, Replaced], "a"),
+            // The whole cluster was unavailable.
+            (9, &[], &[], "a"),
+            (10, &[first, other], &[], "a"),
+            (11, &[first], &[Down], "a"),
+            // The master has restarted.
+            (12, &[first, "4 mymaster m a 1 a 2 0"], &[], "a"),
+            (13, &[], &[Down, Replaced], "own"),
+            (14, &[first, other], &[Returned, Returned], "own"),
+            (15, &[first, other, local, "5 mymaster m zz 1 zz 2"], &[Joined, Joined], "own"),
+            (16, &[first, local, "2 mymaster m z 1 z 2 9"], &[Down, Replaced], "z"),
+        ];
+        for (second, live, expected, master) in steps {
+            let now = began + Duration::from_secs(second);
+            let changes = sentinel.confirm(now, now, live.iter().map(|it| it.as_bytes()));
+            let events: Vec<Event> = changes.iter().map(|change| change.0).collect();
+            assert_eq!((&events[..], &*sentinel.master().master.0), (expected, master), "{second}");
+        }
     }
 }

@@ -60,8 +60,9 @@ fn subscriber(proxy: &Running) -> Plain {
 fn v2_a_sentinel_client_survives_the_death_of_its_proxy() {
     testing::needs!("redis-server");
     let setup = Setup::new("sentinel-death");
-    let (first, first_master, seed) = start(&setup, PORTS);
-    let (_second, second_master, second_sentinel) = start(&setup, PORTS);
+    let options = format!("{PORTS} --sentinel-names-itself");
+    let (first, first_master, seed) = start(&setup, &options);
+    let (_second, second_master, second_sentinel) = start(&setup, &options);
     let second_port = second_sentinel.rsplit(':').next().unwrap();
     client(&seed)
         .until("sentinel sentinels mymaster", &format!("ip 127.0.0.1 port {second_port} "));
@@ -81,7 +82,35 @@ fn v2_a_sentinel_client_survives_the_death_of_its_proxy() {
     assert!(listener.reply().starts_with("*[pmessage [-+]sdown +sdown sentinel "));
     let switch = format!("*[message +switch-master mymaster {first_master} {second_master}]");
     assert_eq!(listener.reply(), switch.replace(':', " "));
-    assert_eq!(client(&second_sentinel).ask("sentinel sentinels mymaster"), "*[]");
+    assert!(
+        client(&second_sentinel).ask("sentinel sentinels mymaster").contains("s_down,sentinel")
+    );
+}
+
+#[test]
+fn v2_the_proxies_name_one_master_and_switch_only_when_it_is_lost() {
+    testing::needs!("redis-server");
+    let setup = Setup::new("sentinel-agreement");
+    let (first, master, first_sentinel) = start(&setup, PORTS);
+    // This needs a job of the proxy itself, which follows the heartbeat with its epoch.
+    client(&master).ask("client list");
+    let (_second, successor, sentinel) = start(&setup, PORTS);
+    let (third, _, third_sentinel) = start(&setup, PORTS);
+    for address in [&first_sentinel, &sentinel, &third_sentinel] {
+        client(address).until("sentinel master mymaster", "num-other-sentinels 2 ");
+        assert_eq!(discover(&[address]), master);
+    }
+    let mut listener = client(&sentinel);
+    listener.ask("psubscribe *");
+    for proxy in [third, first] {
+        assert_eq!(discover(&[&sentinel]), master);
+        drop(proxy);
+        assert!(listener.reply().starts_with("*[pmessage * +sdown sentinel "));
+    }
+    let switch = format!("*[pmessage * +switch-master mymaster {master} {successor}]");
+    assert_eq!([listener.reply(), discover(&[&sentinel])], [switch.replace(':', " "), successor]);
+    let told = client(&sentinel).ask("sentinel master mymaster; sentinel ckquorum mymaster");
+    assert!(told.contains("num-other-sentinels 2 ") && told.contains("+OK 1 usable"), "{told}");
 }
 
 #[test]

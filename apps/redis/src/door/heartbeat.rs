@@ -73,14 +73,21 @@ impl Door {
         let (Some(sentinel), Some(sent_at)) = (&mut self.house.sentinel, sent_at) else {
             return;
         };
-        let changes = sentinel.confirm(sent_at, announcements.iter().map(Value::bytes));
-        if changes.is_empty() || !self.heartbeat.was_in_contact {
-            return;
+        let before = sentinel.announcement();
+        let changes =
+            sentinel.confirm(sent_at, Instant::now(), announcements.iter().map(Value::bytes));
+        if !changes.is_empty() && self.heartbeat.was_in_contact {
+            for (id, Connection { conversation: talk, .. }) in &mut self.connections {
+                let Some(session) = &talk.sentinel else { continue };
+                changes
+                    .iter()
+                    .for_each(|change| session.notify(sentinel, change, &mut talk.output));
+                self.stirred.push(*id);
+            }
         }
-        for (id, Connection { conversation: talk, .. }) in &mut self.connections {
-            let Some(session) = &talk.sentinel else { continue };
-            changes.iter().for_each(|change| session.notify(sentinel, change, &mut talk.output));
-            self.stirred.push(*id);
+        // A proxy that starts next must find the new master's epoch.
+        if sentinel.announcement() != before {
+            self.send_heartbeat();
         }
     }
 

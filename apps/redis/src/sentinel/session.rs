@@ -9,7 +9,7 @@ use redis_machine::peers::DOWN_AFTER;
 use redis_machine::resp::{self, OK};
 use redis_machine::{glob, rules};
 
-use super::{Announcement, Change, Sentinel, is_loopback};
+use super::{Announcement, Change, Event, Peer, Sentinel, is_loopback};
 use crate::conversation::House;
 use crate::hello::{self, HelloOption};
 use crate::users::{WRONG_PASSWORD, is_password};
@@ -19,7 +19,7 @@ const SUBSCRIPTIONS_MAX: usize = 256;
 const CHANNEL_MAX: usize = 256;
 
 const HELP: [&str; 8] = [
-    "SENTINEL <subcommand> [<name>]. This proxy names itself as the master. Subcommands are:",
+    "SENTINEL <subcommand> [<name>]. The master is one of the proxies. Subcommands are:",
     "GET-MASTER-ADDR-BY-NAME <name>: the host and port for commands.",
     "MASTERS: a list with the master's state.",
     "MASTER <name>: the master's state.",
@@ -197,18 +197,27 @@ impl Session {
         }
     }
 
+    /// Whether the client has reached a wildcard through another network than the one that the proxies announce. It may
+    /// have no route to their addresses.
+    fn is_on_other_network(&self, sentinel: &Sentinel) -> bool {
+        sentinel.follows_client && self.local_ip.to_string() != sentinel.own.master.0
+    }
+
     /// Where this client sends its commands.
     fn master(&self, sentinel: &Sentinel) -> (String, u16) {
-        let (host, port) = &sentinel.own.master;
-        (if sentinel.follows_client { self.local_ip.to_string() } else { host.clone() }, *port)
+        if self.is_on_other_network(sentinel) {
+            (self.local_ip.to_string(), sentinel.own.master.1)
+        } else {
+            sentinel.master().master.clone()
+        }
     }
 
     fn can_reach(&self, peer: &Announcement) -> bool {
         self.local_ip.is_loopback() || !is_loopback(&peer.sentinel.0)
     }
 
-    fn peers<'a>(&self, sentinel: &'a Sentinel) -> Vec<&'a Announcement> {
-        sentinel.peers.iter().filter(|peer| self.can_reach(peer)).collect()
+    fn peers<'a>(&self, sentinel: &'a Sentinel) -> Vec<&'a Peer> {
+        sentinel.peers.iter().filter(|peer| self.can_reach(&peer.said)).collect()
     }
 
     fn sentinel(
@@ -242,17 +251,18 @@ impl Session {
             ("sentinels", 1) => {
                 let peers = self.peers(sentinel);
                 resp::put_number(out, b'*', peers.len());
-                for peer in peers {
+                for Peer { said: peer, is_down, .. } in peers {
+                    let flags = if *is_down { "s_down,sentinel" } else { "sentinel" };
                     let more = [
                         ("last-hello-message", "0"),
                         ("voted-leader", "?"),
                         ("voted-leader-epoch", "0"),
                     ];
-                    self.put_instance([&peer.id, &peer.id, "sentinel"], &peer.sentinel, &more, out);
+                    self.put_instance([&peer.id, &peer.id, flags], &peer.sentinel, &more, out);
                 }
             }
             ("ckquorum", 1) if sentinel.is_in_contact(Instant::now()) => {
-                let usable = self.peers(sentinel).len() + 1;
+                let usable = self.peers(sentinel).iter().filter(|peer| !peer.is_down).count() + 1;
                 out.extend(
                     format!("+OK {usable} usable Sentinels. The cluster responds\r\n").bytes(),
                 );
@@ -283,7 +293,9 @@ impl Session {
     }
 
     fn put_master(&self, sentinel: &Sentinel, out: &mut Vec<u8>) {
-        let (own, others) = (&sentinel.own, self.peers(sentinel).len().to_string());
+        let named =
+            if self.is_on_other_network(sentinel) { &sentinel.own } else { sentinel.master() };
+        let others = self.peers(sentinel).len().to_string();
         let age = sentinel.since.elapsed().as_millis().to_string();
         let more = [
             ("info-refresh", "0"),
@@ -297,7 +309,7 @@ impl Session {
             ("parallel-syncs", "1"),
         ];
         self.put_instance(
-            [&own.master_name, &own.id, "master"],
+            [&named.master_name, &named.id, "master"],
             &self.master(sentinel),
             &more,
             out,
@@ -417,15 +429,22 @@ impl Session {
 
     /// Sends the events for a change that the client has subscribed to (V2).
     pub(crate) fn notify(&self, sentinel: &Sentinel, change: &Change, out: &mut Vec<u8>) {
-        let Change { peer, is_up } = change;
+        let Change(event, peer) = change;
         if !self.can_reach(peer) {
             return;
         }
         let (name, (host, port)) = (&peer.master_name, self.master(sentinel));
         let (peer_host, peer_port) = &peer.sentinel;
         let about = format!("sentinel {} {peer_host} {peer_port} @ {name} {host} {port}", peer.id);
-        self.publish(if *is_up { "+sentinel" } else { "+sdown" }, &about, out);
-        if !is_up {
+        match event {
+            Event::Joined => self.publish("+sentinel", &about, out),
+            Event::Down => self.publish("+sdown", &about, out),
+            Event::Returned => self.publish("-sdown", &about, out),
+            Event::Replaced => {}
+        }
+        // Without an agreement, any proxy may have named itself to this client.
+        let is_agreed = peer.agrees_with(&sentinel.own) && !self.is_on_other_network(sentinel);
+        if *event == if is_agreed { Event::Replaced } else { Event::Down } {
             let (old_host, old_port) = &peer.master;
             self.publish(
                 "+switch-master",
