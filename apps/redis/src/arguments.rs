@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use app_common::proxy::parse_duration;
+use app_common::proxy::{parse_duration, read_password};
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
 
@@ -54,6 +54,23 @@ pub struct ProxyOptions {
     /// Sentinel discovery.
     #[command(flatten)]
     pub sentinel: SentinelOptions,
+}
+
+impl CommandLine {
+    /// The password files whose password begins or ends with white space. That is valid, but rarely intended.
+    #[must_use]
+    pub fn padded_password_files(&self) -> Vec<&PathBuf> {
+        let files = [
+            &self.arguments.password_file,
+            &self.options.sentinel.sentinel_password_file,
+            &self.options.migration.remote_password_file,
+        ];
+        // A pipe can be read only once.
+        let is_padded = |file: &&PathBuf| {
+            file.is_file() && read_password("", file).is_ok_and(|it| it.trim_ascii() != it)
+        };
+        files.into_iter().flatten().filter(is_padded).collect()
+    }
 }
 
 /// The basic options of a proxy. [`CommandLine`] has all options.

@@ -33,6 +33,13 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     if let [snapshot, dump] = &arguments.extract_rdb[..] {
         return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
     }
+    for file in line.padded_password_files() {
+        eprintln!(
+            "hovercraft-redis: warning: the first line of {} begins or ends with white space, which is part of the \
+             password. Remove it unless that is intended",
+            file.display()
+        );
+    }
     if let Some(result) = options.migration.run_alone() {
         return result.map_err(|error| (error, FAILED));
     }

@@ -68,7 +68,7 @@ pub struct MigrationOptions {
     remote_user: Option<String>,
     /// The first line of this file is the password at that server.
     #[arg(long, value_name = "FILE", requires = "remote")]
-    remote_password_file: Option<PathBuf>,
+    pub(crate) remote_password_file: Option<PathBuf>,
     /// Connect to that server with TLS, and trust the authorities in this PEM file.
     #[arg(long, value_name = "FILE", requires = "remote")]
     remote_ca_cert_file: Option<PathBuf>,

@@ -98,3 +98,13 @@ fn a_follower_of_a_dead_source_ends_when_another_source_is_followed() {
     let _follower = target.follow(&other, "");
     stale.ends(1, "has taken over");
 }
+
+#[test]
+fn white_space_around_a_password_gets_a_warning() {
+    let files = super::support::Scratch::new();
+    for (text, is_padded) in [("secret \n", true), ("\tsecret", true), ("se cret\r\n", false)] {
+        files.write("password", text);
+        let said = files.run("--password-file password", 2, "cluster.ron");
+        assert_eq!(said.contains("white space"), is_padded, "{said}");
+    }
+}
