@@ -112,7 +112,12 @@ impl Host for Journal {
             Some(draft) => draft,
             none => none.insert(Draft::new(&own.directory()?, self.index)?),
         };
-        draft.recording.add(query, answer)
+        let copy = draft.recording.add(query, answer);
+        // The node stops now, and a partial copy would keep its disk full.
+        if let Some(draft) = self.draft.take_if(|_| copy.is_err()) {
+            draft.discard();
+        }
+        copy
     }
 }
 

@@ -139,7 +139,10 @@ impl Draft {
 
     /// Makes it durable. The name begins with a log index and a hyphen, and gets the first free number.
     pub(crate) fn save(self, name: &str) -> io::Result<Recording> {
-        self.recording.finish()?;
+        if let Err(error) = self.recording.finish() {
+            self.discard();
+            return Err(error);
+        }
         let (path, mut number) = (|it| self.path.with_file_name(format!("{name}.{it}")), 0_u64);
         while path(number).try_exists()? {
             number += 1;
