@@ -53,6 +53,14 @@ fn make_server(group: &Group, data_dirs: &DataDirs) -> AnyService {
     use hovercraft_storage::Name;
     use server_service::{Server, Storage};
 
+    // `rm DIR/*` leaves the subdirectory, whose hashes would stop the next cluster at their index.
+    let is_ignored =
+        |it: std::fs::DirEntry| it.file_name().to_str().and_then(Name::parse).is_none();
+    if let DataDirs::Own(path) = data_dirs
+        && path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_ignored)))
+    {
+        Storage::clear(path);
+    }
     let storage = match data_dirs {
         DataDirs::None => Storage::default(),
         DataDirs::Own(path) => Storage::new(path.clone(), |name| match Name::parse(name)? {

@@ -14,7 +14,7 @@ pub(crate) const ON_DISK: &str = r#"durability: disk, data_dir: "d{id}""#;
 
 /// A cluster that runs shell.c. `$H` is a host directory, whose file `file` contains `old`.
 pub(crate) struct Shell {
-    _proxy: Process,
+    proxy: Process,
     pub(crate) nodes: Nodes,
     pub(crate) host: PathBuf,
     pub(crate) address: SocketAddr,
@@ -32,8 +32,8 @@ impl Shell {
         fs::create_dir(&host).unwrap();
         fs::write(host.join("file"), "old\n").unwrap();
         (1..=3).for_each(|id| nodes.start(id));
-        let (_proxy, address) = nodes.proxy("proxy");
-        let shell = Self { _proxy, nodes, host, address };
+        let (proxy, address) = nodes.proxy("proxy");
+        let shell = Self { proxy, nodes, host, address };
         shell.run(":");
         if fields == ON_DISK {
             shell.nodes.wait_for_snapshots();
@@ -99,6 +99,29 @@ fn a_node_stops_if_its_replay_differs_or_its_copies_are_damaged() {
         assert_eq!(status.code(), Some(1));
         assert!(shell.nodes.log(&id.to_string()).contains(cause));
     }
+}
+
+#[test]
+fn a_new_cluster_is_not_compared_with_the_last_one_in_its_directories() {
+    let mut shell = Shell::new([":"; 2], ON_DISK);
+    shell.nodes.processes = [None, None, None];
+    shell.proxy.0.kill().unwrap();
+    let directories = ["d1", "d2", "d3"].map(|it| shell.nodes.directory.join(it));
+    let [last_step, foreign] =
+        ["last-step", "1-notes"].map(|it| directories[0].join("server").join(it));
+    let index = || fs::read(&last_step).unwrap()[..8].to_vec();
+    let (old_index, old_recordings) = (index(), shell.recordings(1));
+    fs::write(&foreign, "").unwrap();
+    let paths =
+        directories.iter().flat_map(|it| it.read_dir().unwrap()).map(|it| it.unwrap().path());
+    paths.filter(|it| it.is_file()).for_each(|it| fs::remove_file(it).unwrap());
+    shell.power_cycle();
+    (shell.proxy, shell.address) = shell.nodes.proxy("second");
+    wait_for("the old index", || {
+        assert_eq!(shell.run("echo up"), "up");
+        (index() > old_index).then_some(())
+    });
+    assert!(foreign.exists() && !old_recordings.iter().any(|it| it.exists()));
 }
 
 fn edit_during_restart(fields: &str) {

@@ -16,7 +16,7 @@ use server_host::Step;
 use crate::storage::{REJOIN, Storage};
 use crate::wire::Take;
 
-const FILE: &str = "last-step";
+pub(crate) const FILE: &str = "last-step";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Mark {

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use server_host::Recording;
 
+use crate::replay;
+
 const SUBDIRECTORY: &str = "server";
 
 /// What to do about a data directory whose log cannot be replayed.
@@ -31,6 +33,11 @@ pub(crate) struct Own {
 fn names(directory: &Path) -> impl Iterator<Item = String> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok())
+}
+
+/// The log index in the name of a recording.
+fn index(name: &str) -> Option<u64> {
+    name.split_once('-').filter(|(digits, _)| digits.len() >= 16)?.0.parse().ok()
 }
 
 fn open(path: &Path) -> io::Result<Option<Recording>> {
@@ -60,6 +67,15 @@ impl Storage {
     #[must_use]
     pub fn read_only(data_dirs: &[PathBuf]) -> Self {
         Self { directories: data_dirs.iter().map(|it| it.join(SUBDIRECTORY)).collect(), own: None }
+    }
+
+    /// Removes the service's files from a data directory whose log is gone. Files that cannot be removed stay.
+    pub fn clear(data_dir: &Path) {
+        let directory = data_dir.join(SUBDIRECTORY);
+        for name in names(&directory).filter(|it| it == replay::FILE || index(it).is_some()) {
+            let _ = fs::remove_file(directory.join(name));
+        }
+        let _ = File::open(directory).and_then(|it| it.sync_all());
     }
 
     pub(crate) fn directories(&self) -> &[PathBuf] {
@@ -108,7 +124,6 @@ impl Own {
     /// Removes the recordings up to a result of [`Self::covered`]. After a failure, the next call removes them.
     pub(crate) fn prune(&self, covered: u64) {
         let directory = self.data_dir.join(SUBDIRECTORY);
-        let index = |name: &str| name.split_once('-')?.0.parse::<u64>().ok();
         let is_old = |name: &String| index(name).is_some_and(|index| index <= covered);
         let old: Vec<_> = names(&directory).filter(is_old).collect();
         // The snapshot's name must be durable first.
