@@ -183,6 +183,10 @@ fn every_documented_option_exists() {
                     assert!(has(&text, option), "{}: {line}: {option}", page.display());
                     options += 1;
                     if (command[0].as_str(), option) == ("hovercraft-switch", "--dpdk") {
+                        if !cfg!(feature = "dpdk") {
+                            testing::skip("the switch's DPDK options: built without DPDK");
+                            break;
+                        }
                         command.extend([option, "--"].map(str::to_owned));
                     }
                 } else if word.starts_with(char::is_alphabetic)
