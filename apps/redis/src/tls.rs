@@ -21,7 +21,7 @@ use stdio::eprintln;
 
 mod connector;
 mod files;
-mod pinned;
+mod verifier;
 
 pub(crate) use connector::Connector;
 

@@ -5,16 +5,14 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::Context;
 use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error,
-    SignatureScheme, StreamOwned,
-};
+use rustls::{CertificateError, ClientConfig, ClientConnection, Error, StreamOwned};
 
-use super::pinned::Pinned;
+use super::verifier::Verifier::{AnyName, Pinned};
 use super::{explain, files, provider};
 
 pub(crate) type ClientStream = StreamOwned<ClientConnection, TcpStream>;
@@ -37,7 +35,9 @@ impl Connector {
 
     /// Accepts only a server whose own certificate is in `file`.
     pub(crate) fn pinned(file: &Path, identity: Option<(&Path, &Path)>) -> anyhow::Result<Self> {
-        Self::with(Arc::new(Pinned::read(file)?), identity)
+        let certificates = files::certificates(file)
+            .with_context(|| format!("pinned certificate file {}", file.display()))?;
+        Self::with(Arc::new(Pinned(certificates)), identity)
     }
 
     fn with(
@@ -76,50 +76,5 @@ impl Connector {
             })?;
         }
         Ok(StreamOwned::new(tls, socket))
-    }
-}
-
-/// Checks everything but the server's name.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        // The name is checked last, so this error implies a valid chain.
-        match self.0.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verdict => verdict,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
     }
 }

@@ -1,11 +1,8 @@
-//! Trusts a server that presents a known certificate, and proves that it has the certificate's key.
-//!
-//! The issuer, the names and the dates do not matter then. The verifier of rustls cannot check the proof, because it
-//! refuses to parse X.509 version 1.
+//! The checks of a server's certificate that differ from the standard one.
 
-use std::path::Path;
+use std::sync::Arc;
 
-use anyhow::Context;
+use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -17,14 +14,12 @@ type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 const DER_BIT_STRING: u8 = 3;
 
 #[derive(Debug)]
-pub(super) struct Pinned(Vec<CertificateDer<'static>>);
-
-impl Pinned {
-    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        files::certificates(path)
-            .map(Self)
-            .with_context(|| format!("pinned certificate file {}", path.display()))
-    }
+pub(super) enum Verifier {
+    /// Checks everything but the server's name.
+    AnyName(Arc<WebPkiServerVerifier>),
+    /// The server must present one of these certificates, and prove that it has the key. The issuer, the names and the
+    /// dates do not matter.
+    Pinned(Vec<CertificateDer<'static>>),
 }
 
 fn algorithms(scheme: SignatureScheme) -> Algorithms {
@@ -41,6 +36,7 @@ fn key_of<'a>(info: &'a [u8], algorithm: &[u8]) -> Option<&'a [u8]> {
     rest.get(usize::from(len.saturating_sub(0x80))..)?.strip_prefix(&[0])
 }
 
+/// Checks the proof of a pinned key. rustls cannot do that, because it refuses to parse X.509 version 1.
 fn verify(
     algorithms: Algorithms,
     message: &[u8],
@@ -61,7 +57,7 @@ fn refusal() -> Error {
     CertificateError::ApplicationVerificationFailure.into()
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         provider().signature_verification_algorithms.supported_schemes()
     }
@@ -69,12 +65,25 @@ impl ServerCertVerifier for Pinned {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.0.contains(certificate).then(ServerCertVerified::assertion).ok_or_else(refusal)
+        let standard = match self {
+            Self::AnyName(standard) => standard,
+            Self::Pinned(all) if all.contains(certificate) => {
+                return Ok(ServerCertVerified::assertion());
+            }
+            Self::Pinned(_) => return Err(refusal()),
+        };
+        // The name is checked last, so this error implies a valid chain.
+        match standard.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Ok(ServerCertVerified::assertion()),
+            verdict => verdict,
+        }
     }
 
     fn verify_tls12_signature(
@@ -83,6 +92,9 @@ impl ServerCertVerifier for Pinned {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if let Self::AnyName(standard) = self {
+            return standard.verify_tls12_signature(message, certificate, signed);
+        }
         verify(algorithms(signed.scheme), message, certificate, signed.signature())
     }
 
@@ -93,6 +105,9 @@ impl ServerCertVerifier for Pinned {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
+        if let Self::AnyName(standard) = self {
+            return standard.verify_tls13_signature(message, certificate, signed);
+        }
         // TLS 1.3 forbids PKCS #1 here, and binds each scheme to one curve, which rustls lists first.
         let allowed = match signed.scheme {
             RSA_PKCS1_SHA256 | RSA_PKCS1_SHA384 | RSA_PKCS1_SHA512 => &[],
