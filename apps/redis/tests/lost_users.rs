@@ -8,7 +8,7 @@ use hovercraft_redis::arguments::ProxyOptions;
 use hovercraft_redis::listener::Listeners;
 use r2p2::service::Service;
 
-use crate::support::{Client, Running, SharedRedis, eventually};
+use crate::support::{Client, Running, SharedRedis, eventually, metric};
 
 const NO_LOGIN: &str = "-NOAUTH Authentication required.";
 const DENIED: &str = "-DENIED the cluster has lost its access rules";
@@ -146,6 +146,9 @@ fn the_sentinel_port_does_not_name_a_proxy_that_refuses_clients() {
     redis.restart();
     stays_closed(&proxy, DENIED);
     sentinel.until("info", "status=sdown");
+    let refusing = || metric(&redis.lock(), "redis_refusing_proxies");
+    eventually(|| (refusing() == 1).then_some(()));
     assert_eq!(Running::before(&server).client().ask("config set requirepass secret"), "+OK");
     sentinel.until("info", "status=ok");
+    eventually(|| (refusing() == 0).then_some(()));
 }

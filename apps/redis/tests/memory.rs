@@ -324,7 +324,7 @@ fn settings_are_checked_and_need_rules_3() {
     assert_eq!(
         metrics.join(" "),
         "redis_maxmemory_bytes=3145728 redis_used_memory_bytes=819200 redis_evictable_bytes=0 redis_evicted_keys=0 \
-         redis_import_failed=0 redis_import_idle_seconds=0"
+         redis_import_failed=0 redis_import_idle_seconds=0 redis_pending_used_memory_bytes=0 redis_refusing_proxies=0"
     );
 }
 

@@ -22,6 +22,12 @@ pub(crate) fn server() -> TestServer {
     TestServer::start(Mode::Raft, Box::new(Redis::start().unwrap().into_machine()), 4_096)
 }
 
+pub(crate) fn metric(redis: &Redis, name: &str) -> u64 {
+    let mut found = Vec::new();
+    redis.export_metrics(&mut |it| found.extend((it.name == name).then_some(it.value)));
+    found[0].to_string().parse().unwrap()
+}
+
 /// A server that a test can upgrade, restore or replace between two requests.
 #[derive(Clone)]
 pub(crate) struct SharedRedis(Arc<Mutex<Redis>>);

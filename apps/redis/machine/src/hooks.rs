@@ -277,12 +277,7 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                 (wire::BEGIN, name) => machine.begin(server, &name.concat()),
                 (memory::STATUS, _) => return server.reply_string(&machine.status()),
                 (wire::UPGRADE, version) => {
-                    let is_second = version == [b"2"];
-                    machine.raise_rules(if is_second {
-                        rules::OF_VERSION_2
-                    } else {
-                        rules::OF_VERSION_1
-                    });
+                    machine.upgrade(&version.concat());
                     Ok(())
                 }
                 (wire::FORK, [folder]) => {

@@ -10,6 +10,7 @@
 //!   reply reports their keys, and the proxy sends them back in a write.
 //! - L3. Between the steps of a write, the ledger is within the limit or has no key to evict. A step that only reads
 //!   therefore never evicts.
+//! - L4. An upgrade does not raise the size that counts toward the limit, so it evicts no key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ pub const REPORT: u64 = u64::MAX - 49;
 
 /// `hc.memory` returns the limit, the used bytes, the evictable bytes and the number of evicted keys, between spaces.
 /// The resident bytes follow, then 1 if an import has failed, and the seconds since an import last made progress.
+/// It ends with `used_memory` if the limit dates from version 1 or else 0, and the number of refusing proxies.
 pub const STATUS: &str = "hc.memory";
 
 /// A reply reports no more uses than fit into this many bytes.
@@ -160,6 +162,7 @@ pub(crate) fn configure(server: &Server, limit: Option<u64>, log_us: u64) {
     let was_active = is_active();
     let configure = |ledger: &mut Ledger| {
         ledger.limit = limit.unwrap_or(ledger.limit);
+        ledger.has_old_limit &= limit.is_none();
         ledger.set_policy(Policy::of(server));
         IS_ACTIVE.store(ledger.is_active(), Ordering::Relaxed);
         if !ledger.is_active() {

@@ -12,6 +12,9 @@ pub const REPORT: &[u8] = b"report";
 /// clock. Unless `ANNOUNCEMENT` is empty, the announcements of the other live proxies follow.
 pub const HEARTBEAT: &[u8] = b"heartbeat";
 
+/// The announcement of a proxy that refuses all clients. Other proxies ignore it, because it has no address.
+pub const REFUSING: &str = "refusing";
+
 /// `ask-proxies TOPIC WORD...` sends all other proxies the message `TOPIC SENDER WORD...`.
 ///
 /// The reply has two arrays. The first names the live recipients. The second has the text

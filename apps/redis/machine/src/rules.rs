@@ -125,7 +125,8 @@ pub(crate) fn replace_negative_offset(filter: &mut Filter) {
 }
 
 /// How many hashes have expiring fields, by the text of `INFO keyspace`.
-pub(crate) fn expiring_hashes(keyspace: &str) -> u64 {
+#[must_use]
+pub fn expiring_hashes(keyspace: &str) -> u64 {
     let fields = keyspace.split([',', '\r', '\n']).filter_map(|field| field.split_once('='));
     let counts =
         fields.filter(|(name, _)| matches!(*name, "subexpiry" | "keys_with_volatile_items"));

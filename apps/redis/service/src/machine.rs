@@ -10,6 +10,7 @@ use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 use redis_machine::actions::{Actions, STREAM};
+use redis_machine::wire::UPGRADE;
 
 use crate::Redis;
 
@@ -66,7 +67,9 @@ impl Machine for RedisMachine {
     }
 
     fn on_configure(&mut self, env: &mut Env, previous_version: u16) {
-        if env.version() > previous_version {
+        if (previous_version, env.version()) == (0, 2) {
+            self.0.server.get_mut().command(UPGRADE, b"2-new");
+        } else if env.version() > previous_version {
             self.0.upgrade_to(env.version());
         }
         if previous_version == 0 {

@@ -1,4 +1,4 @@
-//! The metrics of `maxmemory` and of an import. `hovercraft-ctl health` uses the gauges.
+//! The metrics of `maxmemory`, of an import and of the proxies. `hovercraft-ctl health` uses the gauges.
 
 use r2p2::service::Metric;
 use redis_machine::memory::STATUS;
@@ -28,6 +28,11 @@ pub(crate) fn export(server: &mut Server, report: &mut dyn FnMut(Metric)) {
             "redis_import_idle_seconds",
             "Time since an import last made progress, or 0 without an import",
         ),
+        (
+            "redis_pending_used_memory_bytes",
+            "Memory that will count once a maxmemory from version 1 is set again, or 0 without such a limit",
+        ),
+        ("redis_refusing_proxies", "Proxies that refuse all clients because users were lost"),
     ] {
         report(Metric::gauge(name, help, next() as f64));
     }

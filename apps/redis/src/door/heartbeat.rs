@@ -49,8 +49,11 @@ impl Door {
         }
         let wants_ids = !self.heartbeat.has_ids || self.ids % ID_BLOCK > ID_BLOCK / 2;
         let last_id = if wants_ids { self.ids.to_string() } else { String::new() };
-        let sentinel = self.house.sentinel.as_ref().filter(|_| !self.refuses_clients());
-        let announcement = sentinel.map(Sentinel::announcement).unwrap_or_default();
+        let announcement = if self.refuses_clients() {
+            peers::REFUSING.to_owned()
+        } else {
+            self.house.sentinel.as_ref().map(Sentinel::announcement).unwrap_or_default()
+        };
         let report = statistics::take_report();
         let step = [peers::HEARTBEAT, &report, announcement.as_bytes(), last_id.as_bytes()];
         self.control.send(HEARTBEAT, &step, true);

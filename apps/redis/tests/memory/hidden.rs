@@ -10,7 +10,7 @@ use super::resident::resident_bytes;
 use super::{Alone, number};
 use crate::commands::Draw;
 use crate::replicas::apply;
-use crate::support::{Running, server};
+use crate::support::{Running, encoded, metric, server};
 
 const LIMIT: u64 = 2 << 20;
 
@@ -104,6 +104,47 @@ fn a_measurement_counts_once_it_is_logged_and_until_it_is_old() {
         one.0.context.log_time_us += 20_000_000;
         assert!(one.write("set k v").starts_with(reply));
     }
+}
+
+#[test]
+fn l4_an_upgrade_evicts_nothing_until_the_limit_is_set_again() {
+    testing::needs!("redis-server");
+    let restore = |one: &mut Alone| {
+        let mut restored = Redis::start().unwrap();
+        restored.restore(&mut *one.1.snapshot()).unwrap();
+        assert_eq!(state_hash(&restored), state_hash(&one.1));
+        one.1 = restored;
+    };
+    // Only the script exceeds the limit in the first case. The measurement does too in the second.
+    for (streams, raises) in [(1, false), (20, false), (20, true)] {
+        let mut one = Alone::of_version(1, &format!("{LARGE_BLOCKS} maxmemory-policy allkeys-lru"));
+        one.write(&eval(HIDE, streams));
+        let (full, all) = (one.info("used_memory"), format!("+OK; :{streams}"));
+        assert_eq!(one.write(&format!("config set maxmemory {full}; dbsize")), all);
+        restore(&mut one);
+        one.1.upgrade_to(2);
+        let measurement = measure(&mut one, b"");
+        measure(&mut one, &measurement);
+        restore(&mut one);
+        assert_eq!(one.write("config set maxmemory-policy allkeys-lfu; dbsize"), all);
+        let needed = one.info("used_memory");
+        assert!(needed > full);
+        assert_eq!(metric(&one.1, "redis_pending_used_memory_bytes"), needed);
+        let limit = if raises { needed } else { full };
+        assert_eq!(one.write(&format!("config set maxmemory {limit}; dbsize")) == all, raises);
+        assert_eq!(metric(&one.1, "redis_pending_used_memory_bytes"), 0);
+    }
+}
+
+#[test]
+fn the_check_before_a_cut_over_needs_no_logged_measurement() {
+    testing::needs!("redis-server");
+    let mut one = Alone::with(LARGE_BLOCKS);
+    one.write(&eval(HIDE, 20));
+    let step = [b"!", &encoded("memory-limit")[..]].concat();
+    let (reply, _) = super::parse(&apply(&mut one.1, &one.0.entry(0, &step, true), true));
+    let needed = reply.strip_prefix("*[8388608 ").unwrap().trim_end_matches(']');
+    assert!(needed.parse::<u64>().unwrap() > 8 << 20, "{reply}");
 }
 
 #[test]

@@ -69,8 +69,8 @@ impl Machine {
             self.extended = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
         }
         if rules::at_least(4) {
-            let measurement = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
-            LEDGER.with_borrow_mut(|ledger| ledger.measurement = measurement);
+            let saved = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
+            LEDGER.with_borrow_mut(|ledger| (ledger.measurement, ledger.has_old_limit) = saved);
         }
         self.count_scripts();
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
@@ -130,7 +130,7 @@ impl Machine {
             self.extended.put(out);
         }
         if rules::at_least(4) {
-            LEDGER.with_borrow(|ledger| ledger.measurement.put(out));
+            LEDGER.with_borrow(|ledger| (ledger.measurement, ledger.has_old_limit).put(out));
         }
     }
 

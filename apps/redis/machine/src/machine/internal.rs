@@ -21,7 +21,8 @@ impl Machine {
             [b"import", rest @ ..] => self.import(server, rest, out)?,
             // Release 0.2.0 lacks this step, so a log entry with it must keep its error.
             [b"memory-limit"] if self.is_read => {
-                let amounts = LEDGER.with_borrow(|ledger| [ledger.limit, ledger.used()]);
+                let needed = super::memory::needed_limit(server, rules::in_force());
+                let amounts = [LEDGER.with_borrow(|ledger| ledger.limit), needed];
                 resp::put_strings(out, &amounts.map(|bytes| bytes.to_string()));
             }
             [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {

@@ -76,6 +76,14 @@ pub(super) fn info_field(name: &str) -> Option<String> {
     })
 }
 
+/// The smallest limit that evicts nothing under `rules`, also once this server's measurement is logged. It differs
+/// between nodes, so it must not affect the state.
+pub(super) fn needed_limit(server: &Server, rules: u8) -> u64 {
+    let (used, accounted) = LEDGER.with_borrow(|it| (it.used(), it.accounted_under(rules)));
+    let own = Measurement::of(server, accounted, 0).filter(|_| rules >= rules::OF_VERSION_2);
+    used.max(accounted).max(own.map_or(0, |it| it.floor(accounted)))
+}
+
 /// Corrects a name and value in the server's reply to `CONFIG GET`.
 pub(super) fn show_setting(pair: &mut [Value]) {
     if pair[0].bytes() == LIMIT {
@@ -308,7 +316,7 @@ impl Machine {
     pub(crate) fn status(&self) -> Bytes {
         let [failed, idle_seconds] = self.extended.import.gauges();
         let numbers = LEDGER.with_borrow(|ledger| {
-            let used = if ledger.is_active() { ledger.used() } else { 0 };
+            let used = if ledger.is_active() { ledger.counted() } else { 0 };
             [
                 ledger.limit,
                 used,
@@ -317,6 +325,8 @@ impl Machine {
                 resident_bytes(),
                 failed,
                 idle_seconds,
+                if ledger.has_old_limit { ledger.used() } else { 0 },
+                self.extended.peers.count_refusing(self.log_us) as u64,
             ]
         });
         numbers.map(|number| number.to_string()).join(" ").into()

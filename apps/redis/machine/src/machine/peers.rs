@@ -22,7 +22,7 @@ pub(super) type Traffic = ((u64, u64), u64);
 #[derive(Debug, Default)]
 struct Peer {
     heard_us: u64,
-    /// For the other proxies. Empty if it has no Sentinel port.
+    /// For the other proxies. Without a Sentinel port, it is empty or [`peers::REFUSING`].
     announcement: Bytes,
     since_heartbeat: Traffic,
     per_second: Traffic,
@@ -69,6 +69,10 @@ impl Peers {
 
     pub(super) fn count_live(&self, log_us: u64) -> usize {
         self.live(log_us).count()
+    }
+
+    pub(super) fn count_refusing(&self, log_us: u64) -> usize {
+        self.live(log_us).filter(|(_, it)| it.announcement == peers::REFUSING.as_bytes()).count()
     }
 
     pub(super) fn traffic_per_second(&self, log_us: u64) -> Traffic {

@@ -2,6 +2,7 @@
 
 use super::Machine;
 use crate::commands::{is_option, unsupported};
+use crate::memory::LEDGER;
 use crate::resp::{self, OK, Value, integer};
 use crate::server::Server;
 use crate::{Bytes, budget, rules};
@@ -108,6 +109,15 @@ impl Machine {
             );
         }
         out.extend_from_slice(OK);
+    }
+
+    /// See [`crate::wire::UPGRADE`].
+    pub(crate) fn upgrade(&mut self, version: &[u8]) {
+        if version == b"2" && !rules::at_least(rules::OF_VERSION_2) {
+            LEDGER.with_borrow_mut(|ledger| ledger.has_old_limit = ledger.limit > 0);
+        }
+        let is_second = matches!(version, b"2" | b"2-new");
+        self.raise_rules(if is_second { rules::OF_VERSION_2 } else { rules::OF_VERSION_1 });
     }
 
     /// The rules never fall.

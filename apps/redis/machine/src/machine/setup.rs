@@ -7,7 +7,6 @@ use super::extended::Extended;
 use super::{Kept, Machine, State};
 use crate::channels::Channels;
 use crate::codec::Coded;
-use crate::memory::measurement::Measurement;
 use crate::resp::{self, integer};
 use crate::server::Server;
 use crate::setup::Front;
@@ -29,11 +28,8 @@ fn decode(mut bytes: &[u8]) -> Option<(State, Option<(Extended, u64)>)> {
 
 /// Refuses an RDB file whose keys the first write would evict. The new cluster is about to get the newest rules.
 fn check_limit(server: &Server) -> Result<(), String> {
-    let (limit, accounted, evictable) = memory::LEDGER.with_borrow(|ledger| {
-        (ledger.limit, ledger.accounted_under(rules::OF_VERSION_2), ledger.evictable())
-    });
-    let used =
-        accounted.max(Measurement::of(server, accounted, 0).map_or(0, |it| it.floor(accounted)));
+    let (limit, evictable) = memory::LEDGER.with_borrow(|it| (it.limit, it.evictable()));
+    let used = super::memory::needed_limit(server, rules::OF_VERSION_2);
     if limit == 0 || evictable == 0 || used <= limit {
         return Ok(());
     }

@@ -180,6 +180,9 @@ pub(crate) struct Ledger {
     pub(crate) scripts: u64,
     /// The latest one in the log. Snapshots have it after the rest of the state, with rules 4.
     pub(crate) measurement: Option<Measurement>,
+    /// The limit dates from version 1, so scripts and the measurement do not count toward it (L4). Snapshots have this
+    /// after the measurement.
+    pub(crate) has_old_limit: bool,
 }
 
 /// No real key or data set is larger.
@@ -228,19 +231,27 @@ impl Ledger {
         BASE + self.index.total + if rules >= 4 { self.scripts } else { 0 }
     }
 
-    /// `used_memory`.
+    /// `used_memory`: what counts toward a limit that is set now.
     pub(crate) fn used(&self) -> u64 {
         let accounted = self.accounted();
         accounted.max(self.measurement.map_or(0, |it| it.floor(accounted)))
     }
 
-    /// The part of [`Self::used`] that the policy may evict.
+    /// What counts toward the current limit.
+    pub(crate) fn counted(&self) -> u64 {
+        if self.has_old_limit { self.accounted_under(rules::OF_VERSION_1) } else { self.used() }
+    }
+
+    /// The part of [`Self::counted`] that the policy may evict.
     pub(crate) fn evictable(&self) -> u64 {
+        if self.has_old_limit {
+            return self.index.evictable;
+        }
         share(self.used() - BASE, self.index.evictable, self.accounted() - BASE)
     }
 
     pub(crate) fn is_over_limit(&self) -> bool {
-        self.limit > 0 && self.used() > self.limit
+        self.limit > 0 && self.counted() > self.limit
     }
 
     pub(super) fn set_policy(&mut self, policy: Policy) {
