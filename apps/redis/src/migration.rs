@@ -8,6 +8,7 @@ use anyhow::Result;
 use clap::ArgGroup;
 use hovercraft_config::Cluster;
 
+mod apply;
 mod clock;
 mod conf;
 mod cut_over;
@@ -28,7 +29,7 @@ use source::Source;
 #[command(group = ArgGroup::new("mode")
     .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf"]))]
 #[command(group = ArgGroup::new("remote").args(["follow", "cut_over", "apply_to"]))]
-#[command(group = ArgGroup::new("ending").args(["cut_over", "stop_following"]))]
+#[command(group = ArgGroup::new("evicting").args(["cut_over", "stop_following", "apply_to"]))]
 #[command(group = ArgGroup::new("trust").args(["remote_ca_cert_file", "remote_pinned_cert_file"]))]
 pub struct MigrationOptions {
     /// Copy this Redis server's data into the cluster, and apply its writes until --cut-over. Meanwhile the cluster
@@ -41,9 +42,9 @@ pub struct MigrationOptions {
     /// Pause the writes of the followed server, wait until the cluster has them all, and make the cluster writable.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     cut_over: Option<String>,
-    /// Allow --cut-over and --stop-following although the data exceeds the cluster's maxmemory. The cluster then
-    /// evicts keys or refuses writes, according to its maxmemory-policy.
-    #[arg(long, requires = "ending")]
+    /// Allow --cut-over, --stop-following and --apply-to although the data exceeds maxmemory. The cluster then evicts
+    /// keys or refuses writes, according to its maxmemory-policy.
+    #[arg(long, requires = "evicting")]
     allow_eviction: bool,
     /// Print the state and the lag of the import. The exit status is 1 if the import has failed.
     #[arg(long)]
@@ -63,6 +64,10 @@ pub struct MigrationOptions {
     /// Copy an RDB file, and add the settings and users of --redis-conf for `hovercraft-node --restore`.
     #[arg(long, num_args = 2, value_names = ["DUMP", "PREPARED"], requires = "redis_conf", action = clap::ArgAction::Set)]
     prepare_rdb: Vec<PathBuf>,
+    /// Write an RDB file without keys, with the settings and users of --redis-conf. In memory mode, always start the
+    /// nodes with `--restore FILE`, so that each new bootstrap gets them.
+    #[arg(long, value_name = "FILE", requires = "redis_conf", conflicts_with = "prepare_rdb")]
+    settings_rdb: Option<PathBuf>,
     /// The user name at the server of --follow, --cut-over or --apply-to.
     #[arg(long, value_name = "NAME", requires = "remote_password_file")]
     remote_user: Option<String>,

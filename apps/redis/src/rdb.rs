@@ -20,6 +20,9 @@ use stdio::eprintln;
 mod checksum;
 pub(crate) mod reader;
 
+const TEMPORARY_PREFIX: &str = "hovercraft-rdb-";
+const TEMPORARY_FILE: &str = "incomplete";
+
 const INCOMPLETE: &str = "the cluster's copy of another Redis server is incomplete";
 
 /// The first I/O error on either file. The snapshot reader's interface cannot return it.
@@ -139,12 +142,33 @@ fn add_setup(mut from: impl Read, commands: &[u8], to: &File) -> io::Result<()> 
     to.flush()
 }
 
-/// Creates a file that only its owner can read, and removes it if `fill` fails.
-fn create(path: &Path, fill: impl FnOnce(&File) -> anyhow::Result<()>) -> anyhow::Result<File> {
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
-    let file = file.with_context(|| path.display().to_string())?;
-    fill(&file).inspect_err(|_| drop(fs::remove_file(path)))?;
-    Ok(file)
+/// Creates a file that only its owner can read, in a temporary directory within `parent`.
+fn temporary(parent: &Path) -> io::Result<(Directory, File)> {
+    Directory::remove_abandoned(parent, TEMPORARY_PREFIX);
+    let directory = Directory::new(parent, TEMPORARY_PREFIX)?;
+    let path = directory.path().join(TEMPORARY_FILE);
+    Ok((directory, File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?))
+}
+
+/// Creates a file that gets its name only when it is complete and durable. Never replaces a file.
+fn create(path: &Path, fill: impl FnOnce(&File) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let name = || path.display().to_string();
+    let check = || match path.symlink_metadata() {
+        Ok(_) => Err(anyhow!("{} exists. Remove it, or choose another name", name())),
+        Err(_) => Ok(()),
+    };
+    check()?;
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let (directory, file) = temporary(parent).with_context(name)?;
+    fill(&file)?;
+    file.sync_all().with_context(name)?;
+    let complete = directory.path().join(TEMPORARY_FILE);
+    // Unlike a rename, a link fails if the name exists. Some file systems have no links.
+    if fs::hard_link(&complete, path).is_err() {
+        check()?;
+        fs::rename(&complete, path).with_context(name)?;
+    }
+    File::open(parent).and_then(|parent| parent.sync_all()).with_context(name)
 }
 
 /// Writes the snapshot's RDB file to `dump`, which must not exist. The file also carries the cluster's settings, users
@@ -162,27 +186,33 @@ pub fn extract(snapshot: &Path, dump: &Path) -> anyhow::Result<()> {
                 "hovercraft-redis: warning: the file lacks keys, because {INCOMPLETE} in this backup"
             );
         }
-        to.sync_all().with_context(failed)
+        Ok(())
     };
-    create(dump, fill).map(drop)
+    create(dump, fill)
 }
 
 /// Writes a copy of `dump` whose setup ends with `commands`.
 pub(crate) fn prepare(dump: &Path, prepared: &Path, commands: &[u8]) -> anyhow::Result<()> {
     let from = File::open(dump).with_context(|| dump.display().to_string())?;
-    let fill = |to: &File| {
-        (add_setup(from, commands, to).and_then(|()| to.sync_all()))
-            .with_context(|| format!("cannot copy {}", dump.display()))
-    };
-    create(prepared, fill).map(drop)
+    create(prepared, |to| {
+        add_setup(from, commands, to).with_context(|| format!("cannot copy {}", dump.display()))
+    })
+}
+
+/// Writes a file without keys whose setup is `commands`.
+pub(crate) fn write_empty(path: &Path, commands: &[u8]) -> anyhow::Result<()> {
+    const EMPTY: &[u8] = b"REDIS0009\xff";
+    let dump = [EMPTY, &checksum::update(0, EMPTY).to_le_bytes()].concat();
+    create(path, |to| {
+        add_setup(&dump[..], commands, to).with_context(|| path.display().to_string())
+    })
 }
 
 /// Extracts the RDB file without a setup, into a temporary file that has no name. Refuses an incomplete import.
 pub(crate) fn stage(snapshot: impl Read + Send) -> anyhow::Result<File> {
     let parent = std::env::temp_dir();
     let advice = || format!("cannot stage it in {}, which TMPDIR selects", parent.display());
-    let directory = Directory::new(&parent, "hovercraft-rdb-").with_context(advice)?;
-    let mut file = create(&directory.path().join("export"), |_| Ok(()))?;
+    let (directory, mut file) = temporary(&parent).with_context(advice)?;
     drop(directory);
     let is_incomplete = unpack(snapshot, file.try_clone()?, false).with_context(advice)?;
     ensure!(!is_incomplete, "{INCOMPLETE}. See hovercraft-redis --follow-status");

@@ -202,9 +202,12 @@ fn data_is_overwritten_only_on_request_and_a_cut_over_needs_a_complete_copy() {
     let mut sentinel = source.client();
     sentinel.ask("subscribe __sentinel__:hello");
     target.files.run(&cut_over, 1, "Sentinels monitor the source");
+    target.files.run("--reset-import", 1, "still follows");
     target.files.run("--stop-following", 0, "accepts writes");
+    target.files.run("--stop-following", 1, "stopped following");
     assert_eq!(new.ask("lpop queue"), "job");
     target.files.run(&format!("{follow} --overwrite"), 1, "run --reset-import");
+    target.files.run("--reset-import", 0, "again");
     target.files.run("--reset-import", 0, "again");
     target.follow(&source, "");
 }

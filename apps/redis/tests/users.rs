@@ -278,11 +278,13 @@ fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
     assert_eq!(bob.ask("acl load; acl save"), ["acl|load", "acl|save"].map(no_command).join("; "));
     assert_eq!(ann.ask("acl load; acl users; get k"), "+OK; *[ann default]; nil");
     assert_eq!(bob.reply(), "closed");
+    assert!(start("user default on nopass\nuser bob +nothing", true).is_err());
     let error = start("# Users\n\n", true).err().unwrap();
     assert!(error.contains("defines no user") && ann.ask("acl load").contains("defines no user"));
     assert_eq!(first.client().ask("ping"), NO_LOGIN);
     assert_eq!(ann.ask("acl setuser ann -@all"), "+OK");
     let advised_line = error.split('`').nth(1).unwrap();
+    drop(start(advised_line, true).unwrap());
     drop(start(advised_line, true).unwrap());
     eventually(|| (first.client().ask("acl users") == "*[default]").then_some(()));
     fs::remove_file(file).unwrap();

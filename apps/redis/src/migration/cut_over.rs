@@ -198,13 +198,15 @@ pub(super) fn stop(session: &mut Session, allows_eviction: bool) -> Result<()> {
     ensure!(before.is_active(), "{}", describe(&before));
     check_memory(session, allows_eviction)?;
     let status = session.import(&[b"stop"])?;
-    if before.phase != "streaming" {
+    let Status { source, offset, .. } = status;
+    if before.phase == "streaming" {
+        println!(
+            "The cluster accepts writes. It lacks the writes of {source} after offset {offset}."
+        );
+    } else {
         eprintln!("hovercraft-redis: warning: the copy is incomplete");
+        println!("The cluster accepts writes. Any key of {source} may be missing or incomplete.");
     }
-    println!(
-        "The cluster accepts writes. It lacks the writes of {} after offset {}.",
-        status.source, status.offset
-    );
     Ok(())
 }
 

@@ -172,6 +172,9 @@ impl Follower<'_> {
             "the link broke in each of {COPIES_MAX} full copies before the cluster caught up. See the source's log. \
              If its buffer overflowed, raise its client-output-buffer-limit for replicas and its repl-backlog-size"
         );
+        if let Some(what) = before.unsupported {
+            bail!("the source has {what}. No key of the cluster was deleted");
+        }
         let starts_over = self.status.is_active() && self.status.source == self.source.address;
         // An incomplete copy has no replication ID.
         let Status { replication_id, offset, .. } = &self.status;

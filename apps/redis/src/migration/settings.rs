@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use redis_machine::resp;
 use stdio::{eprintln, println};
 
-use super::MigrationOptions;
 use super::conf::{self, Directive};
 use super::source::Source;
+use super::{MigrationOptions, apply};
 use crate::{rdb, users};
 
 /// Settings whose value is a number, possibly with a unit. In these lists, a final `*` stands for any suffix.
@@ -63,9 +63,9 @@ fn is_among(name: &str, list: &str) -> bool {
 }
 
 /// A command that applies a directive.
-struct Change {
-    place: String,
-    words: Vec<Vec<u8>>,
+pub(super) struct Change {
+    pub(super) place: String,
+    pub(super) words: Vec<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -253,33 +253,24 @@ pub(super) fn run(file: &Path, options: &MigrationOptions) -> Result<()> {
             "hovercraft-redis: warning: small keys count up to three times as much toward maxmemory as in Redis"
         );
     }
+    let connect = |address| Source::new(address, options)?.connect();
+    if let Some(address) = options.apply_to.as_deref() {
+        apply::check(&mut connect(address)?, &plan.changes, options.allow_eviction)
+            .context("nothing was applied")?;
+    }
+    let mut setup = Vec::new();
+    for Change { words, .. } in &plan.changes {
+        let hashed = users::without_passwords(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        resp::put_strings(&mut setup, hashed.as_ref().unwrap_or(words));
+    }
     if let [dump, prepared] = &options.prepare_rdb[..] {
-        let mut setup = Vec::new();
-        for Change { words, .. } in &plan.changes {
-            let hashed =
-                users::without_passwords(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            resp::put_strings(&mut setup, hashed.as_ref().unwrap_or(words));
-        }
         rdb::prepare(dump, prepared, &setup)?;
+    } else if let Some(path) = &options.settings_rdb {
+        rdb::write_empty(path, &setup)?;
     }
-    let Some(address) = &options.apply_to else { return Ok(()) };
-    let (mut proxy, mut refused) = (Source::new(address, options)?.connect()?, 0);
-    for Change { place, words } in &plan.changes {
-        proxy.send(words)?;
-        match proxy.reply(&String::from_utf8_lossy(&words[0]).to_uppercase()) {
-            Ok(_) => {}
-            Err(error) if error.is::<std::io::Error>() => return Err(error.context(place.clone())),
-            Err(error) => {
-                eprintln!("hovercraft-redis: {place}: {error}");
-                refused += 1;
-            }
-        }
+    if let Some(address) = options.apply_to.as_deref() {
+        apply::run(&mut connect(address)?, &plan.changes)?;
+        println!("applied {} commands", plan.changes.len());
     }
-    let count = plan.changes.len();
-    ensure!(
-        refused == 0,
-        "{refused} of {count} commands were refused, and the others were applied"
-    );
-    println!("applied {count} commands");
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use app_common::proxy::read_password;
 use redis_machine::resp::{self, integer};
+use redis_machine::rules;
 
 use super::MigrationOptions;
 use crate::stream::Duplex;
@@ -77,6 +78,8 @@ pub(super) struct Sample {
     /// Microseconds since 1970. Every write beyond `offset` is executed at this time or later.
     pub(super) time_us: u64,
     pub(super) has_keys: bool,
+    /// Data that a full copy would fail on, with the remedy.
+    pub(super) unsupported: Option<&'static str>,
     /// The stream before a failover or a restart, and the first offset that is not part of it.
     pub(super) previous: Option<(String, u64)>,
     /// The first offset that the source can still send.
@@ -148,9 +151,7 @@ impl Connection {
 
     pub(super) fn sample(&mut self) -> Result<Sample> {
         let info = self.ask(&["info"])?;
-        let field = |name: &str| {
-            info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or("")
-        };
+        let field = |name: &str| field(&info, name);
         let number = |name| field(name).parse::<u64>().ok();
         let (Some(time_us), Some(offset)) =
             (number("server_time_usec"), number("master_repl_offset"))
@@ -170,12 +171,12 @@ impl Connection {
             field("master_host"),
             field("master_port")
         );
-        let has_keys = info.lines().any(|line| line.starts_with("db") && line.contains(":keys="));
         Ok(Sample {
             replication_id: field("master_replid").to_owned(),
             offset,
             time_us,
-            has_keys,
+            has_keys: has_keys(&info),
+            unsupported: unsupported(&info),
             previous: number("second_repl_offset")
                 .map(|end| (field("master_replid2").to_owned(), end)),
             backlog_start: number("repl_backlog_first_byte_offset").filter(|&start| start > 0),
@@ -190,6 +191,29 @@ impl Connection {
         }
         self.reply("PUBSUB")?;
         integer(self.reply("PUBSUB")?.as_bytes()).context("the reply to PUBSUB has no number")
+    }
+}
+
+/// A value in the reply to `INFO`. It is empty if the line is missing.
+pub(super) fn field<'a>(info: &'a str, name: &str) -> &'a str {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or("")
+}
+
+/// The numbers of the databases that have keys.
+fn databases(info: &str) -> impl Iterator<Item = u64> {
+    info.lines().filter_map(|line| line.strip_prefix("db")?.split_once(":keys=")?.0.parse().ok())
+}
+
+pub(super) fn has_keys(info: &str) -> bool {
+    databases(info).next().is_some()
+}
+
+fn unsupported(info: &str) -> Option<&'static str> {
+    if databases(info).any(|db| db > 15) {
+        Some("keys in a high database. The cluster has only the databases 0 to 15, so MOVE them")
+    } else {
+        (rules::expiring_hashes(info) > 0)
+            .then_some("hashes with expiring fields. Remove those times with HPERSIST")
     }
 }
 

@@ -1,8 +1,10 @@
 //! Commands that would lose data are refused, and a refusal changes nothing.
 
 use std::fs;
+use std::process::Command;
 
-use super::support::{Standalone, Target};
+use super::support::{Scratch, Standalone, Target};
+use crate::support::eventually;
 
 #[test]
 fn a_cut_over_above_the_memory_limit_needs_a_higher_limit_or_an_option() {
@@ -73,6 +75,8 @@ fn a_second_cut_over_pauses_an_unchanged_source_and_refuses_a_changed_one() {
     let (source, target) = (Standalone::start(""), Target::start());
     let (mut old, _follower) = (source.client(), target.follow(&source, ""));
     let cut_over = format!("--cut-over {}", source.address);
+    // A cut-over that was killed has left the source paused.
+    assert_eq!(old.ask("client pause 600000 write"), "+OK");
     target.files.run(&cut_over, 0, "every write");
     // A message advances the offset, and changes no data.
     assert_eq!(old.ask("client unpause; publish news hello"), "+OK; :0");
@@ -101,10 +105,46 @@ fn a_follower_of_a_dead_source_ends_when_another_source_is_followed() {
 
 #[test]
 fn white_space_around_a_password_gets_a_warning() {
-    let files = super::support::Scratch::new();
+    let files = Scratch::new();
     for (text, is_padded) in [("secret \n", true), ("\tsecret", true), ("se cret\r\n", false)] {
         files.write("password", text);
         let said = files.run("--password-file password", 2, "cluster.ron");
         assert_eq!(said.contains("white space"), is_padded, "{said}");
     }
+}
+
+#[test]
+fn an_output_file_appears_only_when_it_is_complete_and_replaces_nothing() {
+    let files = Scratch::new();
+    files.write("redis.conf", "maxmemory 1gb");
+    assert!(Command::new("mkfifo").arg(files.path("pipe")).status().unwrap().success());
+    let _open = fs::File::options().read(true).write(true).open(files.path("pipe")).unwrap();
+    let stalling = ["--extract-rdb pipe out", "--redis-conf redis.conf --prepare-rdb pipe out"];
+    for (earlier, command) in stalling.into_iter().enumerate() {
+        let tool = files.spawn(command);
+        eventually(|| {
+            let all = fs::read_dir(files.path("")).unwrap().flatten();
+            (all.filter(|it| it.path().join("incomplete").exists()).count() > earlier).then_some(())
+        });
+        drop(tool);
+        assert!(!files.path("out").exists());
+    }
+    let complete = "--redis-conf redis.conf --settings-rdb out";
+    files.run(complete, 0, "");
+    files.run("--redis-conf redis.conf --prepare-rdb out copy", 0, "");
+    files.write("out", "other data");
+    for command in stalling.into_iter().chain([complete]) {
+        files.run(command, 1, "out exists");
+        assert_eq!(fs::read(files.path("out")).unwrap(), b"other data");
+    }
+}
+
+#[test]
+fn overwrite_deletes_nothing_if_the_source_reports_unsupported_data() {
+    testing::needs!("redis-server");
+    let (source, target) = (Standalone::start("databases 32"), Target::start());
+    source.client().ask("select 16; set k v");
+    target.client().ask("set own 1");
+    target.files.run(&format!("--follow {} --overwrite", source.address), 1, "MOVE them");
+    assert_eq!(target.client().ask("incr own"), ":2");
 }

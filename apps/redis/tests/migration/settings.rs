@@ -57,12 +57,38 @@ applied 7 commands
     assert!(client.ask("auth worker job; set log 1; set job:1 1").starts_with("+OK; +OK; -NOPERM"));
     eventually(|| target.client().ask("ping").starts_with("-NOAUTH").then_some(()));
     target.files.write("password", "secret");
-    target.files.write("redis.conf", "maxmemory-policy newest\nslowlog-max-len 8");
     let arguments =
         format!("--redis-conf redis.conf --apply-to {address} --remote-password-file password");
-    assert!(
-        target.files.run(&arguments, 1, "1 of 2 commands were refused").contains("redis.conf:1: ")
-    );
+    target.files.run(&arguments, 0, "applied 7 commands");
+    for wrong in ["maxmemory-policy newest", "acllog-max-len 1m", "user b +nothing", "user b (+get"]
+    {
+        target.files.write("redis.conf", format!("slowlog-max-len 8\nuser a on\n{wrong}"));
+        target.files.run(&arguments, 1, "nothing was applied: redis.conf:3: ");
+        let said = client.ask("auth secret; config get slowlog-max-len; acl users");
+        assert_eq!(said, "+OK; *[slowlog-max-len 7]; *[default worker]");
+    }
+}
+
+#[test]
+fn an_applied_limit_evicts_keys_only_on_request() {
+    testing::needs!("redis-server");
+    let target = Target::start();
+    let mut client = target.client();
+    client.ask("setrange a 900000 x; setrange b 900000 x");
+    let command = format!("--redis-conf redis.conf --apply-to {}", client.0.peer_addr().unwrap());
+    let advice = |text: &str, status, part| {
+        target.files.write("redis.conf", text);
+        target.files.run(&command, status, part).split('`').nth(1).unwrap_or("").to_owned()
+    };
+    let tight = "maxmemory 2mb\nmaxmemory-policy allkeys-lru";
+    assert_eq!(client.ask(&advice(tight, 1, "not measured")), "+OK");
+    advice(&format!("{tight}\n{}", advice(tight, 1, "would evict")), 0, "applied 2");
+    // The new limit must not meet the old policy.
+    advice("maxmemory 2mb\nmaxmemory-policy noeviction", 0, "applied 2");
+    advice("maxmemory-policy allkeys-lru", 1, "would evict");
+    assert_eq!(client.ask("dbsize"), ":2");
+    target.files.run(&format!("{command} --allow-eviction"), 0, "applied 1");
+    assert_eq!(client.ask("dbsize"), ":1");
 }
 
 #[test]
