@@ -216,7 +216,8 @@ fn observe(
 ) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let (plan, options) = observer::plan(cluster, args, address)?;
-    let service = services.find(&plan.cluster, &plan.group)?.factory_with(&plan, DataDirs::None);
+    let data_dirs = options.data_dir.clone().map_or(DataDirs::None, DataDirs::Own);
+    let service = services.find(&plan.cluster, &plan.group)?.factory_with(&plan, data_dirs);
     let ended = observer::run(plan, options, service);
     Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
 }

@@ -19,7 +19,7 @@ const BURST: usize = 64;
 /// A node's difference is logged at most this often.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// With `check: before`, the interval at which the cluster is asked for its members.
+/// The interval at which the cluster is asked for its members.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(crate) struct Events {
 }
 
 /// Asking for the members blocks, so a thread does it. The thread ends after the receiver is dropped.
-fn watch(mut members: Members) -> std::io::Result<Receiver<Option<Members>>> {
+pub(crate) fn watch(mut members: Members) -> std::io::Result<Receiver<Option<Members>>> {
     let (sender, changes) = mpsc::sync_channel(1);
     thread::Builder::new().name("members".to_owned()).spawn(move || {
         while sender.send(members.refresh(0).then(|| members.clone())).is_ok() {

@@ -1,7 +1,7 @@
 //! `hovercraft-proxy`: holds clients' TCP connections to a cluster with the service `server`. See
 //! docs/guide/servers.md.
 //!
-//! The proxy is single-threaded and knows no protocol.
+//! The proxy serves all clients on one thread, and knows no protocol.
 //!
 //! ```text
 //! clients ──► batches, in an ordered session ──► every node's server
@@ -22,6 +22,7 @@ macro_rules! log {
 
 pub mod arguments;
 mod clients;
+mod confirmations;
 mod events;
 mod link;
 mod proxy;

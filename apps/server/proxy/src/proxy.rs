@@ -18,6 +18,7 @@ use server_service::control::Control;
 use server_service::wire::{CONNECTION_NUMBERS, Record};
 
 use crate::clients::{Clients, reset};
+use crate::confirmations::Confirmations;
 use crate::events::Events;
 use crate::link::Link;
 
@@ -119,6 +120,8 @@ struct Session {
     epoll: OwnedFd,
     link: Link,
     events: Events,
+    /// `None` with `check: before`, whose votes include the stamps.
+    confirmations: Option<Confirmations>,
     clients: Clients,
     port: u16,
     /// Accepting a connection failed. It is retried in every iteration.
@@ -133,9 +136,15 @@ impl Session {
     ) -> anyhow::Result<Self> {
         let options =
             Options { request_timeout: settings.options.connect_timeout, ..settings.options };
-        for warning in Control::new(cluster, &options)?.start()? {
+        let mut control = Control::new(cluster, &options)?;
+        // The first start cannot be undone.
+        if let Some(port) = settings.port {
+            check_port(port, &control.status()?.ports)?;
+        }
+        for warning in control.start()? {
             log!("warning: {warning}");
         }
+        drop(control);
         let group = cluster.group(options.group).context("no such group")?;
         let (link, attached) = Link::open(cluster, group, &options)?;
         let own = listener.local_addr()?.port();
@@ -143,11 +152,9 @@ impl Session {
             let default =
                 attached.ports.iter().find(|&&port| port == own).or(attached.ports.first());
             let port = settings.port.or(default.copied()).context("the server has no port")?;
-            ensure!(
-                attached.ports.contains(&port),
-                "the server does not have the port {port}. Set --port to one of {:?}",
-                attached.ports
-            );
+            check_port(port, &attached.ports)?;
+            let confirm = || Confirmations::open(cluster, &options, group.limits.session_expiry);
+            let confirmations = (!attached.checks_before).then(confirm).transpose()?;
             let events = Events::open(cluster, group, &options, &attached)?;
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             epoll::add(
@@ -158,13 +165,14 @@ impl Session {
             )?;
             epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
             register(&epoll, &events)?;
-            Ok((epoll, events, port))
+            anyhow::Ok((epoll, events, confirmations, port))
         };
         match prepare() {
-            Ok((epoll, events, port)) => Ok(Self {
+            Ok((epoll, events, confirmations, port)) => Ok(Self {
                 epoll,
                 link,
                 events,
+                confirmations,
                 clients: Clients::default(),
                 port,
                 is_crowded: false,
@@ -188,6 +196,8 @@ impl Session {
         let due = self.link.deadline(now);
         let has_input = self.link.room() > 0 && self.clients.has_input();
         let until = if has_input { now } else { due.min(self.events.deadline()) };
+        let held = self.confirmations.as_ref().and_then(|it| it.deadline(now));
+        let until = held.map_or(until, |at| at.min(until));
         let sleep = until.saturating_duration_since(now).min(SLEEP_MAX);
         ready.clear();
         match epoll::wait(&self.epoll, spare_capacity(ready), sleep.try_into().ok().as_ref()) {
@@ -218,14 +228,21 @@ impl Session {
         if has_arrivals {
             self.accept(listener);
         }
-        let Self { link, events, clients, .. } = self;
+        let Self { link, events, confirmations, clients, .. } = self;
+        let mut pass = |records: &[u8]| {
+            let is_held = confirmations.as_mut().is_some_and(|it| it.hold(records));
+            if is_held { Ok(()) } else { deliver(clients, records, now) }
+        };
         if has_replies {
-            link.receive(now, |records| deliver(clients, records, now))?;
+            link.receive(now, &mut pass)?;
         }
         events.receive(now, |number, frame| {
             link.acknowledge(number, frame.len());
-            link.frames.add(frame, now, |records| deliver(clients, records, now))
+            link.frames.add(frame, now, &mut pass)
         })?;
+        if let Some(confirmations) = confirmations {
+            confirmations.release(now, |records| deliver(clients, records, now))?;
+        }
         // Send first, so that the nodes work while the clients' sockets are written.
         link.send(now, clients);
         clients.write(&mut link.pacing, now);
@@ -245,6 +262,14 @@ impl Session {
         }
         self.is_crowded = accepted.is_err();
     }
+}
+
+fn check_port(port: u16, ports: &[u16]) -> anyhow::Result<()> {
+    ensure!(
+        ports.contains(&port),
+        "the server does not have the port {port}. Set --port to one of {ports:?}"
+    );
+    Ok(())
 }
 
 fn register(epoll: &OwnedFd, events: &Events) -> rustix::io::Result<()> {

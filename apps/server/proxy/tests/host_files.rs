@@ -1,11 +1,14 @@
 //! Host files that change after the server has read them.
 
+use std::fmt::Display;
 use std::fs;
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
 use server_service::wire::Phase;
 
 use crate::support::{Nodes, PATIENCE, Process, ask, connect, wait_for};
@@ -35,7 +38,7 @@ impl Shell {
         let (proxy, address) = nodes.proxy("proxy");
         let shell = Self { proxy, nodes, host, address };
         shell.run(":");
-        if fields == ON_DISK {
+        if fields.contains(ON_DISK) {
             shell.nodes.wait_for_snapshots();
         }
         shell
@@ -62,7 +65,7 @@ impl Shell {
     }
 
     /// The files in which a node has copies of host files.
-    fn recordings(&self, id: usize) -> Vec<PathBuf> {
+    fn recordings(&self, id: impl Display) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.nodes.directory.join(format!("d{id}/server")));
         let paths = entries.into_iter().flatten().map(|it| it.unwrap().path());
         paths.filter(|it| !it.ends_with("last-step")).collect()
@@ -148,4 +151,74 @@ fn a_restart_uses_the_files_of_its_trial() {
 #[test]
 fn the_files_of_a_restart_survive_a_power_failure() {
     edit_during_restart(ON_DISK);
+}
+
+/// Suspends the server of a node until it is dropped. The node still stores and acknowledges entries.
+struct Suspended(Pid);
+
+impl Drop for Suspended {
+    fn drop(&mut self) {
+        let _ = kill_process_group(self.0, Signal::CONT);
+    }
+}
+
+/// Lets only the leader copy a host file into `seen`. The followers read it after `meanwhile`.
+fn load_on_leader(shell: &Shell, name: &str, meanwhile: impl FnOnce()) -> TcpStream {
+    let (mut client, leader) = (connect(shell.address), shell.nodes.leader());
+    assert_eq!(ask(&client, "echo ready\n", 1), "ready");
+    shell.run(":");
+    let suspend = |id| {
+        let pid = shell.nodes.control().status_of(shell.nodes.admin(id)).unwrap().process_id;
+        let group = getpgid(Some(Pid::from_raw(pid.cast_signed()).unwrap())).unwrap();
+        kill_process_group(group, Signal::STOP).unwrap();
+        Suspended(group)
+    };
+    let _followers: Vec<_> = (1..=3).filter(|&id| id != leader).map(suspend).collect();
+    let waits = || shell.nodes.log("proxy").matches("only 1 of 3 members have confirmed").count();
+    let (before, load) = (waits(), format!("read x <$H/{name}; echo $x >seen; echo loaded\n"));
+    client.write_all(load.as_bytes()).unwrap();
+    client.set_nonblocking(true).unwrap();
+    wait_for("held output", || {
+        assert!(client.peek(&mut [0]).is_err(), "only the leader has read the file");
+        (waits() > before).then_some(())
+    });
+    client.set_nonblocking(false).unwrap();
+    meanwhile();
+    client
+}
+
+#[test]
+fn output_waits_until_a_majority_has_the_same_copy_of_a_host_file() {
+    // In this mode, the leader sends all replies.
+    let shell = Shell::new([":"; 2], &format!("mode: raft, {ON_DISK}"));
+    assert_eq!(ask(&load_on_leader(&shell, "file", || {}), "", 1), "loaded");
+    let write = |text| fs::write(shell.host.join("other"), text).unwrap();
+    write("one\n");
+    assert_eq!(ask(&load_on_leader(&shell, "other", || write("two\n")), "", 1), "");
+    assert!(shell.nodes.log("proxy").contains("whose host files or state differ"));
+    let seen = wait_for("the majority's output", || {
+        let mut client = connect(shell.address);
+        client.write_all(b"cat seen\n").ok()?;
+        Some(ask(&client, "", 1)).filter(|it| !it.is_empty())
+    });
+    assert_eq!(seen, "two");
+}
+
+#[test]
+fn an_observer_replays_from_its_copies_and_stops_without_them() {
+    let shell = Shell::new([":"; 2], ON_DISK);
+    let ((observer, address), control) = (shell.nodes.observer(), shell.nodes.control());
+    let files = || control.outside_data_of(address).ok().flatten().map(|it| it.paths);
+    wait_for("observer", files);
+    assert_eq!(shell.run("echo >/tmp/$(cat $H/file)"), "");
+    assert_eq!(wait_for("file", || files().filter(|it| !it.is_empty())), ["/tmp/old"]);
+    drop(observer);
+    fs::write(shell.host.join("file"), "new\n").unwrap();
+    let (observer, _) = shell.nodes.observer();
+    assert_eq!(wait_for("replay", files), ["/tmp/old"]);
+    drop(observer);
+    shell.recordings("observer").iter().for_each(|path| fs::remove_file(path).unwrap());
+    let (mut observer, _) = shell.nodes.observer();
+    assert_eq!(wait_for("exit", || observer.0.try_wait().unwrap()).code(), Some(1));
+    assert!(shell.nodes.log("observer").contains("differs from its first execution"));
 }

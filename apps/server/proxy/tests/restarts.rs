@@ -1,11 +1,12 @@
 //! What a restart does to the old server and its files.
 
+use std::thread;
 use std::time::Duration;
 
 use server_service::wire::RestartOptions;
 
 use crate::host_files::Shell;
-use crate::support::PATIENCE;
+use crate::support::{PATIENCE, wait_for};
 
 /// Restarts with SIGINT. The paths are relative to `$H`.
 fn restart(shell: &Shell, discard: &[&str]) -> Result<Vec<String>, String> {
@@ -50,4 +51,22 @@ fn a_kill_is_reported_and_the_right_signal_avoids_it() {
     assert!(matches!(&warnings[..], [one] if one.contains("was killed")), "{warnings:?}");
     assert_eq!(restart(&shell, &[]), Ok(Vec::new()));
     assert_eq!(shell.run("cat exits"), "clean");
+}
+
+#[test]
+fn a_second_restart_replaces_the_first_without_repeating_its_signal() {
+    let shell = Shell::new([":"; 2], "");
+    shell.run("echo kept >file");
+    let restart = |grace| {
+        let (mut control, mut options) = (shell.nodes.control(), RestartOptions::default());
+        options.signal = 1;
+        thread::spawn(move || control.restart_with(grace, &options).unwrap())
+    };
+    let signals = || shell.nodes.log("1").matches("hangup").count();
+    let first = restart(10 * PATIENCE);
+    wait_for("signal", || (signals() == 1).then_some(()));
+    let warnings = restart(Duration::ZERO).join().unwrap();
+    assert_eq!(first.join().unwrap(), warnings);
+    assert_eq!(shell.run("cat file"), "kept");
+    assert_eq!((signals(), shell.nodes.control().status().unwrap().starts), (1, 2));
 }

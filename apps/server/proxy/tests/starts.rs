@@ -1,11 +1,12 @@
 //! Starts that depend on the nodes' files and secrets.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
+use hovercraft_proxy::{Proxy, Settings};
 use server_service::control::GRACE;
 
-use crate::support::{MEMCACHED, Nodes, ask, connect, wait_for};
+use crate::support::{MEMCACHED, Nodes, PATIENCE, ask, connect, wait_for};
 
 const SCRIPTED: &str = r#"command: ["sh", "start"], ports: [11211], data: "@/data""#;
 
@@ -53,8 +54,14 @@ fn a_node_with_another_secret_is_refused() {
         .unwrap();
     (1..=2).for_each(|id| nodes.start(id));
     nodes.start_with(3, &config);
-    let control = nodes.control();
+    let mut control = nodes.control();
     wait_for("node 3", || control.status_of(nodes.admin(3)).ok());
+    assert!(control.restart(GRACE).unwrap_err().to_string().contains("node 3 differs"));
+    let (listener, mut settings) = (TcpListener::bind("127.0.0.1:0").unwrap(), Settings::default());
+    (settings.port, settings.options.connect_timeout) = (Some(1), PATIENCE);
+    let refusal = Proxy::open(listener, &nodes.cluster, settings).unwrap_err();
+    assert!(refusal.to_string().contains("Set --port to one of [11211]"), "{refusal}");
+    assert_eq!(control.status().unwrap().starts, 0, "a refusal does not start the server");
     let (_proxy, address) = nodes.proxy("proxy");
     assert!(nodes.log("proxy").contains("node 3 differs: its server.secret_file"));
     let status = wait_for("exit", || nodes.processes[2].as_mut()?.0.try_wait().unwrap());

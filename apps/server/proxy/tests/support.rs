@@ -95,13 +95,23 @@ impl Nodes {
 
     pub(crate) fn start_with(&mut self, id: usize, config: &Path) {
         let words = format!("--udp\n--\n--config\n{}\n--id\n{id}", config.display());
-        let log = File::create(self.directory.join(format!("{id}.log"))).unwrap();
+        self.processes[id - 1] = Some(self.spawn_node(&id.to_string(), &words));
+    }
+
+    /// Starts an observer with the directory `dobserver`, and returns its address.
+    pub(crate) fn observer(&self) -> (Process, SocketAddr) {
+        let address = SocketAddr::new(self.admin(1).ip(), 9_301);
+        let words = format!("--\n--config\n{}\n--observe\n{address}", self.cluster.file.display());
+        (self.spawn_node("observer", &words), address)
+    }
+
+    fn spawn_node(&self, name: &str, words: &str) -> Process {
+        let log = File::create(self.directory.join(format!("{name}.log"))).unwrap();
         let mut command = Command::new(env::current_exe().unwrap());
         command
             .args(["--exact", thread::current().name().unwrap(), "--nocapture"])
             .env(NODE, words);
-        self.processes[id - 1] =
-            Some(Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()));
+        Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
     }
 
     /// Waits until each node has a complete snapshot in its data directory `d{id}`.

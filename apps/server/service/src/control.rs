@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
 use hovercraft_config::Cluster;
 
-use crate::NAME;
 use crate::members::Members;
-use crate::restart::KILLED;
+use crate::restart::{KILLED, OutsideData};
 use crate::wire::{
     self, Code, Description, Launch, Phase, Request, RestartOptions, STATUS, Status, Take,
 };
+use crate::{NAME, ServerSettings};
 
 /// The usual time between the stop signal and the kill.
 pub const GRACE: Duration = Duration::from_secs(10);
@@ -31,6 +31,13 @@ const START_MAX: Duration = Duration::from_secs(300);
 const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files \
                              would be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
                              without `--signal`, which keeps only the data directory of the running server";
+
+const MAY_OVERWRITE: &str = "the server was not restarted, because its settings have changed. Before version 3, the \
+                             service would overwrite the server's files in a newly named `data`. Run `hovercraft-ctl \
+                             upgrade` first";
+
+const MAY_CONTINUE: &str = "The restart has begun, and continues without this command. Check it with `hovercraft-ctl \
+                            server status` before you repeat it";
 
 const WAS_KILLED: &str = "the old server did not exit within the grace period and was killed, so it may have lost data \
                           as in a crash. Next time, raise `--grace`, or choose its stop signal with `--signal`";
@@ -107,9 +114,30 @@ impl Control {
     ///
     /// The member does not answer.
     pub fn status_of(&self, admin: SocketAddr) -> Result<Status, ControlError> {
+        Status::from_reply(&self.read_from(admin, STATUS)?.body).ok_or_else(foreign)
+    }
+
+    /// The server's files outside `data` on this member. They are unknown until a start under version 3 of the service.
+    ///
+    /// # Errors
+    ///
+    /// The member does not answer.
+    pub fn outside_data_of(&self, admin: SocketAddr) -> Result<Option<OutsideData>, ControlError> {
+        let answer = self.read_from(admin, OutsideData::REQUEST)?;
+        // A node of release 0.2.0 refuses the request.
+        let (Code::Done, mut body) = Code::split(&answer.body).ok_or_else(foreign)? else {
+            return Ok(None);
+        };
+        OutsideData::take(&mut body).map(Some).ok_or_else(foreign)
+    }
+
+    fn read_from(
+        &self,
+        admin: SocketAddr,
+        request: &[u8],
+    ) -> Result<hovercraft_client::Answer, ControlError> {
         let reader = Reader::new(&self.cluster, &self.options, &Sources::only(vec![admin]));
-        let answer = reader.and_then(|mut it| it.read_at_least(0, STATUS)).map_err(failed)?;
-        Status::from_reply(&answer.body).ok_or_else(foreign)
+        reader.and_then(|mut it| it.read_at_least(0, request)).map_err(failed)
     }
 
     /// Starts the server unless it has started before. Returns a warning for each member that is down or differs. A
@@ -156,7 +184,9 @@ impl Control {
     ) -> Result<Vec<String>, ControlError> {
         let (index, old) = self.indexed_status()?;
         let (starts, mut warnings) = if old.phase == Phase::NotStarted {
-            (0, self.start()?)
+            let (launch, warnings) = self.negotiate(index, true)?;
+            self.launch(&Request::launch(None, &launch))?;
+            (0, warnings)
         } else {
             let has_options = old.cancellation.is_some();
             let needs_options =
@@ -165,13 +195,19 @@ impl Control {
                 return Err(failed(NEEDS_UPGRADE));
             }
             let (launch, warnings) = self.negotiate(index, true)?;
+            let settings =
+                ServerSettings::from_text(&launch.description.settings).map_err(failed)?;
+            if !has_options && old.needs_restart && settings.server.data.is_some() {
+                return Err(failed(MAY_OVERWRITE));
+            }
             let grace_us = grace.as_micros().try_into().unwrap_or(u64::MAX);
             let request = Request::restart(grace_us, &launch, has_options.then_some(options));
             (self.launch(&request)?, warnings)
         };
         let began = Instant::now();
         loop {
-            let status = self.status()?;
+            let status =
+                self.status().map_err(|error| failed(format!("{error}. {MAY_CONTINUE}")))?;
             let is_new = status.starts > starts;
             let kill = (status.last_exit.as_deref() == Some(KILLED)).then_some(WAS_KILLED);
             if let Some(why) = status.cancellation.filter(|why| is_new && !why.is_empty()) {

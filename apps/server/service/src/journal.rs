@@ -27,6 +27,8 @@ pub(crate) struct Journal {
     prepared: Option<(Recording, [u8; 32])>,
     /// The files of the server that is starting, and the index of its start.
     agreed: Option<(Recording, u64)>,
+    /// Whether the server has sent a query. The supervisor clears it within the same entry.
+    pub(crate) was_asked: bool,
 }
 
 impl Journal {
@@ -91,6 +93,7 @@ impl Journal {
 
 impl Host for Journal {
     fn answer(&mut self, query: &Query) -> io::Result<Answer> {
+        self.was_asked = true;
         if self.saved.is_none() {
             self.saved = Some(self.storage.load(&self.name())?);
         }

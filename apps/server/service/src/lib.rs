@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod control;
+pub mod host_reads;
 mod journal;
 mod local;
 mod machine;
@@ -28,6 +29,7 @@ pub mod wire;
 use core::fmt;
 
 use hovercraft_config::Group;
+pub use restart::OutsideData;
 use server_host::Program;
 pub use storage::Storage;
 

@@ -120,6 +120,11 @@ impl Local {
         or_exit(self.replay.borrow_mut().after(env.index(), step));
     }
 
+    /// Whether the server has read from the host since the last call, or from a copy instead.
+    pub(crate) fn take_host_read(&self) -> bool {
+        core::mem::take(&mut lock(&self.journal).was_asked)
+    }
+
     /// Secures the host files of a launch against later changes.
     pub(crate) fn prepare(&self, env: &Env, launch: &Launch) -> Result<(), String> {
         let (work_dir, trials) = (self.options()?.directory, &mut lock(&self.trial_copies));

@@ -8,6 +8,7 @@ use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot
 use server_host::Input;
 
 use crate::proxies::server_id;
+use crate::restart::OutsideData;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
     Attach, Attached, Batch, Code, Launch, Phase, Record, Request, RestartOptions, Status,
@@ -170,10 +171,17 @@ impl Server {
                 supervisor.push(input);
             }
             self.advance(env);
-            self.proxies.by_number.get_mut(&batch.proxy).ok_or(DETACHED)?.end_batch();
+            self.proxies.by_number.get_mut(&batch.proxy).ok_or(DETACHED)?.end_batch(env);
             self.flush(env);
         }
         Ok(self.proxies.by_number.get(&batch.proxy).ok_or(DETACHED)?.reply(batch.sequence))
+    }
+
+    fn outside_data(&self) -> Result<Vec<u8>, Refusal> {
+        let known = self.supervisor.as_ref().filter(|it| it.state.restarts.knows_files);
+        let Supervisor { state, instance, .. } = known.ok_or(Refusal::Early)?;
+        let files = OutsideData::list(&mut instance.borrow_mut(), state.program.data_path());
+        Ok(encoded(|to| files.put(to)))
     }
 
     fn status(&self, env: &Env) -> Status {
@@ -215,7 +223,7 @@ impl Machine for Server {
     type Settings = ServerSettings;
 
     /// Version 2 postpones the timer when a request has run the server. Version 3 has [`RestartOptions`], and its
-    /// restarts lose no files without permission.
+    /// restarts lose no files without permission. It also stamps its frames ([`crate::host_reads`]).
     const VERSIONS: RangeInclusive<u16> = 1..=3;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
@@ -251,7 +259,11 @@ impl Machine for Server {
                 described.map(|it| encoded(|to| it.put(to)))
             }
             Some(_) => return Err(ChangesState),
-            None => Err(FOREIGN.into()),
+            None if request == OutsideData::REQUEST => self.outside_data(),
+            None => match self.proxies.host_hashes.answer(request) {
+                Some(has_all) => Ok(vec![has_all.into()]),
+                None => Err(FOREIGN.into()),
+            },
         };
         Ok(answer(reply, result))
     }

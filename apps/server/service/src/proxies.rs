@@ -5,12 +5,14 @@
 //! - P2. Each frame is either an event of the proxy's stream, or is kept for a repeated batch until the proxy must have
 //!   received it.
 //! - P3. The server's ID of a connection is the proxy's number, followed by the 40 bits of the connection's number.
+//! - P4. Once the server has a host hash, each frame ends with a stamp of the newest one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hovercraft_machine::{Caller, StreamOptions};
 
 use crate::Env;
+use crate::host_reads::{HostHashes, Stamp};
 use crate::wire::{
     BATCHES_MAX, CONNECTION_NUMBERS, CONNECTIONS_MAX, INLINE_MAX, Put, Record, Take,
 };
@@ -36,6 +38,8 @@ pub(crate) struct Proxy {
     /// The frame that the current call writes. It is empty between calls.
     frame: Vec<u8>,
     has_overflowed: bool,
+    /// A copy of the newest host hash (P4).
+    host_hash: Option<u64>,
 }
 
 fn slot(sequence: u64) -> usize {
@@ -61,19 +65,29 @@ impl Proxy {
         }
     }
 
+    /// P4.
+    fn stamp(&mut self, env: &Env) {
+        if let Some(hash) = self.host_hash {
+            Stamp { index: env.index(), hash }.put(&mut self.frame);
+        }
+    }
+
     fn emit(&mut self, env: &mut Env) {
         if !self.frame.is_empty() {
+            self.stamp(env);
             self.has_overflowed |= env.emit(self.session, &[], &self.frame).is_err();
             self.frame.clear();
         }
     }
 
     /// Ends the current batch. Its frame becomes its reply if it is short enough.
-    pub(crate) fn end_batch(&mut self) {
-        let reply = &mut self.replies[slot(self.next_batch)];
-        reply.clear();
-        if self.frame.len() <= self.inline_max as usize {
-            reply.append(&mut self.frame);
+    pub(crate) fn end_batch(&mut self, env: &Env) {
+        let slot = slot(self.next_batch);
+        self.replies[slot].clear();
+        let len = self.frame.len() + self.host_hash.map_or(0, |_| Stamp::LEN);
+        if !self.frame.is_empty() && len <= self.inline_max as usize {
+            self.stamp(env);
+            self.replies[slot].append(&mut self.frame);
         }
         self.next_batch += 1;
     }
@@ -93,9 +107,16 @@ pub(crate) fn server_id(proxy: u32, connection: u64) -> u64 {
 pub(crate) struct Proxies {
     pub(crate) by_number: BTreeMap<u32, Proxy>,
     last_number: u32,
+    pub(crate) host_hashes: HostHashes,
 }
 
 impl Proxies {
+    /// Call it before the output of the step that has read from the host.
+    pub(crate) fn set_host_hash(&mut self, hash: u64) {
+        self.host_hashes.push(hash);
+        self.by_number.values_mut().for_each(|proxy| proxy.host_hash = Some(hash));
+    }
+
     pub(crate) fn of_session(&self, session: u64) -> Option<u32> {
         self.by_number.iter().find(|(_, it)| it.session == session).map(|(&number, _)| number)
     }
@@ -124,6 +145,7 @@ impl Proxies {
             replies: (0..BATCHES_MAX).map(|_| Vec::new()).collect(),
             frame: Vec::new(),
             has_overflowed: false,
+            host_hash: self.host_hashes.newest(),
         };
         self.by_number.insert(self.last_number, proxy);
         Some(self.last_number)
@@ -166,7 +188,10 @@ impl Proxies {
         overflowed
     }
 
-    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+    pub(crate) fn put(&self, version: u16, to: &mut Vec<u8>) {
+        if version >= 3 {
+            self.host_hashes.put(to);
+        }
         to.put_u32(self.last_number);
         to.put_list(&self.by_number, |to, (&number, proxy)| {
             to.put_u32(number);
@@ -180,7 +205,9 @@ impl Proxies {
         });
     }
 
-    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+    pub(crate) fn take(version: u16, from: &mut &[u8]) -> Option<Self> {
+        let host_hashes =
+            if version >= 3 { HostHashes::take(from)? } else { HostHashes::default() };
         let take_number = |from: &mut &[u8]| from.u32().filter(|&it| it < PROXY_NUMBERS);
         let last_number = take_number(from)?;
         let by_number = from.list(|from| {
@@ -197,9 +224,10 @@ impl Proxies {
                     .collect::<Option<_>>()?,
                 frame: Vec::new(),
                 has_overflowed: false,
+                host_hash: host_hashes.newest(),
             };
             Some((number, proxy))
         })?;
-        Some(Self { by_number, last_number })
+        Some(Self { by_number, last_number, host_hashes })
     }
 }

@@ -103,12 +103,51 @@ impl ReplayCheck {
             .map_err(|error| format!("cannot write server/{FILE} in the data directory: {error}"))
     }
 
-    fn store(&mut self, mark: Mark) -> io::Result<()> {
+    /// Becomes the writer of the file, unless another instance is.
+    pub(crate) fn lock(&mut self) -> io::Result<()> {
+        self.load();
         if let Some(own) = self.storage.own().filter(|_| self.locked.is_none()) {
             let path = own.directory()?.join(FILE);
             let file = File::options().write(true).create(true).truncate(false).open(path)?;
             self.locked = file.try_lock().is_ok().then_some(file);
         }
+        Ok(())
+    }
+
+    fn store(&mut self, mark: Mark) -> io::Result<()> {
+        self.lock()?;
         self.locked.as_ref().map_or(Ok(()), |it| it.write_all_at(mark.to_bytes().as_flattened(), 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use app_common::directory::Directory;
+
+    use super::*;
+
+    fn step(call_hash: u64) -> Step {
+        let mut step = Step::default();
+        step.call_hash = call_hash;
+        step
+    }
+
+    #[test]
+    fn a_backup_after_a_snapshot_install_stores_no_uncommitted_step() {
+        let directory = Directory::new(&std::env::temp_dir(), "hovercraft-replay-").unwrap();
+        let restore = || {
+            let mut check = ReplayCheck::new(Storage::new(directory.path().to_owned(), |_| None));
+            check.load();
+            check
+        };
+        let mut old = restore();
+        old.after(5, step(1)).unwrap();
+        let mut installed = restore();
+        drop(old);
+        installed.lock().unwrap();
+        restore().after(11, step(2)).unwrap();
+        drop(installed);
+        assert_eq!(restore().after(11, step(3)), Ok(()));
+        assert!(restore().after(11, step(4)).is_err());
     }
 }

@@ -1,5 +1,7 @@
 //! Decides which files an operator's restart keeps, and refuses to lose others. It applies from version 3 on.
 
+use std::path::Path;
+
 use server_host::{Instance, Keep, Program, VOLATILE};
 
 use crate::or_exit;
@@ -8,8 +10,70 @@ use crate::wire::{Put, RestartOptions, Take};
 /// The last exit of a server that did not follow its stop signal.
 pub(crate) const KILLED: &str = "killed after the grace period";
 
-/// The most paths in a refusal.
+const HOW_TO_KEEP: &str = "To keep them, set `data` to a directory that contains all files to keep, and run \
+                           `hovercraft-ctl settings apply`";
+
+/// The most paths in a refusal or a status.
 const SHOWN_MAX: usize = 20;
+
+/// The files outside `data` that the server has created, written or moved. A restart cannot keep them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct OutsideData {
+    /// The first 20 paths, each cut to 200 characters.
+    pub paths: Vec<String>,
+    /// The number of further files.
+    pub omitted: u64,
+}
+
+impl OutsideData {
+    /// The read that returns them. It is not part of the status, because it visits all the server's files.
+    pub(crate) const REQUEST: &[u8] = b"SRV\x01\x08";
+
+    fn new(all: &[String]) -> Self {
+        let paths = all.iter().take(SHOWN_MAX).map(|path| format!("{path:.200}")).collect();
+        Self { paths, omitted: all.len().saturating_sub(SHOWN_MAX) as u64 }
+    }
+
+    pub(crate) fn list(instance: &mut Instance, data: &str) -> Self {
+        Self::new(&or_exit(instance.changed_files(&[&VOLATILE[..], &[data]].concat())))
+    }
+
+    /// The paths, and a last line that counts the omitted ones.
+    #[must_use]
+    pub fn lines(&self) -> Vec<String> {
+        let more = (self.omitted > 0).then(|| format!("and {} more", self.omitted));
+        self.paths.iter().cloned().chain(more).collect()
+    }
+
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.put_list(&self.paths, |to, path| to.put_bytes(path.as_bytes()));
+        to.put_u64(self.omitted);
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        Some(Self { paths: from.list(Take::text)?, omitted: from.u64()? })
+    }
+}
+
+/// The plan for a server whose changed files are unknown. Either data directory may hold its data.
+fn plan_unknown([old, new]: [&str; 2], options: &RestartOptions) -> Result<Keep, String> {
+    const UNKNOWN: &str = "It was started before version 3 of the service, so the files that it has changed are unknown";
+    let is_old = |path: &str| Path::new(path) == Path::new(old);
+    if is_old(new) {
+        let refusal = || format!("{UNKNOWN}. Add `--discard /` to keep only those in {old}");
+        options.discards_all().then_some(Keep::Data).ok_or_else(refusal)
+    } else if options.discards_all() && options.discard.iter().any(|path| is_old(path)) {
+        Ok(Keep::NewData)
+    } else {
+        Err(format!(
+            "{UNKNOWN}. `data` has changed from {old} to {new}, and a restart keeps only one of them.\n\
+             To keep {old}, apply the old settings again and restart with `--discard /`. A second restart can then \
+             move it.\n\
+             To keep only what the server has in {new}, use `--discard / --discard {old}`"
+        ))
+    }
+}
 
 /// The replicated state of restarts.
 #[derive(Debug, Default)]
@@ -32,29 +96,31 @@ impl Restarts {
     ) -> Result<Keep, String> {
         let (old, new) = (old.data_path(), new.data_path());
         if !self.knows_files {
-            return options.discards_all().then_some(Keep::NewData).ok_or_else(|| format!(
-"It was started before version 3 of the service, so the files that it has changed are unknown. Add \
-                     `--discard /` to keep only those in {new}"
-));
+            return plan_unknown([old, new], options);
         }
         let mut outside = |paths: &[&str]| or_exit(instance.changed_files(paths));
         let mut has_files = |path| outside(&[path]).len() < outside(&[]).len();
         let moves = old == new || (has_files(old) && !has_files(new));
         let (keep, kept) = if moves { (Keep::Data, old) } else { (Keep::NewData, new) };
-        let allowed = options.discard.iter().map(String::as_str).chain(VOLATILE).chain([kept]);
-        let lost = outside(&allowed.collect::<Vec<_>>());
-        if lost.is_empty() {
-            return Ok(keep);
+        let discarded = || options.discard.iter().map(String::as_str);
+        let lost = outside(&discarded().chain(VOLATILE).chain([kept]).collect::<Vec<_>>());
+        if !lost.is_empty() {
+            let lost = OutsideData::new(&lost).lines().join("\n  ");
+            return Err(format!(
+                "A restart keeps only {kept}, and would discard these files of the server:\n  {lost}\n\
+                 {HOW_TO_KEEP}. To discard them, add `--discard PATH` for each file or directory"
+            ));
         }
-        let mut text =
-            format!("A restart keeps only {kept}, and would discard these files of the server:\n");
-        text.extend(lost.iter().take(SHOWN_MAX).map(|path| format!("  {path:.200}\n")));
-        if lost.len() > SHOWN_MAX {
-            text += &format!("  and {} more\n", lost.len() - SHOWN_MAX);
+        // A path above the old data directory, such as /, is no permission to lose that directory.
+        let named: Vec<_> =
+            discarded().filter(|it| Path::new(it).starts_with(old)).chain([kept]).collect();
+        if !moves && outside(&[&named[..], &[old]].concat()).len() < outside(&named).len() {
+            return Err(format!(
+                "The server has files in {new}, so a restart would discard those in its old data directory {old}. \
+                 {HOW_TO_KEEP}. To discard them, add `--discard {old}`"
+            ));
         }
-        Err(text
-            + "To keep them, set `data` to a directory that contains all files to keep, and run `hovercraft-ctl \
-               settings apply`. To discard them, add `--discard PATH` for each file or directory")
+        Ok(keep)
     }
 
     pub(crate) fn put(&self, to: &mut Vec<u8>) {
@@ -69,5 +135,29 @@ impl Restarts {
             pending: if from.u8()? == 0 { None } else { Some(RestartOptions::take(from)?) },
             cancellation: from.text()?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_with_unknown_files_loses_its_data_directory_only_by_name() {
+        let plan = |new: &str, discard: &[&str]| {
+            let discard = discard.iter().map(|&it| it.to_owned()).collect();
+            plan_unknown(
+                ["/srv/old", new],
+                &RestartOptions { discard, ..RestartOptions::default() },
+            )
+        };
+        assert!(plan("/srv/old", &[]).is_err());
+        assert_eq!(plan("/srv/old/", &["/"]), Ok(Keep::Data));
+        for discard in [&[][..], &["/"], &["/", "/srv"], &["/srv/old"]] {
+            assert!(
+                plan("/srv/new", discard).unwrap_err().contains("`--discard / --discard /srv/old`")
+            );
+        }
+        assert_eq!(plan("/srv/new", &["/", "/srv/old/"]), Ok(Keep::NewData));
     }
 }

@@ -45,9 +45,11 @@ fn obsolete(server: &Server) -> Option<(Own, u64)> {
 impl Image {
     pub(crate) fn of(server: &Server, version: u16) -> Self {
         let mut state = Vec::new();
-        server.proxies.put(&mut state);
+        server.proxies.put(version, &mut state);
         state.push(server.supervisor.is_some().into());
         let checkpoint = server.supervisor.as_ref().map(|supervisor| {
+            // A backup may continue this snapshot in a second instance. A failure shows at the next step.
+            let _ = server.local.replay.borrow_mut().lock();
             supervisor.state.put(version, &mut state);
             supervisor
                 .instance
@@ -135,7 +137,7 @@ fn read_front(version: u16, input: &mut SnapshotInput<'_>) -> Option<(Proxies, O
     let len = head.strip_prefix(&MAGIC)?.u64()?;
     (input.take(len).read_to_end(&mut bytes).ok()? as u64 == len).then_some(())?;
     let mut from = &bytes[..];
-    let proxies = Proxies::take(&mut from)?;
+    let proxies = Proxies::take(version, &mut from)?;
     let state = if from.u8()? == 0 { None } else { Some(State::take(version, &mut from)?) };
     from.is_empty().then_some((proxies, state))
 }

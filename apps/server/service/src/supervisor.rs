@@ -256,6 +256,9 @@ impl Supervisor {
         if !(1..=64).contains(&signal) {
             return Err(format!("{signal} is not a signal. Use a number from 1 to 64"));
         }
+        // Some servers exit without saving when they get their stop signal again.
+        let is_signalled =
+            self.state.restarts.pending.as_ref().is_some_and(|it| it.signal == signal);
         if env.version() >= 3 {
             let (restarts, new) = (&mut self.state.restarts, program(&env.settings().server));
             restarts
@@ -270,7 +273,9 @@ impl Supervisor {
         let deadline_us = env.log_time_us().saturating_add(if has_exited { 0 } else { grace_us });
         // Until the start, the field holds the offset of the date.
         launch.date_us = launch.date_us.wrapping_sub(env.log_time_us());
-        self.push(Input::Signal(signal));
+        if !is_signalled {
+            self.push(Input::Signal(signal));
+        }
         self.state.stage = Stage::Stopping { deadline_us, next: Box::new(launch) };
         Ok(())
     }
@@ -310,6 +315,7 @@ impl Supervisor {
             };
             next_us.map(paced).into_iter().chain(deadline_us).min()
         };
+        self.note_host_read(proxies, local);
         // Each step fires the server's due timers. While requests keep coming, the timer moves and never fires.
         let moves = |set, due_us| if env.version() >= 2 { due_us != set } else { due_us < set };
         if let Some(due_us) =
@@ -319,12 +325,19 @@ impl Supervisor {
         }
     }
 
+    /// Call it after the server was loaded or has run. Its copies are durable by then (J1).
+    fn note_host_read(&mut self, proxies: &mut Proxies, local: &Local) {
+        if local.take_host_read() && self.state.restarts.knows_files {
+            proxies.set_host_hash(self.instance.get_mut().step().call_hash);
+        }
+    }
+
     fn run(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) -> Option<Exit> {
-        let instance = self.instance.get_mut();
         local.begin_step(env);
-        let step = or_exit(instance.run(env.log_time_us()));
+        let step = or_exit(self.instance.get_mut().run(env.log_time_us()));
         local.end_step(env, step);
-        for output in instance.outputs() {
+        self.note_host_read(proxies, local);
+        for output in self.instance.get_mut().outputs() {
             let id = match output {
                 Output::Data { connection, .. }
                 | Output::End { connection }

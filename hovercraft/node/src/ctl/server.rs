@@ -13,6 +13,7 @@ use clap::Subcommand;
 use hovercraft_client::Options;
 use hovercraft_config::{Cluster, Member, Span};
 use serde_json::{Value, json};
+use server_service::OutsideData;
 use server_service::control::Control;
 use server_service::wire::{RestartOptions, Status};
 use stdio::eprintln;
@@ -24,13 +25,13 @@ use crate::admin_client::survey::{Survey, survey};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ServerCommand {
-    /// Show the server's state on each member, its last exit, and the end of its log
+    /// Show the server's state on each member, its last exit, its files outside `data`, and the end of its log
     Status,
     /// Restart the server on all members, with their installed packages and the settings in force
     ///
     /// All connections close, and only the server's data directory survives. Nothing changes if a running member has
     /// other files or cannot start the server, or if the server has written files elsewhere. The command returns when
-    /// the new server listens.
+    /// the new server listens. Once the old server has its signal, the restart continues without the command.
     Restart {
         /// How long the old server may take to exit after the signal, before it is killed
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
@@ -155,13 +156,19 @@ fn restart(
     Ok(0)
 }
 
-type Row = (u8, Result<Status, String>);
+/// A member's status, and the files outside `data` if they are known.
+type Report = (Status, Option<OutsideData>);
+type Row = (u8, Result<Report, String>);
 
 fn status(cli: &Context<'_>, target: &Target) -> u8 {
     let members = &target.cluster.groups[target.group].members;
     let ask = |member: &Member| match target.seen.error_at(member.admin) {
         Some(error) => Err(error.to_string()),
-        None => target.control(cli.timeout)?.status_of(member.admin).map_err(|it| it.to_string()),
+        None => {
+            let control = target.control(cli.timeout)?;
+            let status = control.status_of(member.admin).map_err(|it| it.to_string())?;
+            Ok((status, control.outside_data_of(member.admin).map_err(|it| it.to_string())?))
+        }
     };
     let answers = ask_each(members, |member| Ok(ask(member)));
     let answers = answers.into_iter().map(|it| it.unwrap_or_else(|error| Err(error.to_string())));
@@ -179,8 +186,8 @@ fn status(cli: &Context<'_>, target: &Target) -> u8 {
 }
 
 fn json_of((node, answer): &Row) -> Value {
-    let status = match answer {
-        Ok(status) => status,
+    let (status, outside) = match answer {
+        Ok(report) => report,
         Err(why) => return json!({"node": node, "error": printable(why)}),
     };
     json!({
@@ -198,6 +205,8 @@ fn json_of((node, answer): &Row) -> Value {
         "proxies": status.proxies,
         "connections": status.connections,
         "pid": Some(status.process_id).filter(|&id| id != 0),
+        "outside_data": outside.as_ref().map(|it| printable_lines(&it.paths)),
+        "outside_data_omitted": outside.as_ref().map(|it| it.omitted),
         "notices": printable_lines(&status.notices),
         "log": printable_lines(&status.log),
     })
@@ -210,7 +219,7 @@ fn text_of(rows: &[Row]) -> String {
     for (node, answer) in rows {
         let mut line = vec![node.to_string()];
         match answer {
-            Ok(it) => {
+            Ok((it, _)) => {
                 let pid =
                     if it.process_id == 0 { "-".to_owned() } else { it.process_id.to_string() };
                 line.extend([it.phase.to_string(), pid, format!("{}s", it.uptime_us / 1_000_000)]);
@@ -231,11 +240,11 @@ fn text_of(rows: &[Row]) -> String {
     // A node that was restored from a snapshot lacks the earlier log.
     let answers =
         rows.iter().rev().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let newest = answers.max_by_key(|(_, it)| (it.starts, it.crashes, it.log.len()));
+    let newest = answers.max_by_key(|(_, (it, _))| (it.starts, it.crashes, it.log.len()));
     aligned(&table) + &errors + &newest.map(details).unwrap_or_default()
 }
 
-fn details((node, status): (u8, &Status)) -> String {
+fn details((node, (status, outside)): (u8, &Report)) -> String {
     let (command, ports) = (printable(&status.command.join(" ")), &status.ports);
     let check = if status.checks_before { "before" } else { "later" };
     let mut text = format!("\ncommand:    {command}\nports:      {ports:?}\ncheck:      {check}\n");
@@ -247,6 +256,14 @@ fn details((node, status): (u8, &Status)) -> String {
     }
     if status.needs_restart {
         text += "The settings in force differ. `hovercraft-ctl server restart` applies them.\n";
+    }
+    if let Some(files) = outside {
+        text += &section(
+            "files outside `data`, which a restart cannot keep",
+            &printable_lines(files.lines()),
+        );
+    } else if status.starts > 0 {
+        text += "The files outside `data` are unknown, because the server was started before service version 3.\n";
     }
     text + &section(&format!("notices on node {node}"), &printable_lines(&status.notices))
         + &section(&format!("log on node {node}"), &printable_lines(&status.log))

@@ -38,7 +38,7 @@ pub(crate) struct Options {
     address: SocketAddr,
     /// The sources to use instead of the members.
     pub(super) from: Vec<SocketAddr>,
-    pub(super) data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// The settings of an observer with this admin address.

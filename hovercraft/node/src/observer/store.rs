@@ -66,7 +66,10 @@ impl Directory {
         }
         let folder = Folder::take(path).map_err(|error| failure(path, &error))?;
         let is_own = |name: &str| {
-            Name::parse(name).is_some() || migration::is_old_file(name) || name == "lost+found"
+            Name::parse(name).is_some()
+                || migration::is_old_file(name)
+                || name == "lost+found"
+                || (name == "server" && group.service == "server")
         };
         if let Some(name) = file_names(path)?.into_iter().find(|name| !is_own(name)) {
             return Err(refused(&format!(

@@ -85,6 +85,8 @@ fn a_server_is_inspected_and_restarted() {
     assert!(out.contains("started  [2J") && !out.contains(['\x1b', '\x07']), "{out:?}");
 
     assert_eq!(ask(&connect(proxy.address), "Wx\n"), "x");
+    status_with(&site, "outside_data", vec!["/tmp/saved"]);
+    assert!(site.ctl(&["server", "status"]).1.contains("cannot keep:\n  /tmp/saved\n"));
     let (code, _, err) = site.ctl(&["server", "restart"]);
     assert!(code == Some(1) && err.contains("\n  /tmp/saved\n"), "{err}");
     let (code, out, err) =
@@ -160,6 +162,44 @@ fn a_new_data_directory_keeps_its_files_or_else_gets_the_old_ones() {
     site.edit("/first;", "/second;");
     site.edit("/first\"", "/second\"");
     assert_eq!(restart(&site), "1 3");
+    assert_eq!(restart(&site), "1 4", "a second run moves nothing");
+}
+
+#[test]
+fn an_old_data_directory_is_discarded_only_by_name() {
+    let mut site = Site::new(3, false, "");
+    let (old, new) = (build(&site.files.directory), site.files.directory.join("new"));
+    fs::create_dir(&new).unwrap();
+    let script = format!("echo >{}/log; exec ./server", new.display());
+    fs::copy(old.join("server"), new.join("server")).unwrap();
+    serve(&mut site, &format!(r#"command: ["sh", "-c", {script:?}], data: {old:?}"#));
+    let proxy = Proxy::start(&site);
+    assert_eq!(proxy.count(), "1 1");
+    site.edit(&format!("data: {old:?}"), &format!("data: {new:?}"));
+    assert_eq!(site.ctl(&["settings", "apply"]).0, Some(0));
+    let old = old.to_str().unwrap();
+    let (code, _, err) = site.ctl(&["server", "restart", "--discard", "/"]);
+    assert!(code == Some(1) && err.contains(&format!("`--discard {old}`")), "{err}");
+    assert_eq!(proxy.count(), "2 2");
+    let (code, _, err) = site.ctl(&["server", "restart", "--discard", "/", "--discard", old]);
+    assert_eq!(code, Some(0), "{err}");
+    assert_eq!(proxy.count(), "1 1");
+}
+
+#[test]
+fn a_restart_continues_after_its_command_is_killed() {
+    let site = serving(false);
+    let proxy = Proxy::start(&site);
+    assert_eq!(proxy.count(), "1 1");
+    // The server ignores this signal.
+    let command = "hovercraft-ctl server restart --signal WINCH --grace 10m";
+    let command = site.spawn_by(command, 0, &site.files.config);
+    status_with(&site, "phase", "stopping");
+    drop(command);
+    assert_eq!(proxy.count(), "2 2");
+    assert_eq!(ask(&connect(proxy.address), "K"), "");
+    assert_eq!(proxy.count(), "1 3");
+    assert_eq!(status_with(&site, "starts", 2)[0]["crashes"], 0);
 }
 
 /// Makes the server spin with `command`. Returns the index that `health` names, and the server's processes.

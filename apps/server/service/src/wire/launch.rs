@@ -84,7 +84,7 @@ impl core::fmt::Debug for Launch {
 pub struct RestartOptions {
     /// The number of the signal that asks it to exit, from 1 to 64. The default is SIGTERM.
     pub signal: u8,
-    /// Absolute paths at or below which its files may be lost. The data directory survives anyway.
+    /// Absolute paths at or below which its files may be lost. A path above its data directory does not include that.
     pub discard: Vec<String>,
 }
 
