@@ -269,3 +269,44 @@ fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
     lab.down().unwrap();
     fs::remove_file(dump).unwrap();
 }
+
+/// "Keeping the settings in memory mode" in docs/guide/redis-migration.md.
+#[test]
+fn a_restart_of_all_nodes_keeps_the_files_settings_and_health_reports_a_lost_password() {
+    testing::needs!("redis-server");
+    let (_alone, idle) = (alone(), Idle::new("redis-settings", 3, true));
+    let [conf, rdb] = ["conf", "rdb"].map(|kind| idle.plan.node_program.with_extension(kind));
+    fs::write(&conf, "maxmemory 1gb\nuser worker on >job").unwrap();
+    let arguments = format!("--redis-conf {} --settings-rdb {}", conf.display(), rdb.display());
+    run(Path::new("."), &program(DOOR), &arguments);
+    let mut lab = cluster(&idle, &format!("--restore {rdb:?}"));
+    let config = lab.view.path.join("cluster.ron");
+    let health = |part: &str, is_present: bool| {
+        until(|| {
+            let mut ctl = Command::new(program("hovercraft-ctl"));
+            let output = ctl.arg("--config").arg(&config).arg("health").output().unwrap();
+            String::from_utf8(output.stdout).ok().filter(|it| it.contains(part) == is_present)
+        })
+    };
+    let proxy = Door::start(&program(DOOR), &config).unwrap();
+    let mut client = Client::to(proxy.address).unwrap();
+    ask(&mut client, "config set maxmemory 2gb requirepass secret");
+    ask(&mut client, "client list");
+    lab.act(&Action::Kill { node: Target::All }).unwrap();
+    until(|| (lab.view.dead().len() == 3).then_some(()));
+    lab.act(&Action::Restart { node: Target::Node(1) }).unwrap();
+    let said = health("born: ", true);
+    assert!(!said.contains("upgrade"), "{said}");
+    lab.act(&Action::Restart { node: Target::Dead }).unwrap();
+    let said = health("DENIED at 1 of", true);
+    assert!(!said.contains("version 1"), "{said}");
+    let other = Door::start(&program(DOOR), &config).unwrap();
+    let mut client = Client::to(other.address).unwrap();
+    assert_eq!(client.ask(&["config", "get", "maxmemory"]).unwrap().at(1).bytes(), b"1073741824");
+    ask(&mut client, "config set requirepass secret");
+    ask(&mut client, "auth worker job");
+    health("DENIED", false);
+    drop((proxy, other));
+    lab.down().unwrap();
+    fs::remove_file(conf).and_then(|()| fs::remove_file(rdb)).unwrap();
+}

@@ -78,6 +78,11 @@ impl Verdict {
     }
 }
 
+/// Until a member has joined a cluster, no rules and no version are in force.
+fn is_bootstrapped(members: &[Verdict]) -> bool {
+    members.iter().any(|member| member.status.is_some() && !member.has(&["born"]))
+}
+
 /// The report on the cluster and its members.
 #[derive(Debug, Serialize)]
 pub(crate) struct Health {
@@ -138,8 +143,10 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     cluster.extend(server::finding(group, &members).filter(|_| serves));
     cluster.extend(memory::finding(group, &members));
     cluster.extend(redis::findings(group, &members, serves));
+    let metrics = if serves { redis::metrics(group, &members, timeout) } else { String::new() };
+    cluster.extend(redis::refusing_proxies(&metrics));
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
-    let notes = notes.chain(server::note(group, &members));
+    let notes = notes.chain(server::note(group, &members)).chain(redis::old_limit(&metrics));
     Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),

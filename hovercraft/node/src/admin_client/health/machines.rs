@@ -2,7 +2,7 @@
 
 use hovercraft_config::Group;
 
-use super::{Finding, Verdict};
+use super::{Finding, Verdict, is_bootstrapped};
 use crate::admin_client::names;
 use crate::machine::MachineReport;
 
@@ -40,7 +40,9 @@ pub(super) fn find_missing_version(members: &mut [Verdict]) {
 
 /// The remaining steps of a service's upgrade, and settings that were not applied.
 pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
-    let Some(in_force) = newest(members) else { return Vec::new() };
+    let Some(in_force) = newest(members).filter(|_| is_bootstrapped(members)) else {
+        return Vec::new();
+    };
     let last_of = |member: &Verdict| supported(member).map(|(_, last)| last);
     let highest = members.iter().filter_map(last_of).max().unwrap_or_default();
     let behind = members.iter().filter(|member| last_of(member).is_none_or(|last| last < highest));

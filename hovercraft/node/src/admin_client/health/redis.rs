@@ -1,8 +1,11 @@
-//! Findings about the real memory of Redis servers, and about an import from another Redis.
+//! Findings about the real memory of Redis servers, an import from another Redis, and the proxies.
+
+use core::time::Duration;
 
 use hovercraft_config::Group;
 
 use super::{Finding, Verdict};
+use crate::admin_client::get;
 use crate::admin_client::responses::{MemoryReport, RedisReport};
 
 /// What a server needs for itself and its buffers.
@@ -33,7 +36,8 @@ fn resident(id: u8, MemoryReport { limit, used, .. }: MemoryReport, bytes: u64) 
                  counts as {used}"
             ),
             "Check that the machine has free memory. If `hovercraft-ctl settings show` reports version 1, run \
-             `hovercraft-ctl upgrade`. To release fragmented memory, restart one node at a time",
+             `hovercraft-ctl upgrade`, and then set maxmemory again. To release fragmented memory, restart one node \
+             at a time",
         )
     })
 }
@@ -55,6 +59,47 @@ fn import(report: RedisReport) -> Option<Finding> {
     ))
 }
 
+/// The text of `/metrics` of the member that has applied the most. It is empty for another service.
+pub(super) fn metrics(group: &Group, members: &[Verdict], timeout: Duration) -> String {
+    let reporting = members.iter().filter(|member| {
+        group.service == "redis" && member.noticed.as_ref().is_some_and(|it| it.redis.is_some())
+    });
+    let newest = reporting.max_by_key(|member| member.status.as_ref().map(|it| it.applied));
+    let text = newest.and_then(|member| get(member.admin, "/metrics", timeout).ok());
+    String::from_utf8_lossy(&text.unwrap_or_default()).into()
+}
+
+/// A gauge of the service, unless it is 0.
+fn gauge(metrics: &str, name: &str) -> Option<u64> {
+    let name = format!("hovercraft_service_redis_{name}");
+    let line = metrics.lines().find(|line| line.split([' ', '{']).next() == Some(&name))?;
+    line.rsplit(' ').next()?.trim_end_matches(".0").parse().ok().filter(|&value| value > 0)
+}
+
+pub(super) fn refusing_proxies(metrics: &str) -> Option<Finding> {
+    let count = gauge(metrics, "refusing_proxies")?;
+    Some(Finding::new(
+        "proxy",
+        &format!(
+            "the cluster has lost its access rules, so clients get DENIED at {count} of the Redis proxies"
+        ),
+        "Write an ACL file that protects the user default. Run `hovercraft-redis --acl-file FILE --replace-users \
+         --listen 127.0.0.1:0`, and stop it once it listens",
+    ))
+}
+
+/// The last step of the upgrade to version 2 of the service.
+pub(super) fn old_limit(metrics: &str) -> Option<String> {
+    let used = gauge(metrics, "pending_used_memory_bytes")?;
+    let limit = gauge(metrics, "maxmemory_bytes")?;
+    Some(format!(
+        "maxmemory dates from version 1 of the service, so it ignores scripts and measured memory. With them, the \
+         data counts as {used} of {limit} bytes. To count them and keep all keys, send a proxy `CONFIG SET maxmemory \
+         {}`",
+        limit.max(used.saturating_add(used / 10))
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,6 +112,19 @@ mod tests {
         };
         let cases = [[100, 50, 183], [100, 50, 182], [100, 200, 300], [0, 0, 900]];
         assert_eq!(cases.map(is_found), [true, false, false, false]);
+    }
+
+    #[test]
+    fn an_old_limit_gets_a_note_with_a_limit_that_keeps_all_keys() {
+        let note = |used: u64| {
+            old_limit(&format!(
+                "hovercraft_service_redis_maxmemory_bytes 1000.0\n\
+                 hovercraft_service_redis_pending_used_memory_bytes{{node=\"1\"}} {used}.0\n"
+            ))
+        };
+        assert_eq!(note(0), None);
+        assert!(note(500).unwrap().ends_with("maxmemory 1000`"));
+        assert!(note(2_000).unwrap().ends_with("maxmemory 2200`"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Findings about members on different releases, and the progress of an upgrade (design HC14).
 
-use super::{Finding, Verdict, machines};
+use super::{Finding, Verdict, is_bootstrapped, machines};
 use crate::admin_client::names;
 use crate::report::NodeStatus;
 
@@ -24,7 +24,7 @@ pub(super) fn find_outdated(members: &mut [Verdict]) {
 
 /// The remaining steps of an upgrade.
 pub(super) fn note(members: &[Verdict]) -> Option<String> {
-    let (in_force, wanted) = rules(members)?;
+    let (in_force, wanted) = rules(members).filter(|_| is_bootstrapped(members))?;
     let statuses = || members.iter().filter_map(|member| member.status.as_ref());
     let newest = statuses().map(|status| status.protocol).max()?;
     let earlier = statuses().filter(|status| (in_force..newest).contains(&status.protocol));
