@@ -57,6 +57,9 @@ pub struct AsyncClient {
 
 type Ended = oneshot::Sender<Result<Answer, CallError>>;
 
+/// The tasks that wait for the closing of the session.
+type Closers = Arc<Mutex<Vec<oneshot::Sender<bool>>>>;
+
 type Settings = (Cluster, Options, SessionOptions);
 
 /// A call that is queued for the thread.
@@ -73,6 +76,8 @@ struct Call {
 struct Inbox {
     calls: Mutex<Vec<Call>>,
     end: Mutex<End>,
+    /// The thread keeps these until it has closed the session.
+    closers: Closers,
     waker: Waker,
     process: Process,
     /// The thread does not exist after `fork`. A child process reconnects with these settings.
@@ -146,9 +151,11 @@ impl AsyncClient {
         let body = move || match connect(&settings, is_lazy) {
             Ok((client, waker)) => {
                 let timeout = settings.1.request_timeout;
+                let closers = Closers::default();
                 let inbox = Arc::new(Inbox {
                     calls: Mutex::default(),
                     end: Mutex::default(),
+                    closers: Arc::clone(&closers),
                     waker,
                     process: Process::current(),
                     settings,
@@ -157,7 +164,10 @@ impl AsyncClient {
                 let worker = Worker::new(client, Arc::downgrade(&inbox), timeout);
                 // If the caller has stopped waiting, the last clone is dropped with the message.
                 report(Ok(Self { inbox }));
-                worker.run();
+                let is_closed = worker.run();
+                for closer in closers.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+                    let _ = closer.send(is_closed);
+                }
             }
             Err(error) => report(Err(error)),
         };
@@ -209,6 +219,18 @@ impl AsyncClient {
         let (sender, reason) = oneshot::channel();
         inbox.update_end(|end| end.waiting.push(sender));
         reason.await.unwrap_or(SessionEnd::NotRenewed)
+    }
+
+    /// Drops this clone, and waits until the session is closed. That happens when all other clones are dropped too, and
+    /// all calls have ended. Await it before the process exits.
+    ///
+    /// Returns whether the cluster confirmed the closing within two seconds. Otherwise the session expires later.
+    pub async fn close(self) -> bool {
+        let (closer, closed) = oneshot::channel();
+        let Some(inbox) = self.own_inbox() else { return false };
+        inbox.closers.lock().unwrap_or_else(PoisonError::into_inner).push(closer);
+        drop(self);
+        closed.await.unwrap_or(false)
     }
 
     fn request(
@@ -318,8 +340,8 @@ impl Worker {
         }
     }
 
-    /// Runs until all clones are dropped and every call has ended (F3).
-    fn run(mut self) {
+    /// Runs until all clones are dropped and every call has ended (F3). Returns whether the session was closed.
+    fn run(mut self) -> bool {
         loop {
             let is_alone = !self.take_calls();
             let has_submitted =
@@ -341,8 +363,7 @@ impl Worker {
                 [&self.waiting, &self.waiting_stale].into_iter().filter_map(VecDeque::front);
             let queued_deadline = fronts.map(|(_, until)| *until).min();
             if is_alone && queued_deadline.is_none() && self.client.open() == 0 {
-                self.client.close(CLOSE_TIMEOUT);
-                return;
+                return self.client.close(CLOSE_TIMEOUT);
             }
             // A new session has room for the calls that wait.
             if !has_submitted && !has_ended && session == self.client.session() && reason == end {

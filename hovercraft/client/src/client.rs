@@ -19,6 +19,7 @@ use crate::ffi::Process;
 use crate::options::{Options, SessionOptions};
 use crate::setup::{check_prefix, check_session, endpoint_config, group, own_key, seen_from};
 
+mod closing;
 mod cluster_id;
 mod fork;
 mod keep_alive;
@@ -30,6 +31,7 @@ mod types;
 
 pub use types::{Answer, Completion, Kind};
 
+use closing::ClosingEndpoint;
 use fork::{Reopen, system_seed};
 use keep_alive::KeepAlive;
 use timestamps::Timestamped;
@@ -43,8 +45,9 @@ const BURSTS: usize = 4;
 /// A client of one group. It uses kernel UDP unless it is given another queue. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Client<Q = Udp> {
-    endpoint: Endpoint,
     queue: Coalescing<Q>,
+    /// It must be dropped after the queue.
+    endpoint: ClosingEndpoint,
     /// The destination of requests for all nodes.
     group: Option<SocketAddr>,
     /// Whether packets may be coalesced. Standard R2P2 peers do not support it.
@@ -108,8 +111,8 @@ impl<Q: Queue> Client<Q> {
         let timeout = options.request_timeout;
         let (session, closed, ready) = (0, false, VecDeque::with_capacity(options.open_max));
         Ok(Self {
-            endpoint,
             queue: Coalescing::new(queue),
+            endpoint: ClosingEndpoint::new(endpoint),
             group: all_nodes,
             shares,
             address,
@@ -382,6 +385,9 @@ impl<Q: Queue> Client<Q> {
 
     /// Waits for the requests in flight, then closes the session. Returns whether it was closed within `timeout`.
     /// Otherwise the session expires later.
+    ///
+    /// Dropping a client sends the closing request once, without waiting. That needs a client which has opened its own
+    /// socket, and has no request in flight.
     pub fn close(mut self, timeout: Duration) -> bool {
         if self.process.has_forked() {
             return true; // The session is the parent's.

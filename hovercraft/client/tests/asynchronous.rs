@@ -110,6 +110,17 @@ fn f3_with_the_last_clone_the_session_is_closed() {
 }
 
 #[test]
+fn close_waits_for_the_other_clones_and_for_the_cluster() {
+    let server = TestServer::start(Mode::Hovercraft, Box::new(Kv::default()), 64);
+    let client = block_on(AsyncClient::connect(&server.cluster(&[]), &options())).unwrap();
+    let mut first = pin!(client.clone().close());
+    assert!(first.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    assert_eq!(block_on(add(&client)), Ok(1));
+    assert!(block_on(client.close()) && block_on(first));
+    assert!(server.faults().closed.load(Relaxed) >= 1);
+}
+
+#[test]
 fn nobody_there_is_an_error_that_others_need_not_wait_for() {
     let server = TestServer::start(Mode::Hovercraft, Box::new(Kv::default()), 64);
     server.faults().silent.store(true, Relaxed);

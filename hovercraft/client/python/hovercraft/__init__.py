@@ -239,6 +239,7 @@ class AsyncClient(_Connecting):
         # Connecting blocks, so it runs outside the event loop.
         session = await self._loop.run_in_executor(None, _Session, *self._arguments)
         self._session = session
+        session.is_polled = self._loop.is_running
         self._loop.add_reader(session.library.hovercraft_fd(session.client), self._wake)
         weakref.finalize(self, _close_dropped, self._loop, session).atexit = False
         self._turn()

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import os
 import select
 import threading
 import time
 import warnings
+import weakref
+from typing import Callable
 
 from . import _library
 from ._common import ConnectError, NotExecuted, SessionEnded, _Ended, _ended, _milliseconds, _named
@@ -17,6 +20,9 @@ _WAIT_MAX_MS = 1000
 
 # How long the thread pauses while a call is in progress, in seconds. That call renews the session.
 _PAUSE = 0.05
+
+# How long the exit waits for sessions, in seconds. Those that remain open expire.
+_EXIT_WAIT = 2
 
 
 class _Session:
@@ -40,6 +46,8 @@ class _Session:
         self.end: str | None = None
         self.is_over = threading.Event()
         self._is_dropped = False
+        # Whether an event loop may call the library. It does so without the lock.
+        self.is_polled: Callable[[], bool] = lambda: False
         connect_ms, request_ms = _milliseconds(connect_timeout), _milliseconds(request_timeout)
         why = ctypes.create_string_buffer(1024)
         if isinstance(group, int) and not ordered and not keep_alive:
@@ -54,6 +62,7 @@ class _Session:
             raise ConnectError("`ordered`, `keep_alive` and group names need libhovercraft_c 0.2.0 or later")
         if not self.client:
             raise ConnectError(why.value.decode(errors="replace"))
+        _ALL.add(self)
 
     def close(self) -> None:
         client, self.client = self.client, None
@@ -62,6 +71,14 @@ class _Session:
         if client and not self.is_inherited():
             self.is_over.set()
             self.library.hovercraft_close(client)
+
+    def close_at_exit(self) -> None:
+        """Closes the session, unless a daemon thread is using it."""
+        if not self.is_inherited() and not self.is_polled() and self.one_at_a_time.acquire(timeout=_EXIT_WAIT):
+            try:
+                self.close()
+            finally:
+                self.one_at_a_time.release()
 
     def is_inherited(self) -> bool:
         return self.pid != os.getpid()
@@ -113,3 +130,14 @@ class _Session:
                 self.one_at_a_time.release()
             readable.poll(min(due_ms, _WAIT_MAX_MS))
         self.close_dropped()
+
+
+_ALL: weakref.WeakSet[_Session] = weakref.WeakSet()
+
+
+@atexit.register
+def _close_all() -> None:
+    end = time.monotonic() + _EXIT_WAIT
+    for session in list(_ALL):
+        if time.monotonic() < end:
+            session.close_at_exit()

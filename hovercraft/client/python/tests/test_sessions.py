@@ -3,6 +3,8 @@
 import asyncio
 import gc
 import signal
+import subprocess
+import sys
 import threading
 import time
 import unittest
@@ -45,6 +47,12 @@ class Sessions(unittest.TestCase):
                 if thread.name == "hovercraft-keep-alive":
                     thread.join()
         self.assertEqual([warning.category for warning in caught], [ResourceWarning])
+
+    def test_a_normal_exit_closes_the_session(self) -> None:
+        # Exit handlers run in reverse order, so this one is the last.
+        script = "import atexit; atexit.register(lambda: print(client.ended(0)))\n"
+        script += f"import hovercraft; client = hovercraft.Client(**{OPTIONS})"
+        self.assertEqual(subprocess.check_output([sys.executable, "-c", script]), b"the client is closed\n")
 
     def test_an_unknown_group_is_named(self) -> None:
         with self.assertRaisesRegex(hovercraft.ConnectError, 'no group is named "other": the configuration has main'):

@@ -46,8 +46,10 @@ impl<Q: Queue> Client<Q> {
     fn separate(&mut self) {
         self.process = Process::current();
         // On a shared socket, each process reads some of the other's replies. Retries compensate for them.
-        let opened = self.reopen.as_ref().map(|it| (it.open)(&it.group, &it.options));
-        if let Some(Ok((queue, address))) = opened {
+        if let Some(reopen) = &self.reopen
+            && let Ok((queue, address)) = (reopen.open)(&reopen.group, &reopen.options)
+        {
+            self.endpoint.set_socket(address, &reopen.options);
             (self.queue, self.address) = (Coalescing::new(queue), address);
             if self.timestamped.is_some() {
                 self.queue.enable_timestamps();

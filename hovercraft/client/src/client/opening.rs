@@ -75,6 +75,7 @@ impl Client {
                 .map(|socket| (socket.own(), socket))
                 .map(|(own, socket)| (socket, own))
         };
+        client.endpoint.set_socket(address, options);
         client.reopen = Some(Box::new(Reopen {
             open,
             group: seen_from(address.ip(), group(cluster, options)?, options)?,

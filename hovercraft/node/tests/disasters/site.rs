@@ -209,6 +209,7 @@ impl Site {
             wait_for("answer to a write", || client.call(Kind::Write, &put).ok());
             self.written.push(key);
         }
+        core::mem::forget(client);
     }
 
     /// Writes values of 8 kB, which need packets of full size.
