@@ -145,8 +145,11 @@ impl Feed {
     fn skip_dropped(&mut self, stream: &Stream, out: &mut Vec<u8>) {
         let dropped = stream.retained.first - 1;
         if let Some(missed @ 1..) = dropped.checked_sub(self.position.number) {
+            let numbers = self.position.number + 1..dropped + 1;
             self.position.number = dropped;
-            Record::Gap(self.position, Some(missed)).write(out);
+            if !stream.overrun.excludes(&numbers, &self.listen) {
+                Record::Gap(self.position, Some(missed)).write(out);
+            }
         }
     }
 

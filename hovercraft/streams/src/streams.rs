@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::cow_map::CowMap;
 use crate::journal::{Change, Journal};
+use crate::overrun::Overrun;
 use crate::segments::{EVENT_MAX, EVENT_OVERHEAD, KEY_MAX, Segments, Stored};
 use crate::{Cursor, Event};
 
@@ -102,12 +103,14 @@ pub(crate) struct Stream {
     pub(crate) generation: u64,
     pub(crate) retained: Retained,
     pub(crate) events: Segments,
+    pub(crate) overrun: Overrun,
 }
 
 impl Stream {
     pub(crate) fn new(options: StreamOptions, generation: u64) -> Self {
         let retained = Retained { first: 1, next: 1, bytes: 0, dropped_index: 0 };
-        Self { options, generation, retained, events: Segments::new(options.capacity) }
+        let (events, overrun) = (Segments::new(options.capacity), Overrun::default());
+        Self { options, generation, retained, events, overrun }
     }
 
     /// The retained event with this number.
@@ -149,7 +152,7 @@ impl Stream {
         if self.retained.bytes > room && !self.options.drops_oldest {
             return Err(StreamError::Full);
         }
-        while self.retained.bytes > room && self.drop_oldest() {}
+        while self.retained.bytes > room && self.drop_oldest(Some(index)) {}
         let number = self.retained.next;
         self.events.push(number, index, key, body);
         (self.retained.next, self.retained.bytes) = (number + 1, self.retained.bytes + size);
@@ -157,9 +160,10 @@ impl Stream {
     }
 
     /// Returns false if there is no event. Its memory stays until the commit (S4).
-    fn drop_oldest(&mut self) -> bool {
+    fn drop_oldest(&mut self, emitting: Option<u64>) -> bool {
         let Some(oldest) = self.events.get(self.retained.first) else { return false };
         let retained = &mut self.retained;
+        self.overrun.record(retained.first, &oldest, emitting);
         (retained.first, retained.dropped_index) = (retained.first + 1, oldest.index);
         retained.bytes -= oldest.size();
         true
@@ -304,7 +308,10 @@ impl Streams {
 
     /// Drops the events up to this number.
     pub fn acknowledge(&mut self, id: u64, number: u64) {
-        self.change(id, |stream| while stream.retained.first <= number && stream.drop_oldest() {});
+        self.change(
+            id,
+            |stream| while stream.retained.first <= number && stream.drop_oldest(None) {},
+        );
         self.journal.record(id, &Change::Acknowledge(number));
     }
 
@@ -345,7 +352,7 @@ impl Streams {
             match undo {
                 Undo::Retained(id, retained) => {
                     if let Some(stream) = self.open.get_mut(id).map(Arc::make_mut) {
-                        stream.retained = retained;
+                        (stream.retained, stream.overrun) = (retained, Overrun::default());
                         stream.events.truncate(retained.next);
                     }
                 }

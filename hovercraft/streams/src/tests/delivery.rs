@@ -304,3 +304,28 @@ fn a_filter_that_matches_nothing_is_scanned_in_bounded_steps() {
     let progress = |number| Record::Progress(Position { generation: 1, number }, number);
     assert_eq!(records(&bytes), [progress(0), progress(10_000)]);
 }
+
+#[test]
+fn an_entry_above_the_capacity_causes_no_gap_for_other_keys() {
+    let all = || Listen::stream(1);
+    for (listen, has_gap) in [
+        (all().key("config"), false),
+        (all().key("tm"), false),
+        (all().prefix("tmp2/"), false),
+        (all().prefix("tm"), true),
+        (all().key("tmp/3"), true),
+        (all(), true),
+    ] {
+        let mut streams = with_events(StreamOptions::newest(200), &[1]);
+        let (mut feed, mut bytes) = (Feed::new(listen.clone(), CLUSTER, None).unwrap(), Vec::new());
+        feed.fill(&streams.mirror(1), usize::MAX, &mut bytes);
+        for number in 0..50 {
+            streams.emit(1, 2, format!("tmp/{number}").as_bytes(), &[]).unwrap();
+        }
+        streams.emit(1, 3, b"later", &[]).unwrap();
+        streams.commit();
+        assert_eq!(feed.fill(&streams.mirror(3), usize::MAX, &mut bytes), Fill::CaughtUp);
+        let is_gap = |record: &Record<'_>| matches!(record, Record::Gap(..));
+        assert_eq!(records(&bytes).iter().any(is_gap), has_gap, "{listen:?}");
+    }
+}
