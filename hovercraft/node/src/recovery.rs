@@ -35,8 +35,10 @@ pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String 
             .to_owned();
     }
     let lost: Vec<u8> = lost.iter().map(|id| id.number()).collect();
+    let verbs =
+        if lost.len() == 1 { "forms a majority and was" } else { "form a majority and were" };
     format!(
-        "WRITES MAY BE MISSING: {} form a majority and were not read. Writes that only they acknowledged are not in \
+        "WRITES MAY BE MISSING: {} {verbs} not read. Writes that only that majority acknowledged are not in \
          this backup, which ends at index {}",
         names(&lost),
         head.point.index.to_wire()

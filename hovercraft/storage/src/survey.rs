@@ -146,7 +146,14 @@ impl Survey {
     }
 
     fn read(&mut self, files: &impl Files) -> Result<(), StorageError> {
-        self.numbers = self.count_files()?;
+        // The log before a missing or truncated file is still read, for a recovery.
+        let counted = self.count_files();
+        let read = if self.numbers.is_empty() { Ok(()) } else { self.read_log(files) };
+        counted?;
+        read
+    }
+
+    fn read_log(&mut self, files: &impl Files) -> Result<(), StorageError> {
         let identity = self.identity.clone();
         let mut reader = Reader::new(files.clone(), &identity, &self.numbers);
         let mut begun = None;
@@ -180,12 +187,14 @@ impl Survey {
         Ok(())
     }
 
-    /// Checks that the log files are numbered consecutively and have the same length.
-    fn count_files(&self) -> Result<Range<u64>, Damage> {
-        let mut numbers: Option<Range<u64>> = None;
+    /// Finds the log files that are numbered consecutively and have the right length. Fails if there are others.
+    fn count_files(&mut self) -> Result<(), Damage> {
+        let numbers = &mut self.numbers;
         for &(name, len) in &self.files {
             let Name::Log(number) = name else { continue };
-            let numbers = numbers.get_or_insert(number..number);
+            if numbers.start == numbers.end && number < FILES_MAX {
+                *numbers = number..number;
+            }
             if number != numbers.end || number >= FILES_MAX {
                 return Err(Damage::new(Name::Log(numbers.end), 0, "the file is missing"));
             }
@@ -199,7 +208,10 @@ impl Survey {
             }
             numbers.end += 1;
         }
-        numbers.ok_or_else(|| Damage::new(Name::Log(0), 0, "all log files are missing"))
+        if self.numbers.is_empty() {
+            return Err(Damage::new(Name::Log(0), 0, "all log files are missing"));
+        }
+        Ok(())
     }
 
     /// Applies a record. `first_of` is the file whose reader sees this record first. Only a mark in that position

@@ -149,6 +149,9 @@ fn missing_newest_files_are_named() {
     let mut logs: Vec<_> =
         names.filter(|name| name.extension().is_some_and(|it| it == "log")).collect();
     logs.sort();
+    fs::write(&logs[1], "truncated").unwrap();
+    let said = site.run(Step::RecoverSurvivors, 3, &[("DIRS", "data/3")]);
+    assert!(said.contains("READ ONLY IN PART") && said.contains("has 9 bytes"), "{said}");
     logs[1..].iter().for_each(|name| fs::remove_file(name).unwrap());
     let (code, out, _) = site.attempt(Step::Verify, 3, &[]);
     assert!(
