@@ -10,7 +10,7 @@ use hovercraft_client::{Client, ConnectError, Kind, Options};
 use hovercraft_config::{Cluster, ClusterKey};
 use kv::{Request, Response};
 
-use crate::support::processes::{CTL, NODE, Process, ctl, log, log_of, said, start};
+use crate::support::processes::{CTL, NODE, Process, ctl, interrupt_ctl, log, log_of, said, start};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 const RIGHTS: [&str; 3] = ["read", "write", "operate"];
@@ -133,6 +133,7 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     let mut operator = connect(&files, Some("operate"), PATIENCE).unwrap();
     assert_eq!([increment_once(&mut before, b"n"), increment_once(&mut operator, b"n")], [1, 2]);
     name(&files, &["operate"], "");
+    assert_eq!(interrupt_ctl(&files.config, &["clients", "apply"]), Some(0));
     assert_eq!(apply().lines().count(), 2);
     // Enough for a snapshot.
     for _ in 0..20 {

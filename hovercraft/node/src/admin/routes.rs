@@ -50,13 +50,14 @@ const QUERIES: [&str; 20] = [
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 10] = [
+const COMMANDS: [&str; 11] = [
     "/transfer",
     "/reload",
     "/snapshot",
     "/upgrade",
     "/clients/apply",
     "/limits/apply",
+    "/service/check",
     "/service/apply",
     "/compared",
     "/log",
@@ -117,6 +118,7 @@ impl Respond for Routes {
             "/limits" => self.limits(),
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
             "/service" => self.service().unwrap_or_else(|refused| refused),
+            "/service/check" => self.check_service(request).unwrap_or_else(|refused| refused),
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
             "/livez" => health("livez", &self.handle.live_checks(), request),

@@ -1,4 +1,4 @@
-//! `GET /service` and `POST /service/apply`: a state machine's version and settings (design HC23).
+//! `GET /service`, `POST /service/check` and `POST /service/apply`: a state machine's version and settings (design HC23).
 
 use core::time::Duration;
 use std::thread;
@@ -19,6 +19,16 @@ impl Routes {
     /// The machine's report, or `null` for an ordinary service.
     pub(super) fn service(&self) -> Result<Answer, Answer> {
         Ok(json(&self.view_service()?.machine))
+    }
+
+    /// Responds whether `version` accepts `settings`, or else those in force. It changes nothing.
+    pub(super) fn check_service(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        let (version, settings) = parse(request)?;
+        if let Some(old) = self.view_service()?.machine {
+            self.check_settings(version.max(old.version), &settings.unwrap_or(old.settings))?;
+        }
+        Ok(Answer::text(Status::Ok, "accepted"))
     }
 
     /// Sets `version`, `settings` or both, and responds when they are in force. A repeated command changes nothing.

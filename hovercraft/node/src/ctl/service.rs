@@ -127,6 +127,37 @@ pub(super) fn plan_upgrade(
     Ok(Some((before, highest)))
 }
 
+/// Asks the leader whether the planned version accepts its settings, and changes nothing.
+pub(super) fn check_settings(
+    cli: &Context<'_>,
+    leader: SocketAddr,
+    (before, highest): (u16, u16),
+    with_settings: bool,
+) -> Result<(), Failure> {
+    if before == highest && !with_settings {
+        return Ok(());
+    }
+    let path = format!("/service/check?{}", query(cli, highest, with_settings));
+    match command(leader, cli.timeout, cli.keys.as_ref(), &path) {
+        // Release 0.2.0 checks settings only when it applies them.
+        Ok(_) | Err(AdminError::Refused { status: 404, .. }) => Ok(()),
+        Err(AdminError::Refused { status: 400, text, .. }) => Err(rejection(&text, with_settings)),
+        Err(error) => Err((REFUSED, format!("the leader: {error}"))),
+    }
+}
+
+fn rejection(why: &str, with_settings: bool) -> Failure {
+    let advice = ". Write the new settings into cluster.ron, and add --with-settings";
+    (REFUSED, format!("{why}{}", if with_settings { "" } else { advice }))
+}
+
+fn query(cli: &Context<'_>, version: u16, with_settings: bool) -> String {
+    match with_settings {
+        true => format!("version={version}&settings={}", hex::digits(of_file(cli).as_bytes())),
+        false => format!("version={version}"),
+    }
+}
+
 /// Raises the version as [`plan_upgrade`] has planned. Returns the versions before and after.
 pub(super) fn upgrade(
     cli: &Context<'_>,
@@ -146,10 +177,8 @@ fn configure(
     with_settings: bool,
     timeout: Duration,
 ) -> Result<MachineReport, Failure> {
-    let (end, mut path) = (Instant::now() + timeout, format!("/service/apply?version={version}"));
-    if with_settings {
-        path += &format!("&settings={}", hex::digits(of_file(cli).as_bytes()));
-    }
+    let end = Instant::now() + timeout;
+    let path = format!("/service/apply?{}", query(cli, version, with_settings));
     loop {
         let seen = survey(cli.group, cli.timeout);
         let mut failure = no_leader();
@@ -170,9 +199,8 @@ fn configure(
                 AdminError::Refused { status: 404, .. } => {
                     return Err((REFUSED, format!("node {} runs an earlier release", leader.node)));
                 }
-                AdminError::Refused { status: 400, .. } if !with_settings => {
-                    let advice = "Write the new settings into cluster.ron, and add --with-settings";
-                    return Err((REFUSED, format!("{why}. {advice}")));
+                AdminError::Refused { status: 400, .. } => {
+                    return Err(rejection(&why, with_settings));
                 }
                 _ => return Err((REFUSED, why)),
             };

@@ -46,8 +46,11 @@ pub(super) fn run(cli: &Context<'_>, json: bool, with_settings: bool) -> u8 {
         return NO_LEADER;
     };
     // Neither step can be undone, so both are checked before the first.
-    let plan =
-        check_rules(cli, leader).and_then(|()| service::plan_upgrade(cli, leader, with_settings));
+    let plan = check_rules(cli, leader).and_then(|()| {
+        let plan = service::plan_upgrade(cli, leader, with_settings)?;
+        plan.map(|plan| service::check_settings(cli, at, plan, with_settings)).transpose()?;
+        Ok(plan)
+    });
     let plan = match plan {
         Ok(plan) => plan,
         Err((code, why)) => {

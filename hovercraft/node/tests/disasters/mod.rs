@@ -3,6 +3,7 @@
 
 mod copies;
 mod disks;
+mod interrupted;
 mod limits;
 mod links;
 mod majority;

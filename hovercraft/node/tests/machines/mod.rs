@@ -7,7 +7,7 @@ use std::{fs, thread};
 
 use hovercraft_client::{Client, Kind, Options, SessionOptions};
 
-use crate::support::processes::{Process, assert_compares_equal, ctl, log, said};
+use crate::support::processes::{Process, assert_compares_equal, ctl, interrupt_ctl, log, said};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, concurrently, wait_for};
 
 mod checker;
@@ -194,6 +194,17 @@ fn ordered_sessions_have_events_without_replication() {
 }
 
 #[test]
+fn a_dropped_client_closes_its_session() {
+    let site = Site::new(3, 1, "");
+    let [mut client, mut dropped] = [(); 2].map(|()| site.files.client());
+    write(&mut dropped, "hello");
+    let session = dropped.session();
+    drop(dropped);
+    let end = wait_for("the end of the session", || lines(&mut client, "close ").pop());
+    assert_eq!(end, format!("{session} Client"));
+}
+
+#[test]
 fn sessions_end_by_their_client_by_expiry_and_by_a_restore() {
     let mut site = Site::new(3, 1, SHORT_SESSIONS);
     let [mut closing, silent] = [(); 2].map(|()| site.files.client());
@@ -244,6 +255,7 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
     assert!(!site.try_ctl("settings apply").1.contains("400:"));
     site.edit("five", "5");
     site.ctl(0, "health", "settings in force differ");
+    assert_eq!(interrupt_ctl(&site.files.config, &["settings", "apply"]), Some(0));
     site.ctl(0, "settings apply", "are in force");
     write(&mut client, "w");
 
@@ -256,8 +268,9 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
     site.ctl(
         1,
         "upgrade",
-        "at least 10. Write the new settings into cluster.ron, and add --with-settings",
+        "at least 10. Write the new settings into cluster.ron, and add --with-settings. Nothing was changed",
     );
+    assert_eq!(interrupt_ctl(&site.files.config, &["upgrade", "--with-settings"]), Some(0));
     site.ctl(0, "upgrade --with-settings --json", r#""service_version":2"#);
     site.ctl(0, "settings show --json", r#""in_force":"50""#);
     site.ctl(0, "upgrade", "nothing to do");

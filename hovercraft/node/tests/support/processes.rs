@@ -124,3 +124,17 @@ pub(crate) fn said(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
+
+/// Kills `hovercraft-ctl` later and later, until it ends by itself. Returns the exit code of that run.
+pub(crate) fn interrupt_ctl(config: &Path, args: &[&str]) -> Option<i32> {
+    let mut delay = Duration::from_millis(1);
+    loop {
+        let mut ctl =
+            Process(Command::new(CTL).arg("--config").arg(config).args(args).spawn().unwrap());
+        std::thread::sleep(delay);
+        if let Some(status) = ctl.0.try_wait().unwrap() {
+            return status.code();
+        }
+        delay += delay / 2;
+    }
+}
