@@ -253,3 +253,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="HovercraftStatesDiffer"}', value: 1}
           - {labels: '{alertname="HovercraftDiskWentBack"}', value: 2}
+
+  - name: Observers that are down, cut off or stuck, beside a busy and an idle one
+    interval: 30s
+    input_series:
+      - {series: 'up{job="observers", instance="down"}', values: '0x20'}
+      - {series: 'hovercraft_observer_connected{job="observers", instance="cut"}', values: '0x20'}
+      - {series: 'hovercraft_observer_lag_entries{job="observers", instance="stuck"}', values: 9x20}
+      - {series: 'hovercraft_observer_applied_index{job="observers", instance="stuck"}', values: 9x20}
+      - {series: 'hovercraft_observer_lag_entries{job="observers", instance="busy"}', values: 9x20}
+      - {series: 'hovercraft_observer_applied_index{job="observers", instance="busy"}', values: 9+9x20}
+      - {series: 'hovercraft_observer_lag_entries{job="observers", instance="idle"}', values: '0x20'}
+      - {series: 'hovercraft_observer_applied_index{job="observers", instance="idle"}', values: 9x20}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{instance="down"}', value: 1}
+          - {labels: '{instance="cut"}', value: 1}
+          - {labels: '{instance="stuck"}', value: 1}

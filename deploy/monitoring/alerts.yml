@@ -283,3 +283,18 @@ groups:
           summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is slow.
           description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
           docs: docs/operations/health.md, check disk-speed
+
+      - alert: HovercraftObserverStale
+        # Observers have their own job, with a name that begins with `observer`.
+        expr: |
+          up{job=~"observer.*"} == 0
+          or hovercraft_observer_connected == 0
+          or hovercraft_observer_stopped == 1
+          or (hovercraft_observer_lag_entries > 0 and changes(hovercraft_observer_applied_index[2m]) == 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Observer {{ $labels.instance }} does not follow its cluster.
+          description: Its state and its backups are out of date. Read `problem` and `stopped` in its /status.
+          docs: docs/operations/observers.md

@@ -135,6 +135,7 @@ named() {
     while IFS= read -r metric; do
         # These nodes have no disks; a test holds the page to one that has.
         [[ $metric == hovercraft_disk_* ]] && grep -q "^| .$metric. |" "$here/../../docs/operations/monitoring.md" && continue
+        [[ $metric == hovercraft_observer_* ]] && grep -q "^| .$metric. |" "$here/../../docs/operations/observers.md" && continue
         grep -qxE "$metric(_bucket)?" "$work/metrics" || fail "nodes have no $metric"
     done < <(grep -oh 'hovercraft_[a-z_]*' "$monitoring/alerts.yml" "$monitoring/dashboard.json" | sort -u)
     while IFS= read -r expression; do
