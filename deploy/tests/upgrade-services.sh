@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Upgrades each service with its stored data. The new release opens the data directories, the backup, the client keys
 # and the observer of the earlier one. Then nodes, clients and observers of both releases serve in one cluster.
+# A second upgrade runs under continuous writes from a client of the earlier release.
 #
 #   deploy/tests/upgrade-services.sh EARLIER NEW [kv|synthetic|redis|server|book]...
 #
@@ -61,11 +62,48 @@ roll() {
     crash_all
 }
 
+load() {
+    local count=0
+    until [ -e load.stop ]; do
+        count=$((count + 1))
+        "load_$service" "$count"
+        echo "$count" >>load.done
+    done
+}
+
+load_exceeds() { [ "$(wc -l <load.done)" -gt "$1" ]; }
+await_load() { eventually load_exceeds $(($(wc -l <load.done) + 5)); }
+
+roll_under_load() {
+    local id
+    stage 'the cluster is upgraded under load'
+    start_cluster "$earlier" outdated.ron
+    use_clients "$earlier"
+    rm -f load.stop
+    : >load.done
+    start load load
+    for id in "${ids[@]}"; do
+        await_load
+        replace "$id" "$new"
+    done
+    "$new/hovercraft-ctl" upgrade >/dev/null
+    await_load
+    touch load.stop
+    finish load
+    compare .index >/dev/null
+    [ "$service" = synthetic ] || check
+    stage "$(wc -l <load.done) rounds of the load have succeeded"
+    crash_all
+}
+
 for name; do
     configure "$name" 1 2 3
     store "$earlier"
     cp -a stored original
     open_stored "$new"
+    rm -r stored
+    cp -a original stored
+    roll_under_load
     rm -r stored
     mv original stored
     roll

@@ -118,3 +118,16 @@ check_book() {
     done
     same 'the retained events' "${fills:1}" book watch --count "$1"
 }
+
+# `load_SERVICE N` sends write N of a continuous load. It fails if an earlier write was lost or repeated.
+load_kv() { same 'the load' "$1" kv incr load; }
+load_redis() { same 'the load' "$1" redis incr load; }
+load_server() { same 'the load' "$1" memcache 'add load 0 0 1 noreply' 0 'incr load 1'; }
+
+load_book() {
+    same 'the load' '10 resting' book --trader 3 place sell 10 --id "$1" --price 1000 --ttl-ms 86400000
+    [ "$1" -eq 1 ] || same 'the load' '10 cancelled' book --trader 3 cancel $(($1 - 1))
+}
+
+# Its replies reveal no state, so only the comparison of the members checks these writes.
+load_synthetic() { "$programs/lancet" --quiet --workload stss_0_8_8 --rate 100 --duration 200ms --timeout 20s; }
