@@ -149,7 +149,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 ApplicationQuestion::Stop => stop = true,
                 ApplicationQuestion::AtIndex(wanted, to) => {
                     wants = at_index.told(wanted, application.started()).or(wants.take());
-                    let _ = to.try_send(());
+                    let _ = to.try_send(application.started());
                 }
                 ApplicationQuestion::Snapshot(operator, to) => {
                     snapshots.expect(operator);

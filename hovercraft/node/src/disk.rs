@@ -26,6 +26,7 @@ use crate::plan::Plan;
 use crate::predecessor::take;
 use crate::recovery::skip_advice;
 use crate::replay::Replay;
+use crate::replay_check::Recorded;
 use crate::start_error::StartError;
 
 mod copies;
@@ -199,8 +200,14 @@ fn replay_log<S: Service + Send + 'static>(
         warn!(%error, "cannot write the file `executing`: if an entry crashes the process, its index will not be reported");
     }
     replay.resume(found).map_err(unusable)?;
-    let committed = survey.standing.committed;
-    survey.replay(files, |one| replay.entry(committed, (one.index, one.entry), one.bytes))?;
+    let recorded = Recorded::load(path, survey);
+    let committed = recorded.iter().map(|it| it.index).fold(survey.standing.committed, Ord::max);
+    survey.replay(files, |one| {
+        replay
+            .entry(committed, (one.index, one.entry), one.bytes)
+            .map_err(|error| error.to_string())?;
+        recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
+    })?;
     plan.execution.end_replay();
     replay.replica.found_all().map_err(unusable)
 }

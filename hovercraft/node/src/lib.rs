@@ -118,6 +118,7 @@ mod questions;
 mod rdma;
 mod recovery;
 mod replay;
+mod replay_check;
 pub mod report;
 mod restore;
 mod services;

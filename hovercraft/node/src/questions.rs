@@ -189,8 +189,8 @@ pub(crate) enum ApplicationQuestion {
     Service(Sender<ServiceView>),
     /// Whether this version of the service accepts these settings.
     CheckSettings(u16, String, Sender<Result<(), String>>),
-    /// Request or cancel a capture of the state at a log index. Acknowledged on receipt.
-    AtIndex(Wanted, Sender<()>),
+    /// Request or cancel a capture of the state at a log index. Replies with the entry that the service has reached.
+    AtIndex(Wanted, Sender<LogIndex>),
     /// The service's output hash at an applied index, if it is still known.
     OutputHash(LogIndex, Sender<Option<u64>>),
     /// These limits are now active. Acknowledged on receipt.
@@ -223,6 +223,8 @@ pub(crate) struct State {
 pub(crate) enum Wanted {
     /// Send the state to this channel. The channel closes without it if the application is already past the index.
     At(LogIndex, Sender<State>),
+    /// The same for the entry that the service has reached.
+    Current(Sender<State>),
     /// All commands up to the index have been executed.
     Reached(LogIndex),
     /// The request is cancelled.

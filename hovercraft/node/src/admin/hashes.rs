@@ -23,6 +23,7 @@ use super::routes::{Routes, json, unavailable};
 use crate::admin_client::compare::BUSY;
 use crate::admin_client::responses::StateHash;
 use crate::ffi;
+use crate::handle::Handle;
 use crate::questions::{ApplicationQuestion, State, View, Wanted};
 
 /// The time allowed for the node to reach the index.
@@ -72,7 +73,7 @@ impl Routes {
             );
         }
         let view = self.comparable_view()?;
-        let State { snapshot, stall } = self.state_at(index)?;
+        let (_, State { snapshot, stall }) = state_at(&self.handle, Some(index))?;
         *quiet_until = Instant::now().checked_add(stall * STALL_SHARE);
         drop(quiet_until);
         ffi::lower_priority();
@@ -139,38 +140,54 @@ impl Routes {
             has_alarm: divergence.open().is_some(),
         }
     }
+}
 
-    fn state_at(&self, index: LogIndex) -> Result<State, Answer> {
-        let tell = |wanted| {
-            let told =
-                self.handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done));
-            told.map_err(unavailable)
-        };
-        let (to, taken) = channel::bounded(1);
-        tell(Wanted::At(index, to))?;
-        let end = Instant::now() + TIMEOUT;
-        let mut is_reached = false;
-        loop {
-            match taken.recv_timeout(POLL_INTERVAL) {
-                Ok(taken) => return Ok(taken),
-                Err(RecvTimeoutError::Disconnected) => {
-                    let text = "this node is past that index, or its service provides no snapshot";
-                    return Err(Answer::text(Status::Conflict, text));
-                }
-                Err(RecvTimeoutError::Timeout) if Instant::now() > end => {
-                    tell(Wanted::No)?;
-                    let text = format!("this node did not reach that index within {TIMEOUT:?}");
-                    return Err(Answer::text(Status::ServiceUnavailable, &text));
-                }
-                Err(RecvTimeoutError::Timeout) => {}
+/// The state after the entry at `index`, or else after the entry that the service has reached.
+fn state_at(handle: &Handle, index: Option<LogIndex>) -> Result<(LogIndex, State), Answer> {
+    let tell = |wanted| {
+        let told = handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done));
+        told.map_err(unavailable)
+    };
+    let (to, taken) = channel::bounded(1);
+    let index = match index {
+        Some(index) => tell(Wanted::At(index, to)).map(|_| index)?,
+        None => tell(Wanted::Current(to))?,
+    };
+    let end = Instant::now() + TIMEOUT;
+    let mut is_reached = false;
+    loop {
+        match taken.recv_timeout(POLL_INTERVAL) {
+            Ok(taken) => return Ok((index, taken)),
+            Err(RecvTimeoutError::Disconnected) => {
+                let text = "this node is past that index, or its service provides no snapshot";
+                return Err(Answer::text(Status::Conflict, text));
             }
-            let applied = self.handle.boards().network.read().get("applied");
-            if !is_reached && applied >= index.to_wire() {
-                is_reached = true;
-                tell(Wanted::Reached(index))?;
+            Err(RecvTimeoutError::Timeout) if Instant::now() > end => {
+                tell(Wanted::No)?;
+                let text = format!("this node did not reach that index within {TIMEOUT:?}");
+                return Err(Answer::text(Status::ServiceUnavailable, &text));
             }
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        let applied = handle.boards().network.read().get("applied");
+        if !is_reached && applied >= index.to_wire() {
+            is_reached = true;
+            tell(Wanted::Reached(index))?;
         }
     }
+}
+
+/// The state after the entry that the service has reached, and that entry's index.
+pub(crate) fn current_state(handle: &Handle) -> Option<(LogIndex, Box<dyn Snapshot>)> {
+    state_at(handle, None).ok().map(|(index, state)| (index, state.snapshot))
+}
+
+/// The checksum by which a comparison decides that states differ. It ignores the order of the bytes.
+pub(crate) fn checksum(snapshot: Box<dyn Snapshot>) -> u64 {
+    let (mut counted, mut buffer) = (Counted { snapshot, letters: 0, bytes: 0 }, [0; 4_096]);
+    counted.only_compared();
+    while counted.read(&mut buffer) > 0 {}
+    counted.letters
 }
 
 /// Counts and sums the bytes that are read from a snapshot.

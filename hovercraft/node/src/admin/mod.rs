@@ -67,7 +67,7 @@ mod challenges;
 mod checker;
 pub(crate) mod clients;
 mod dns;
-mod hashes;
+pub(crate) mod hashes;
 mod histograms;
 pub(crate) mod http;
 mod joining;

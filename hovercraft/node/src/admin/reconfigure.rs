@@ -81,6 +81,7 @@ impl Routes {
             return Err(Answer::text(Status::Conflict, "this node is in another cluster"));
         }
         self.handle.record_comparison(&comparison).map_err(unavailable)?;
+        crate::replay_check::record_compared(&self.handle, &comparison);
         Ok(Answer::text(Status::Ok, "recorded"))
     }
 }

@@ -20,6 +20,7 @@ impl AtIndex {
     pub(super) fn told(&mut self, wanted: Wanted, applied: LogIndex) -> Option<Sender<State>> {
         match wanted {
             Wanted::At(index, to) => self.0 = (applied <= index).then_some((index, to)),
+            Wanted::Current(to) => self.0 = Some((applied, to)),
             Wanted::Reached(index) => {
                 let (_, to) = self.0.take_if(|(wanted, _)| *wanted == index)?;
                 return Some(to);

@@ -17,6 +17,7 @@ use crate::disk::{OBSERVER_MODE, refuse_unconverted};
 use crate::execution::{self, AnyService, Watched};
 use crate::plan::Plan;
 use crate::replay::{Replay, new_halves};
+use crate::replay_check::Recorded;
 use crate::starting;
 
 pub(crate) const USAGE: &str = "recover [OPTIONS] --output <FILE> <DIRECTORY>...";
@@ -216,6 +217,9 @@ impl Recovery {
         let up_to = self.last_wanted()?;
         let execution = Arc::default();
         let make = || Watched::new(make(), &execution, &self.args.skip);
+        let recorded = Recorded::load(path, &opened.survey);
+        let recorded = recorded
+            .filter(|it| self.args.skip.iter().all(|&skipped| skipped > it.index.to_wire()));
         let work = || {
             let found = opened.found(make, plan.replica.seed).map_err(|error| failed(&error))?;
             let now = Duration::ZERO;
@@ -228,7 +232,10 @@ impl Recovery {
                 if one.index > up_to || replay.application.is_stopped() {
                     return Ok(());
                 }
-                replay.entry(one.index, (one.index, one.entry), one.bytes)
+                replay
+                    .entry(one.index, (one.index, one.entry), one.bytes)
+                    .map_err(|error| error.to_string())?;
+                recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
             });
             replayed.map_err(|error| failed(&error))?;
             replay.snapshot()

@@ -24,6 +24,7 @@ steps! {
     SaveAfterPanic = "A request hangs or kills the service" 3,
     Compare = "States differ" 0,
     SaveTrusted = "States differ" 1,
+    AcceptReplay = "A replay that differs" 0,
     RecoverHistory = "A disk went back in time" 0,
     Verify = "Disk corruption or missing files" 0,
     RecoverCopies = "A copy of a cluster" 0,

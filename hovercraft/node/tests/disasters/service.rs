@@ -160,6 +160,50 @@ fn one_node_whose_replay_hangs_gets_an_empty_directory() {
     site.assert_whole();
 }
 
+/// The last entry has another effect in the faulty program. `stop` must leave a record of the state.
+fn a_different_replay_stops(stop: impl Fn(&mut Site)) {
+    let mut site = Site::new(1, true, "");
+    site.start(&[1]);
+    site.write(3);
+    let mut client = site.files.client();
+    let put = super::site::encoded(kv::Request::Put { key: b"fault", value: b"skew" });
+    client.call(hovercraft_client::Kind::Write, &put).unwrap();
+    stop(&mut site);
+    site.faulty = vec![1];
+    for _ in 0..2 {
+        site.restart(1);
+        site.logs(1, "differs from its first execution");
+        assert_eq!(site.nodes.get_mut(&1).unwrap().end(), Some(1));
+    }
+    let (code, _, err) = site.attempt(Step::RecoverHistory, 1, &[]);
+    assert!(code == Some(1) && err.contains("differs from its first execution"), "{err}");
+
+    site.faulty.clear();
+    site.restart(1);
+    site.logs(1, "has reached the recorded state");
+    assert_eq!(value_of(&mut client, "fault").unwrap(), b"skew");
+
+    site.stop(&[1]);
+    site.faulty = vec![1];
+    site.run(Step::AcceptReplay, 1, &[]);
+    site.start(&[1]);
+    assert_ne!(value_of(&mut client, "fault").unwrap(), b"skew");
+}
+
+#[test]
+fn hc18e_a_replay_is_checked_against_a_clean_stop() {
+    a_different_replay_stops(|site| {
+        let node = site.nodes.get_mut(&1).unwrap();
+        node.signal("-TERM");
+        assert_eq!(node.end(), Some(0));
+    });
+}
+
+#[test]
+fn hc18e_a_replay_after_a_crash_is_checked_against_the_last_comparison() {
+    a_different_replay_stops(|site| drop(site.attempt(Step::Compare, 0, &[])));
+}
+
 fn compare_finds_a_difference(site: &Site) {
     wait_for("a difference between all three", || {
         let (code, out, _) = site.attempt(Step::Compare, 0, &[]);
