@@ -28,6 +28,7 @@ impl Replica {
             if self.leads() {
                 self.time_commit();
             }
+            self.check_caught_up();
             self.send_applied(now);
             self.release_bodies();
             self.check_stall(now);

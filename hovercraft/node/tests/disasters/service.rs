@@ -204,6 +204,19 @@ fn hc18e_a_replay_after_a_crash_is_checked_against_the_last_comparison() {
     a_different_replay_stops(|site| drop(site.attempt(Step::Compare, 0, &[])));
 }
 
+#[test]
+fn a_follower_that_replays_its_whole_log_gets_ready_without_a_new_entry() {
+    let mut site = Site::serving(true, &[]);
+    let follower = site.leader() % 3 + 1;
+    site.files.equal_states(&[1, 2, 3]);
+    let node = site.nodes.get_mut(&follower).unwrap();
+    node.signal("-TERM");
+    assert_eq!(node.end(), Some(0));
+    site.start(&[follower]);
+    site.logs(follower, "has reached the recorded state");
+    site.ready(follower);
+}
+
 fn compare_finds_a_difference(site: &Site) {
     wait_for("a difference between all three", || {
         let (code, out, _) = site.attempt(Step::Compare, 0, &[]);

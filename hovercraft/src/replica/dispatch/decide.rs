@@ -281,10 +281,19 @@ impl Replica {
         if self.membership.stage() == Stage::Unreplicated {
             return;
         }
-        let core = &mut self.core;
-        core.release(index);
+        self.core.release(index);
+        self.check_caught_up();
+    }
+
+    /// Notes that this node has applied all that a leader reported as committed. After a replay, the report comes last.
+    #[inline]
+    pub(in crate::replica) fn check_caught_up(&mut self) {
         // The local commit index would not do, because it cannot pass the end of this log (HC2b).
-        self.dispatch.caught_up |= core.leader_commit().is_some_and(|commit| index >= commit);
+        if !self.dispatch.caught_up
+            && self.core.leader_commit().is_some_and(|commit| self.dispatch.applied >= commit)
+        {
+            self.dispatch.caught_up = true;
+        }
     }
 
     /// Records a decision for the history check, if the audit is enabled.
