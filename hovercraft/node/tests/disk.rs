@@ -11,7 +11,7 @@ use kv::Request;
 use serde_json::Value;
 
 use crate::support::processes::{CTL, NODE, Process, ctl, log, said, start};
-use crate::support::{Files, TIMING, concurrently, increment, increment_once, wait_for};
+use crate::support::{Files, PATIENCE, TIMING, concurrently, increment, increment_once, wait_for};
 
 const ALL: [u8; 3] = [1, 2, 3];
 const DISK: &str = "durability: disk, data_dir: \"data/{id}\", snapshot_after: \"1MiB\"";
@@ -64,6 +64,7 @@ fn fill(files: &Files, ids: &[u8]) {
             .all(|&id| !files.get(id, "/metrics").contains("disk_snapshots_total 0"))
             .then_some(())
     });
+    assert!(client.close(PATIENCE));
 }
 
 #[test]

@@ -55,7 +55,8 @@ fn follows_requests(mode: &str, threads: &str) {
         format!("mode: {mode}, threads: {threads}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}");
     let files = Files::new(3, &fields);
     let _nodes = files.start_all();
-    increment(&mut files.client(), b"n", 50);
+    let mut first = files.client();
+    increment(&mut first, b"n", 50);
     let mut client = seldom_repeating(&files);
     increment(&mut client, b"n", 10);
     let leader = files.leader(&[1, 2, 3]);
@@ -119,8 +120,11 @@ fn a_requests_way_is_followed_through_all_nodes() {
 fn it_is_shown_as_a_table_and_for_perfetto_and_who_is_silent_is_named() {
     let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}"));
     let mut nodes = files.start_all();
-    increment(&mut files.client(), b"n", 19);
-    increment(&mut seldom_repeating(&files), b"n", 1);
+    // Dropping a client would append the closing of its session.
+    let mut first = files.client();
+    increment(&mut first, b"n", 19);
+    let mut client = seldom_repeating(&files);
+    increment(&mut client, b"n", 1);
     let leader = files.leader(&[1, 2, 3]);
     let applied = files.equal_states(&[1, 2, 3]).to_string();
     let chrome = files.directory.join("chrome.json");
