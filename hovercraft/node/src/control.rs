@@ -101,7 +101,7 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         Waited::Broken => return broken(&handle),
     }
     if waited != Waited::CutShort {
-        crate::replay_check::record_last(&handle);
+        crate::replay_check::record_last(&handle, |pause| signals.wait(pause) == Some(Signal::End));
     }
     if let Some(ended) = cut_short(&node, signals, END_MAX) {
         // Dropping the node would wait for its threads. They exit with the process instead.

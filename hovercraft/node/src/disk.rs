@@ -201,6 +201,10 @@ fn replay_log<S: Service + Send + 'static>(
     }
     replay.resume(found).map_err(unusable)?;
     let recorded = Recorded::load(path, survey);
+    if recorded.is_none() && survey.standing.committed > survey.snapshot.unwrap_or_default().0.index
+    {
+        info!("no state was recorded for the entries of this log, so their replay is not checked");
+    }
     let committed = recorded.iter().map(|it| it.index).fold(survey.standing.committed, Ord::max);
     survey.replay(files, |one| {
         replay

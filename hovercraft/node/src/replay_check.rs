@@ -8,6 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 use std::{fs, thread};
 
 use hovercraft_storage::Survey;
@@ -134,8 +135,8 @@ pub(crate) fn record_compared(handle: &Handle, comparison: &Comparison) {
     }
 }
 
-/// Records the state of a node that is about to stop.
-pub(crate) fn record_last(handle: &Handle) {
+/// Records the state of a node that is about to stop. `is_hurried` waits for the given time, or for another signal.
+pub(crate) fn record_last(handle: &Handle, is_hurried: impl Fn(Duration) -> bool) {
     let is_trusted = handle.is_serving() && handle.boards().divergence.open().is_none();
     let Some(file) = file_of(handle).filter(|_| is_trusted) else { return };
     let write = || {
@@ -145,9 +146,11 @@ pub(crate) fn record_last(handle: &Handle) {
         thread::Builder::new()
             .name("hc-checksum".to_owned())
             .spawn(move || done.send(checksum(state)))?;
-        let checksum = result.recv_timeout(STOP_DELAY_MAX);
-        let checksum =
-            checksum.map_err(|_| io::Error::other("its checksum was not ready in time"))?;
+        let end = Instant::now() + STOP_DELAY_MAX;
+        while result.is_empty() && Instant::now() < end && !is_hurried(Duration::from_millis(1)) {}
+        let checksum = result
+            .try_recv()
+            .map_err(|_| io::Error::other("its checksum was not ready in time"))?;
         record(handle, &file, index.to_wire(), checksum)
     };
     if let Err(error) = write() {
