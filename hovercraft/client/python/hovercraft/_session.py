@@ -135,9 +135,22 @@ class _Session:
 _ALL: weakref.WeakSet[_Session] = weakref.WeakSet()
 
 
-@atexit.register
-def _close_all() -> None:
-    end = time.monotonic() + _EXIT_WAIT
-    for session in list(_ALL):
-        if time.monotonic() < end:
-            session.close_at_exit()
+class _ExitCloser:
+    """Closes all sessions after the last exit handler, because the program's own handlers may still use them.
+
+    `atexit` releases its handlers only when all have run, so the work is in the finalizer.
+    """
+
+    is_exiting = False
+
+    def __call__(self) -> None:
+        self.is_exiting = True
+
+    def __del__(self) -> None:
+        end = time.monotonic() + _EXIT_WAIT
+        for session in list(_ALL):
+            if self.is_exiting and time.monotonic() < end:
+                session.close_at_exit()
+
+
+atexit.register(_ExitCloser())

@@ -48,11 +48,19 @@ class Sessions(unittest.TestCase):
                     thread.join()
         self.assertEqual([warning.category for warning in caught], [ResourceWarning])
 
-    def test_a_normal_exit_closes_the_session(self) -> None:
-        # Exit handlers run in reverse order, so this one is the last.
-        script = "import atexit; atexit.register(lambda: print(client.ended(0)))\n"
-        script += f"import hovercraft; client = hovercraft.Client(**{OPTIONS})"
-        self.assertEqual(subprocess.check_output([sys.executable, "-c", script]), b"the client is closed\n")
+    def test_a_normal_exit_closes_the_session_after_all_exit_handlers(self) -> None:
+        # Exit handlers run in reverse order, so this one is the last. The module's variables are finalized later.
+        script = f"""
+import atexit
+atexit.register(lambda: print(client.ended(0), bool(client.write(b"add 1"))))
+import hovercraft, sys
+client = hovercraft.Client(**{OPTIONS})
+class Late:
+    def __del__(self, ended=client.ended, write=sys.stdout.write):
+        write(ended(0))
+sys.late = Late()
+"""
+        self.assertEqual(subprocess.check_output([sys.executable, "-c", script]), b"None True\nthe client is closed")
 
     def test_an_unknown_group_is_named(self) -> None:
         with self.assertRaisesRegex(hovercraft.ConnectError, 'no group is named "other": the configuration has main'):
