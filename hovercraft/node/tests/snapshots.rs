@@ -12,6 +12,7 @@ use std::time::Duration;
 use hovercraft_node::{Node, Plan};
 use kv::Kv;
 use serde_json::Value;
+use support::processes::{ctl, said};
 use support::{Files, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 /// Exit code, standard output and standard error.
@@ -142,6 +143,10 @@ fn hc11c_a_cluster_is_born_from_a_backup_that_all_its_first_members_have() {
     assert_eq!(increment_once(&mut client, b"counter"), 301);
     files.equal_states(&[1, 2, 3]);
     assert_eq!(files.status(leader).unwrap().sessions, 1, "those of the old cluster are gone");
+    wait_for("a note in health", || {
+        let (_, health, _) = said(&ctl(&files.config, &["health"]));
+        health.contains("was bootstrapped from a --restore file").then_some(())
+    });
 
     let late = leader % 3 + 1;
     drop(nodes.remove(usize::from(late) - 1));

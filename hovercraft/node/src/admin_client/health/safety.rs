@@ -1,4 +1,4 @@
-//! Findings that an operator needs before restarting a node or overwriting a backup: a lost majority, an empty
+//! Findings that an operator needs before restarting a node or overwriting a backup: a lost majority, a recent
 //! bootstrap, diverged states, or another cluster on the same address.
 
 use super::{Finding, Verdict, data, network, releases};
@@ -8,7 +8,7 @@ use crate::admin_client::names;
 use crate::admin_client::remedies::LOST_MAJORITY;
 use crate::report::Namesake;
 
-/// How long an empty bootstrap is reported, in seconds.
+/// How long a bootstrap is reported, in seconds.
 const BOOTSTRAP_NOTE_SECONDS: u64 = 24 * 3_600;
 
 /// Checks whose remedy is a restart. That is safe only while other nodes have the state.
@@ -123,19 +123,24 @@ pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, Stri
     ))
 }
 
-/// A recent empty bootstrap is noted, because the last good backup would be older than it.
+/// A recent bootstrap is noted, because it may follow an unnoticed restart of all nodes.
 pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let born = members.iter().filter_map(|member| member.noticed.as_ref()?.born.as_ref());
-    let empty = born.filter(|born| born.empty && born.seconds_ago < BOOTSTRAP_NOTE_SECONDS);
-    let newest = empty.min_by_key(|born| born.seconds_ago);
-    let note = newest.map(|born| {
-        format!(
-            "cluster {} was bootstrapped EMPTY {} ago. If it existed before, all its members have lost their data. \
-             Mount their volumes and restart them, or restore an earlier backup with --restore \
-             (docs/operations/recovery.md)",
-            born.cluster_id,
-            span(born.seconds_ago)
-        )
+    let recent = born.filter(|born| born.seconds_ago < BOOTSTRAP_NOTE_SECONDS);
+    let note = recent.min_by_key(|born| born.seconds_ago).map(|born| {
+        let (id, ago) = (&born.cluster_id, span(born.seconds_ago));
+        if born.empty {
+            format!(
+                "cluster {id} was bootstrapped EMPTY {ago} ago. If it existed before, all its members have lost their \
+                 data. Mount their volumes and restart them, or restore an earlier backup with --restore \
+                 (docs/operations/recovery.md)"
+            )
+        } else {
+            format!(
+                "cluster {id} was bootstrapped from a --restore file {ago} ago. If it existed before, it has lost the \
+                 writes that are not in that file"
+            )
+        }
     });
     let ours = note.into_iter().chain(releases::note(members)).chain(other_cluster(members));
     ours.chain(network::note_unicast(members)).collect()
