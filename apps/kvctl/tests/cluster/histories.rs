@@ -42,6 +42,35 @@ fn numbers_rise_across_restores_and_a_watch_cannot_continue_a_discarded_history(
     }
 }
 
+/// The procedure in kv.md.
+#[test]
+fn a_backup_of_the_empty_store_makes_each_empty_restart_reject_old_numbers() {
+    let mut site = Site::start(1);
+    drop(site.connect());
+    let admin = site.cluster.groups[0].members[0].admin;
+    let backup = hovercraft_node::ctl::post(admin, "/snapshot", &[], PATIENCE).unwrap();
+    fs::write(site.directory.join("empty"), backup).unwrap();
+    let numbers = |connection: &mut Connection| {
+        let lease = connection.lease(kv::Command::LeaseGrant { ttl_ms: 900_000 }).unwrap().id;
+        (lease, (0..20).map(|_| put(connection, "key", b"", lease)).max().unwrap())
+    };
+    let mut before = numbers(&mut site.connect());
+    for _ in 0..2 {
+        site.restart("--restore\nempty");
+        let mut connection = site.connect();
+        let (after, (lease, revision)) = (numbers(&mut connection), before);
+        assert!(after.0 > revision, "{before:?} {after:?}");
+        let renewed = connection.lease(kv::Command::LeaseKeepAlive { lease });
+        assert!(
+            matches!(renewed, Err(Error::Failed(kv::CommandFailure::LeaseNotFound))),
+            "{renewed:?}"
+        );
+        let mut watch = Watch::key(&mut connection, b"key", Some(revision)).unwrap();
+        assert!(matches!(watch.next(PATIENCE), Err(Error::Compacted { .. })));
+        before = after;
+    }
+}
+
 #[test]
 fn a_client_of_an_earlier_cluster_leaves_reused_lease_ids_alone() {
     // The short expiry makes renewals frequent.
