@@ -49,15 +49,15 @@ class Sessions(unittest.TestCase):
         self.assertEqual([warning.category for warning in caught], [ResourceWarning])
 
     def test_a_normal_exit_closes_the_session_after_all_exit_handlers(self) -> None:
-        # Exit handlers run in reverse order, so this one is the last. The module's variables are finalized later.
+        # Exit handlers run in reverse order, so this one is the last. The variables of `sys` are finalized later.
         script = f"""
 import atexit
-atexit.register(lambda: print(client.ended(0), bool(client.write(b"add 1"))))
-import hovercraft, sys
+atexit.register(lambda: print(client.ended(0), bool(client.write(b"add 1")), flush=True))
+import hovercraft, os, sys
 client = hovercraft.Client(**{OPTIONS})
 class Late:
-    def __del__(self, ended=client.ended, write=sys.stdout.write):
-        write(ended(0))
+    def __del__(self, session=client._session, write=os.write):
+        write(1, session.end.encode())
 sys.late = Late()
 """
         self.assertEqual(subprocess.check_output([sys.executable, "-c", script]), b"None True\nthe client is closed")

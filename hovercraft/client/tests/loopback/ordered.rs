@@ -60,7 +60,8 @@ fn a_cluster_that_is_not_upgraded_is_an_error_and_keeps_no_session() {
         "{error}"
     );
     // The server handles packets in order.
-    connect(&server).call(Kind::Write, &increment()).unwrap();
+    let mut client = connect(&server);
+    client.call(Kind::Write, &increment()).unwrap();
     assert_eq!(server.faults().closed.load(Relaxed), 1);
 }
 
