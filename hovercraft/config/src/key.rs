@@ -108,15 +108,15 @@ pub enum StepError {
         /// The node's current sending key.
         sends: KeyCheck,
     },
-    /// The node's current sending key is not in the file.
+    /// A key that the node still needs is not in the file.
     #[error(
-        "{sends}, this node's current sending key, is not in the file. Keep it as the second key until every node \
-         sends with {first}"
+        "{sends} is still in use, but is not in the file. Keep it as the second key until every node sends with \
+         {first}, and `hovercraft-ctl status` reports that it may be dropped"
     )]
     Dropped {
         /// The first key in the file.
         first: KeyCheck,
-        /// The node's current sending key.
+        /// The node's current sending key, or the key that encrypts the hash key.
         sends: KeyCheck,
     },
 }

@@ -3,13 +3,14 @@
 //! Invariants:
 //! - K1. The thread that handles the reload reads the file. The network thread receives the keys through its mailbox.
 //! - K2. A rejected file changes nothing. A file is rejected if it is unreadable, has no keys, or is not a valid next
-//!   step from the current keys ([`hovercraft_config::KeyFile::follows`]).
+//!   step from the current keys ([`hovercraft_config::KeyFile::follows`]). The key that encrypts the hash key must stay,
+//!   because a durable node cannot restart without it.
 
 use std::sync::PoisonError;
 
 use hovercraft::replica::KeysStatus;
 use hovercraft::wire::{ClusterKeys, KeyCheck};
-use hovercraft_config::ConfigError;
+use hovercraft_config::{ConfigError, Problem, StepError};
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -61,12 +62,34 @@ impl Handle {
             warn!("{warning}");
         }
         let keys = file.keys();
+        self.check_hash_key(now, &keys)?;
         self.ask_network(|answer| NetworkQuestion::Keys(keys.clone(), answer))?;
         let sends = KeyCheck::of(keys.first()).to_string();
         let accepts = keys.second().map(|key| KeyCheck::of(key).to_string());
         crate::admin_client::look_under(&keys);
         *in_force = Some(keys);
         Ok(KeysReloaded { sends, accepts })
+    }
+
+    /// K2.
+    fn check_hash_key(&self, now: &ClusterKeys, next: &ClusterKeys) -> Result<(), ReloadError> {
+        let Some(wraps) = self.view()?.status.keys.and_then(|it| it.wraps) else { return Ok(()) };
+        let has_it = |keys: &ClusterKeys| {
+            KeyCheck::of(keys.first()) == wraps || keys.second().map(KeyCheck::of) == Some(wraps)
+        };
+        if has_it(next) || !has_it(now) {
+            return Ok(());
+        }
+        let cluster = &self.plan().cluster;
+        let error = StepError::Dropped { first: KeyCheck::of(next.first()), sends: wraps };
+        let path = cluster.key_path().unwrap_or_default();
+        Err(ReloadError::File(ConfigError {
+            file: cluster.file.clone(),
+            position: None,
+            field: "key_file".to_owned(),
+            problem: Box::new(Problem::KeyStep { path, error }),
+            more: Vec::new(),
+        }))
     }
 
     /// The current keys, for verifying a MAC.

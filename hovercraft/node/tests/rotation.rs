@@ -118,6 +118,25 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
 }
 
 #[test]
+fn hc6b_the_old_key_stays_while_it_encrypts_the_hash_key() {
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
+    let _nodes = start(&files, &[1, 2, 3]);
+    increment_once(&mut files.client(), b"n");
+    files.equal_states(&[1, 2, 3]);
+    // The other nodes keep the old key first, so no leader encrypts the hash key anew.
+    let follower = (files.leader(&[1, 2, 3]) % 3 + 1).to_string();
+    let reload = |keys: &[u8], more: &[&str]| {
+        write_keys(&files, keys);
+        said(&ctl(&files.config, &[&["reload"], more].concat()))
+    };
+    assert_eq!(reload(&[OLD, NEW], &[]).0, Some(0));
+    assert_eq!(reload(&[NEW, OLD], &["--node", &follower]).0, Some(0));
+    let (code, _, err) = reload(&[NEW], &["--node", &follower]);
+    assert!(code == Some(1) && err.contains(&format!("{} is still in use", check(OLD))), "{err}");
+    assert_eq!(keys(&files, follower.parse().unwrap()).accepts, Some(check(OLD)));
+}
+
+#[test]
 fn hc13_a_key_file_that_cannot_be_taken_changes_nothing() {
     let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = start(&files, &[1, 2, 3]);

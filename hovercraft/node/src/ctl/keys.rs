@@ -125,7 +125,7 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
         (Some(sends), _) => {
             format!(
                 "all members send with {sends}. Keep the other key until the leader has re-encrypted the hash key, \
-                 which takes about a second"
+                 which takes three election timeouts"
             )
         }
         (None, _) => {
