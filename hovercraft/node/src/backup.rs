@@ -38,8 +38,14 @@ impl Output {
         Destination::hold(file).map(Self)
     }
 
-    /// Writes the backup atomically. Returns the text that `snapshot show` prints for it.
-    pub(crate) fn write(mut self, snapshot: &mut dyn Snapshot) -> Result<String, Failure> {
+    /// Writes the backup atomically. Returns the text that `snapshot show` prints for it. One with skipped entries
+    /// supersedes no other backup.
+    pub(crate) fn write(
+        mut self,
+        snapshot: &mut dyn Snapshot,
+        has_skips: bool,
+    ) -> Result<String, Failure> {
+        self.0.has_skips = has_skips;
         let part = self.0.part().to_owned();
         let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
         let (file, mut block) = (self.0.begin().map_err(here)?, vec![0; BLOCK_LEN]);
@@ -186,8 +192,10 @@ pub(crate) fn kept_text(Kept { file, head }: &Kept, new: &SnapshotHead) -> Strin
         )
     } else if new.panicked.is_some() && old.panicked.is_none() {
         "is from before the service panicked".to_owned()
-    } else {
+    } else if index > now {
         format!("is newer: it ends at index {index}, and the new one at {now}")
+    } else {
+        "may have the writes that were skipped".to_owned()
     };
     format!("KEPT: the existing snapshot {why}. It is {file} now")
 }

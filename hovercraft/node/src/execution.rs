@@ -5,11 +5,12 @@
 //! on.
 
 use core::ops::RangeInclusive;
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use r2p2::service::events::{Event, MachineInfo};
 use r2p2::service::{
@@ -39,6 +40,8 @@ pub(crate) struct Execution {
     /// The last entry of the log on disk while it is replayed, else zero.
     replay_end: AtomicU64,
     marker: OnceLock<Marker>,
+    /// The skipped entries that have reached the service, and whether each is a write.
+    skips: Mutex<BTreeMap<u64, bool>>,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,11 @@ impl Marker {
 }
 
 impl Execution {
+    /// Whether a skipped entry is a write. `None` if it has not reached the service.
+    pub(crate) fn is_skipped_write(&self, index: u64) -> Option<bool> {
+        self.skips.lock().unwrap_or_else(PoisonError::into_inner).get(&index).copied()
+    }
+
     /// The entry that is being executed.
     pub(crate) fn entry(&self) -> Option<u64> {
         Some(self.index.load(Relaxed)).filter(|&index| index > 0)
@@ -145,6 +153,9 @@ impl Watched {
     /// Only a state machine learns of a skip.
     #[cold]
     fn report_skip(&mut self, context: &Context, is_request: bool) {
+        let skips = &self.execution.skips;
+        *skips.lock().unwrap_or_else(PoisonError::into_inner).entry(context.index).or_default() |=
+            is_request;
         if self.service.machine_info().is_some() {
             self.execution.begin(context.index);
             self.service.handle_event(context, Event::Skipped { is_request });

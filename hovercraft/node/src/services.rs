@@ -235,7 +235,7 @@ fn recover(services: &Services, args: directories::Args) -> ExitCode {
         let make = || (known.make)(&plan.group, &data_dirs);
         let mut taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken).join("\n");
-        Ok(format!("{}{caveats}\n", output.write(&mut taken)?))
+        Ok(format!("{}{caveats}\n", output.write(&mut taken, recovery.has_skips())?))
     };
     match run() {
         Ok(report) => {

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - K1. After any failure, the path holds either its previous content or the complete new snapshot.
 //! - K2. A snapshot that the new one does not supersede is kept under an unused name that identifies it. This applies
-//!   to another cluster's state, a newer state, a state from before a panic, and an unreadable snapshot.
+//!   to another cluster's state, a newer state, a state from before a panic, and an unreadable snapshot. A new snapshot
+//!   with skipped entries supersedes none.
 //! - K3. A file that is not a snapshot is never changed.
 //! - K4. The next save reuses the temporary file of a killed save, so that partial files do not fill the disk.
 
@@ -34,6 +35,8 @@ pub(crate) struct Destination {
     /// The open temporary file, locked while this value exists.
     bytes: File,
     is_kept: bool,
+    /// The new snapshot lacks writes before its index.
+    pub(super) has_skips: bool,
 }
 
 /// A previous snapshot that was kept, with its new name.
@@ -53,7 +56,7 @@ impl Destination {
         part.push(".part-of-save");
         let part = file.with_file_name(part);
         let bytes = lock(&part)?;
-        Ok(Self { file, part, bytes, is_kept: false })
+        Ok(Self { file, part, bytes, is_kept: false, has_skips: false })
     }
 
     /// An unlinked temporary file for a backup to standard output. It leaves nothing behind, however the process ends.
@@ -62,7 +65,7 @@ impl Destination {
         let bytes = lock(&part)?;
         let removed = fs::remove_file(&part);
         removed.map_err(|error| (REFUSED, format!("{}: {error}", part.display())))?;
-        Ok(Self { file: PathBuf::from("-"), part, bytes, is_kept: true })
+        Ok(Self { file: PathBuf::from("-"), part, bytes, is_kept: true, has_skips: false })
     }
 
     /// Copies the complete backup to standard output.
@@ -97,7 +100,7 @@ impl Destination {
         self.bytes.sync_all().map_err(here)?;
         let kept = match identify(&self.file).map_err(|(_, why)| why)? {
             None => None,
-            Some(Front::Snapshot(old)) if supersedes(new, &old) => None,
+            Some(Front::Snapshot(old)) if !self.has_skips && supersedes(new, &old) => None,
             Some(Front::Snapshot(old)) => Some(Some(old)),
             Some(_) => Some(None),
         };

@@ -14,7 +14,7 @@ use stdio::eprintln;
 
 use super::completeness;
 use crate::disk::{OBSERVER_MODE, refuse_unconverted};
-use crate::execution::{self, AnyService, Watched};
+use crate::execution::{self, AnyService, Execution, Watched};
 use crate::plan::Plan;
 use crate::replay::{Replay, new_halves};
 use crate::replay_check::Recorded;
@@ -67,6 +67,7 @@ pub(crate) struct Recovery {
     args: Args,
     /// The most advanced one first.
     survivors: Vec<Survivor>,
+    execution: Arc<Execution>,
 }
 
 impl Survivor {
@@ -145,7 +146,10 @@ impl Recovery {
                     ));
                 }
                 Err(StorageError::Damaged(damage)) => {
-                    return Err(format!("{}: {damage}. Leave this directory out", path.display()));
+                    return Err(format!(
+                        "{}: {damage}. Leave this directory out, or restore a backup if it is the only one",
+                        path.display()
+                    ));
                 }
                 Err(error) => return Err(format!("{}: {error}", path.display())),
             }
@@ -171,11 +175,16 @@ impl Recovery {
                 other.path.display()
             ));
         }
-        Ok(Self { args, survivors })
+        Ok(Self { args, survivors, execution: Arc::default() })
     }
 
     fn chosen(&self) -> &Survivor {
         &self.survivors[0]
+    }
+
+    /// Whether the backup can lack writes before its index.
+    pub(crate) fn has_skips(&self) -> bool {
+        !self.args.skip.is_empty()
     }
 
     /// The directories that hold the cluster, the chosen one first.
@@ -215,8 +224,7 @@ impl Recovery {
         let Survivor { path, opened, .. } = self.chosen();
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
         let up_to = self.last_wanted()?;
-        let execution = Arc::default();
-        let make = || Watched::new(make(), &execution, &self.args.skip);
+        let make = || Watched::new(make(), &self.execution, &self.args.skip);
         let recorded = Recorded::load(path, &opened.survey);
         let recorded = recorded
             .filter(|it| self.args.skip.iter().all(|&skipped| skipped > it.index.to_wire()));
@@ -240,7 +248,14 @@ impl Recovery {
             replayed.map_err(|error| failed(&error))?;
             replay.snapshot()
         };
-        starting::watched(&execution, None, work).0
+        let taken = starting::watched(&self.execution, None, work).0?;
+        match self.args.skip.iter().find(|&&index| self.execution.is_skipped_write(index).is_none())
+        {
+            Some(index) => Err(format!(
+                "--skip {index}: this entry has no write. Check the index in the node's log"
+            )),
+            None => Ok(taken),
+        }
     }
 
     /// Checks `--up-to` and `--skip` against the log.
@@ -278,11 +293,14 @@ impl Recovery {
                 one.path.display()
             )
         }));
-        lines.extend(
-            self.args.skip.iter().map(|index| format!("SKIPPED the request at index {index}")),
-        );
+        lines.extend(self.args.skip.iter().map(|&index| match self.execution.is_skipped_write(index) {
+            Some(true) => format!("SKIPPED the request at index {index}"),
+            _ => format!("SKIPPED entry {index}, which has no write. Only a state machine's `on_skip` can act on it"),
+        }));
         lines.push(if end < last {
             format!("LEFT OUT the entries {} to {}", end.next().to_wire(), last.to_wire())
+        } else if self.has_skips() {
+            format!("apart from that, {}", completeness(taken.head(), &whole))
         } else {
             completeness(taken.head(), &whole)
         });

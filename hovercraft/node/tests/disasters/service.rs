@@ -160,6 +160,29 @@ fn one_node_whose_replay_hangs_gets_an_empty_directory() {
     site.assert_whole();
 }
 
+#[test]
+fn a_skip_keeps_the_complete_backup_and_needs_an_entry_that_reaches_the_service() {
+    let mut site = Site::new(1, true, "");
+    site.start(&[1]);
+    site.write(3);
+    let last = site.files.equal_states(&[1]).to_string();
+    site.stop(&[1]);
+    let directories = ("DIRS", "data/1");
+    site.run(Step::RecoverSurvivors, 1, &[directories]);
+    let file = site.files.directory.join("rescue.snapshot");
+    let complete = std::fs::read(&file).unwrap();
+
+    let (code, _, err) = site.attempt(Step::Skip, 1, &[directories, ("INDEX", "1")]);
+    assert!(code == Some(1) && err.contains("this entry has no write"), "{err}");
+    assert_eq!(std::fs::read(&file).unwrap(), complete);
+
+    let said = site.run(Step::Skip, 1, &[directories, ("INDEX", &last)]);
+    assert!(said.contains("apart from that, no acknowledged write is missing"), "{said}");
+    let kept = said.split_once("skipped. It is ").unwrap().1.split_once(" now").unwrap().0;
+    assert_eq!(std::fs::read(site.files.directory.join(kept)).unwrap(), complete);
+    assert_ne!(std::fs::read(&file).unwrap(), complete);
+}
+
 /// The last entry has another effect in the faulty program. `stop` must leave a record of the state.
 fn a_different_replay_stops(stop: impl Fn(&mut Site)) {
     let mut site = Site::new(1, true, "");
