@@ -65,15 +65,24 @@ impl<'a> Change<'a> {
     /// Returns the exit code.
     pub(super) fn run(mut self) -> u8 {
         let end = Instant::now() + self.patience;
+        let mut previous = None;
         let code = loop {
             let left = end.saturating_duration_since(Instant::now());
             let seen = survey(self.cli.group, self.cli.timeout.min(left.max(EVERY)));
+            // The last survey gets little time, so it can miss a leader that responds.
+            if let Some(earlier) = previous.take()
+                && seen.leader().is_none()
+                && Instant::now() >= end
+            {
+                break self.late(&earlier);
+            }
             if let Some(code) = self.advance(&seen) {
                 break code;
             }
             if left.is_zero() {
                 break self.late(&seen);
             }
+            previous = Some(seen);
             thread::sleep(EVERY);
         };
         if self.json {
