@@ -101,6 +101,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
         options,
         plan,
     });
+    observer.state().problem =
+        Some("it is loading its data directory".to_owned()).filter(|_| directory.is_some());
     let mut executor = Executor::new(Arc::clone(&observer), service, access);
     let _admin = Admin::serve(listener, ObserverRoutes::new(Arc::clone(&observer)))
         .map_err(|error| format!("cannot serve {address}: {error}"))?;
@@ -108,6 +110,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
     let shared = Arc::clone(&observer);
     let executing = spawn("hc-executor", move || {
         directory.map_or(Ok(()), |directory| executor.load(&directory, &*make))?;
+        shared.state().problem = None;
         let (receiver, inputs) = Receiver::new(Arc::clone(&shared), make);
         spawn("hc-receiver", move || receiver.run())?;
         spawn("hc-standby", move || sources::keep_standby(&shared))?;
