@@ -94,14 +94,17 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     info!("shutdown requested");
     let may_take = handle.plan().group.node.stop_wait + HAND_OVER_MAX + END_MAX;
     notify::ending(may_take + END_SPARE);
+    let end = Instant::now() + handle.plan().group.node.stop_wait;
     let waited = ending::wait(&node, signals, &mut watch);
     match waited {
         Waited::LetGo | Waited::CutShort => {}
         Waited::Enough => hand_over(&handle, signals),
         Waited::Broken => return broken(&handle),
     }
-    if waited != Waited::CutShort {
-        crate::replay_check::record_last(&handle, |pause| signals.wait(pause) == Some(Signal::End));
+    if waited == Waited::LetGo {
+        crate::replay_check::record_last(&handle, end, |pause| {
+            signals.wait(pause) == Some(Signal::End)
+        });
     }
     if let Some(ended) = cut_short(&node, signals, END_MAX) {
         // Dropping the node would wait for its threads. They exit with the process instead.

@@ -23,15 +23,14 @@ use crate::replay::Replay;
 
 const FILE: &str = "state-checksum";
 
-/// How long the checksum may delay a stop.
-const STOP_DELAY_MAX: Duration = Duration::from_secs(2);
-
 /// The state that the first execution had after a committed entry.
 #[derive(Debug)]
 pub(crate) struct Recorded {
     file: PathBuf,
     pub(crate) index: LogIndex,
     checksum: u64,
+    /// The number of entries after it.
+    unchecked: u64,
 }
 
 /// One line of hexadecimal numbers, which ends with their hash.
@@ -64,7 +63,8 @@ impl Recorded {
         let is_committed = index <= survey.standing.committed || last.term.to_wire() == term;
         let has_entry = is_committed && (covered.next()..=last.index).contains(&index);
         let is_own = survey.membership.as_ref()?.cluster_id == cluster_id;
-        (is_own && has_entry).then_some(Self { file, index, checksum })
+        let unchecked = last.index.to_wire().saturating_sub(index.to_wire());
+        (is_own && has_entry).then_some(Self { file, index, checksum, unchecked })
     }
 
     /// Compares the states, if `index` is the recorded entry. Call it after each entry of the replay.
@@ -82,7 +82,7 @@ impl Recorded {
         // A service's reader can only report a failure by unwinding.
         match state.and_then(|state| catch_unwind(AssertUnwindSafe(|| checksum(state))).ok()) {
             Some(found) if found == self.checksum => {
-                info!(%index, "the replay has reached the recorded state")
+                info!(%index, unchecked_entries = self.unchecked, "the replay has reached the recorded state")
             }
             Some(_) => {
                 return Err(format!(
@@ -135,8 +135,8 @@ pub(crate) fn record_compared(handle: &Handle, comparison: &Comparison) {
     }
 }
 
-/// Records the state of a node that is about to stop. `is_hurried` waits for the given time, or for another signal.
-pub(crate) fn record_last(handle: &Handle, is_hurried: impl Fn(Duration) -> bool) {
+/// Records the state of a node that must stop by `end`. `is_hurried` waits for the given time, or for another signal.
+pub(crate) fn record_last(handle: &Handle, end: Instant, is_hurried: impl Fn(Duration) -> bool) {
     let is_trusted = handle.is_serving() && handle.boards().divergence.open().is_none();
     let Some(file) = file_of(handle).filter(|_| is_trusted) else { return };
     let write = || {
@@ -146,15 +146,14 @@ pub(crate) fn record_last(handle: &Handle, is_hurried: impl Fn(Duration) -> bool
         thread::Builder::new()
             .name("hc-checksum".to_owned())
             .spawn(move || done.send(checksum(state)))?;
-        let end = Instant::now() + STOP_DELAY_MAX;
         while result.is_empty() && Instant::now() < end && !is_hurried(Duration::from_millis(1)) {}
         let checksum = result
             .try_recv()
-            .map_err(|_| io::Error::other("its checksum was not ready in time"))?;
+            .map_err(|_| io::Error::other("its checksum was not ready within `stop_wait`"))?;
         record(handle, &file, index.to_wire(), checksum)
     };
     if let Err(error) = write() {
-        info!(
+        warn!(
             "the final state was not recorded: {error}. The next replay is checked up to the last comparison"
         );
     }
