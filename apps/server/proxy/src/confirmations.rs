@@ -17,8 +17,6 @@ use hovercraft_config::Cluster;
 use server_service::host_reads::{ASKED_MAX, Stamp, confirms, question};
 use server_service::members::Members;
 
-use crate::events::watch;
-
 /// The interval at which answers are collected.
 const POLL: Duration = Duration::from_millis(1);
 
@@ -54,7 +52,6 @@ pub(crate) struct Confirmations {
     options: Options,
     /// How long a round may take.
     patience: Duration,
-    changes: Receiver<Option<Members>>,
     /// The thread of each member.
     members: Vec<Sender<Question>>,
     /// The last hash that a majority has confirmed.
@@ -93,24 +90,22 @@ impl Confirmations {
         cluster: &Cluster,
         options: &Options,
         patience: Duration,
+        members: &Members,
     ) -> io::Result<Self> {
-        let mut members = Members::new(cluster, options);
-        members.refresh(0);
         let mut confirmations = Self {
             cluster: cluster.clone(),
             options: *options,
             patience,
-            changes: watch(members.clone())?,
             members: Vec::new(),
             agreed: None,
             held: VecDeque::new(),
             round: None,
         };
-        confirmations.set_members(&members)?;
+        confirmations.set_members(members)?;
         Ok(confirmations)
     }
 
-    fn set_members(&mut self, members: &Members) -> io::Result<()> {
+    pub(crate) fn set_members(&mut self, members: &Members) -> io::Result<()> {
         (self.members, self.round) = (Vec::new(), None);
         for &admin in members.addresses() {
             let (cluster, options) = (self.cluster.clone(), self.options);
@@ -142,9 +137,6 @@ impl Confirmations {
         now: Instant,
         mut deliver: impl FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        if let Ok(Some(members)) = self.changes.try_recv() {
-            self.set_members(&members)?;
-        }
         if let Some(round) = &mut self.round {
             if !round.has_majority(self.members.len(), now, self.patience)? {
                 return Ok(());

@@ -1,7 +1,6 @@
 //! Receives the proxy's event stream: from any node, or from all members with `check: before`.
 
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -19,9 +18,6 @@ const BURST: usize = 64;
 /// A node's difference is logged at most this often.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// The interval at which the cluster is asked for its members.
-const MEMBERS_EVERY: Duration = Duration::from_secs(1);
-
 #[derive(Debug)]
 struct Source {
     listener: Listener,
@@ -37,22 +33,9 @@ struct Source {
 pub(crate) struct Events {
     sources: Vec<Source>,
     votes: Option<Votes>,
-    /// With `check: before`, the members after each change, and `None` in between.
-    changes: Option<Receiver<Option<Members>>>,
     cluster: Cluster,
     options: Options,
     stream: u64,
-}
-
-/// Asking for the members blocks, so a thread does it. The thread ends after the receiver is dropped.
-pub(crate) fn watch(mut members: Members) -> std::io::Result<Receiver<Option<Members>>> {
-    let (sender, changes) = mpsc::sync_channel(1);
-    thread::Builder::new().name("members".to_owned()).spawn(move || {
-        while sender.send(members.refresh(0).then(|| members.clone())).is_ok() {
-            thread::sleep(MEMBERS_EVERY);
-        }
-    })?;
-    Ok(changes)
 }
 
 impl Events {
@@ -62,22 +45,19 @@ impl Events {
         group: &Group,
         options: &Options,
         attached: &Attached,
+        members: &Members,
     ) -> anyhow::Result<Self> {
         let began = Instant::now();
         let mut events = Self {
             sources: Vec::new(),
             votes: None,
-            changes: None,
             cluster: cluster.clone(),
             options: *options,
             stream: attached.stream,
         };
         if attached.checks_before {
-            let mut members = Members::new(cluster, options);
-            members.refresh(0);
             events.votes = Some(Votes::new(0, group.limits.session_expiry));
-            events.listen_to(&members)?;
-            events.changes = Some(watch(members)?);
+            events.listen_to(members)?;
         } else {
             events.sources.push(events.source(None, &Sources::default())?);
         }
@@ -107,20 +87,12 @@ impl Events {
         Ok(Source { listener, node, due: Instant::now(), trouble: None, reported_at: None })
     }
 
-    fn listen_to(&mut self, members: &Members) -> anyhow::Result<()> {
+    /// For `check: before`. All descriptors are new afterwards.
+    pub(crate) fn listen_to(&mut self, members: &Members) -> anyhow::Result<()> {
         let source = |&admin| self.source(Some(members.name(admin)), &Sources::only(vec![admin]));
         self.sources = members.addresses().iter().map(source).collect::<Result<_, _>>()?;
         self.votes.iter_mut().for_each(|votes| votes.set_members(self.sources.len()));
         Ok(())
-    }
-
-    /// Returns whether the members changed. All descriptors are then new.
-    pub(crate) fn follow_members(&mut self) -> anyhow::Result<bool> {
-        let Some(members) = self.changes.as_ref().and_then(|it| it.try_recv().ok()?) else {
-            return Ok(false);
-        };
-        log!("the cluster's members are now {:?}", members.addresses());
-        self.listen_to(&members).map(|()| true)
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {

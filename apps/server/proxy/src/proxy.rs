@@ -4,6 +4,7 @@ use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use server_service::control::Control;
+use server_service::members::Members;
 use server_service::wire::{CONNECTION_NUMBERS, Record};
 
 use crate::clients::{Clients, reset};
@@ -29,6 +31,9 @@ const EVENTS: u64 = LISTENER + 2;
 
 /// The longest sleep, which bounds the delay of a signal.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// The interval at which the cluster is asked for its members.
+const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 
 /// The settings of a [`Proxy`]. See [`Arguments`](crate::arguments::Arguments).
 #[derive(Clone, Debug)]
@@ -122,6 +127,8 @@ struct Session {
     events: Events,
     /// `None` with `check: before`, whose votes include the stamps.
     confirmations: Option<Confirmations>,
+    /// The members after each change, and `None` in between.
+    changes: Receiver<Option<Members>>,
     clients: Clients,
     port: u16,
     /// Accepting a connection failed. It is retried in every iteration.
@@ -153,9 +160,12 @@ impl Session {
                 attached.ports.iter().find(|&&port| port == own).or(attached.ports.first());
             let port = settings.port.or(default.copied()).context("the server has no port")?;
             check_port(port, &attached.ports)?;
-            let confirm = || Confirmations::open(cluster, &options, group.limits.session_expiry);
+            let mut members = Members::new(cluster, &options);
+            members.refresh(0);
+            let patience = group.limits.session_expiry;
+            let confirm = || Confirmations::open(cluster, &options, patience, &members);
             let confirmations = (!attached.checks_before).then(confirm).transpose()?;
-            let events = Events::open(cluster, group, &options, &attached)?;
+            let events = Events::open(cluster, group, &options, &attached, &members)?;
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             epoll::add(
                 &epoll,
@@ -165,14 +175,15 @@ impl Session {
             )?;
             epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
             register(&epoll, &events)?;
-            anyhow::Ok((epoll, events, confirmations, port))
+            anyhow::Ok((epoll, events, confirmations, watch(members)?, port))
         };
         match prepare() {
-            Ok((epoll, events, confirmations, port)) => Ok(Self {
+            Ok((epoll, events, confirmations, changes, port)) => Ok(Self {
                 epoll,
                 link,
                 events,
                 confirmations,
+                changes,
                 clients: Clients::default(),
                 port,
                 is_crowded: false,
@@ -222,8 +233,14 @@ impl Session {
                 id => self.clients.notice(id, flags),
             }
         }
-        if self.events.follow_members()? {
-            register(&self.epoll, &self.events)?;
+        if let Ok(Some(members)) = self.changes.try_recv() {
+            log!("the cluster's members are now {:?}", members.addresses());
+            if let Some(confirmations) = &mut self.confirmations {
+                confirmations.set_members(&members)?;
+            } else {
+                self.events.listen_to(&members)?;
+                register(&self.epoll, &self.events)?;
+            }
         }
         if has_arrivals {
             self.accept(listener);
@@ -262,6 +279,17 @@ impl Session {
         }
         self.is_crowded = accepted.is_err();
     }
+}
+
+/// Asking for the members blocks, so a thread does it. The thread ends after the receiver is dropped.
+fn watch(mut members: Members) -> io::Result<Receiver<Option<Members>>> {
+    let (sender, changes) = mpsc::sync_channel(1);
+    thread::Builder::new().name("members".to_owned()).spawn(move || {
+        while sender.send(members.refresh(0).then(|| members.clone())).is_ok() {
+            thread::sleep(MEMBERS_EVERY);
+        }
+    })?;
+    Ok(changes)
 }
 
 fn check_port(port: u16, ports: &[u16]) -> anyhow::Result<()> {
