@@ -64,6 +64,13 @@ impl Shell {
         (1..=3).for_each(|id| self.nodes.start(id));
     }
 
+    pub(crate) fn suspend(&self, id: usize) -> Suspended {
+        let pid = self.nodes.control().status_of(self.nodes.admin(id)).unwrap().process_id;
+        let group = getpgid(Some(Pid::from_raw(pid.cast_signed()).unwrap())).unwrap();
+        kill_process_group(group, Signal::STOP).unwrap();
+        Suspended(group)
+    }
+
     /// The files in which a node has copies of host files.
     fn recordings(&self, id: impl Display) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.nodes.directory.join(format!("d{id}/server")));
@@ -154,7 +161,7 @@ fn the_files_of_a_restart_survive_a_power_failure() {
 }
 
 /// Suspends the server of a node until it is dropped. The node still stores and acknowledges entries.
-struct Suspended(Pid);
+pub(crate) struct Suspended(Pid);
 
 impl Drop for Suspended {
     fn drop(&mut self) {
@@ -167,13 +174,8 @@ fn load_on_leader(shell: &Shell, name: &str, meanwhile: impl FnOnce()) -> TcpStr
     let (mut client, leader) = (connect(shell.address), shell.nodes.leader());
     assert_eq!(ask(&client, "echo ready\n", 1), "ready");
     shell.run(":");
-    let suspend = |id| {
-        let pid = shell.nodes.control().status_of(shell.nodes.admin(id)).unwrap().process_id;
-        let group = getpgid(Some(Pid::from_raw(pid.cast_signed()).unwrap())).unwrap();
-        kill_process_group(group, Signal::STOP).unwrap();
-        Suspended(group)
-    };
-    let _followers: Vec<_> = (1..=3).filter(|&id| id != leader).map(suspend).collect();
+    let _followers: Vec<_> =
+        (1..=3).filter(|&id| id != leader).map(|id| shell.suspend(id)).collect();
     let waits = || shell.nodes.log("proxy").matches("only 1 of 3 members have confirmed").count();
     let (before, load) = (waits(), format!("read x <$H/{name}; echo $x >seen; echo loaded\n"));
     client.write_all(load.as_bytes()).unwrap();

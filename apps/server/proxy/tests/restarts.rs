@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
+use hovercraft_client::Options;
+use server_service::control::Control;
 use server_service::wire::RestartOptions;
 
 use crate::host_files::Shell;
@@ -69,4 +71,16 @@ fn a_second_restart_replaces_the_first_without_repeating_its_signal() {
     assert_eq!(first.join().unwrap(), warnings);
     assert_eq!(shell.run("cat file"), "kept");
     assert_eq!((signals(), shell.nodes.control().status().unwrap().starts), (1, 2));
+}
+
+#[test]
+fn a_restart_without_an_answer_says_that_it_may_still_happen() {
+    let shell = Shell::new([":"; 2], "");
+    let options = Options { request_timeout: Duration::from_secs(5), ..Options::default() };
+    let mut control = Control::new(&shell.nodes.cluster, &options).unwrap();
+    let servers = [1, 2, 3].map(|id| shell.suspend(id));
+    let error = control.restart(Duration::ZERO).unwrap_err().to_string();
+    drop(servers);
+    wait_for("restart", || control.status().ok().filter(|it| it.starts == 2));
+    assert!(error.contains("may still take effect"), "{error}");
 }

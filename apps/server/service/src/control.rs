@@ -39,6 +39,9 @@ const MAY_OVERWRITE: &str = "the server was not restarted, because its settings 
 const MAY_CONTINUE: &str = "The restart has begun, and continues without this command. Check it with `hovercraft-ctl \
                             server status` before you repeat it";
 
+const MAY_BEGIN: &str = "The request may still take effect. Check it with `hovercraft-ctl server status` before you \
+                         repeat it";
+
 const WAS_KILLED: &str = "the old server did not exit within the grace period and was killed, so it may have lost data \
                           as in a crash. Next time, raise `--grace`, or choose its stop signal with `--signal`";
 
@@ -248,7 +251,10 @@ impl Control {
                 self.client.insert(Client::connect(&self.cluster, &self.options).map_err(failed)?)
             }
         };
-        client.call(kind, request).map_err(failed)
+        client.call(kind, request).map_err(|error| {
+            let is_unknown = kind == Kind::Write && error.may_have_been_executed();
+            if is_unknown { failed(format!("{error}. {MAY_BEGIN}")) } else { failed(error) }
+        })
     }
 
     fn indexed_status(&mut self) -> Result<(u64, Status), ControlError> {
