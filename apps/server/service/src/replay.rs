@@ -89,7 +89,8 @@ impl ReplayCheck {
             if old != mark && !is_in_snapshot {
                 return Err(format!(
                     "the replay of the log differs from its first execution, at or before entry {}. The server is not \
-                     deterministic, or a host file has changed of which this node has no copy. \
+                     deterministic, a host file has changed of which this node has no copy, or this node stopped \
+                     before its last repair was on disk. \
                      {REJOIN}. To accept the different state, which may lack committed writes, delete {}",
                     old.position.0,
                     path.display()
