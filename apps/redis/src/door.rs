@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hovercraft_client::Options;
-use hovercraft_config::Cluster;
+use hovercraft_config::{Cluster, Durability};
 use redis_machine::rules;
+use redis_machine::users::DENIED;
 use redis_machine::wire::Ask;
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
@@ -146,6 +147,8 @@ impl Door {
         let (epoll, now) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Instant::now());
         let (link, commands) = Link::open(cluster, &settings)?;
         epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
+        let group = cluster.group(settings.options.group);
+        let is_durable = group.is_some_and(|group| group.durability == Durability::Disk);
         let mut proxy = Self {
             house: House {
                 commands,
@@ -155,7 +158,7 @@ impl Door {
                 memory: Default::default(),
                 has_old_node: link.rules.is_none(),
                 rules: link.rules.unwrap_or(1),
-                users: Users::new(&options.users),
+                users: Users::new(&options.users, is_durable),
                 sentinel: Sentinel::open(&listener, &options.sentinel, link.client.servers())?,
             },
             listener,
@@ -274,7 +277,7 @@ impl Door {
             let Ok(one) = Connection::new(self.ids, socket) else { return };
             let mut one = welcome(one, sentinel);
             if refuses {
-                one.conversation.deny_access(users::DENIED);
+                one.conversation.deny_access(DENIED);
             }
             self.connections.insert(self.ids, one);
             self.stirred.push(self.ids);

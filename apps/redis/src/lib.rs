@@ -11,7 +11,7 @@
 //! - D3. If a client's commands have an unknown outcome, or its watches or subscriptions are lost, the proxy sends an
 //!   error and closes the connection.
 //! - D4. If a restart or a restore removes the login of the user `default`, or all its restrictions, the proxy refuses
-//!   all clients.
+//!   all clients. With version 2 of the service it tells the cluster, and all other proxies refuse them too.
 #![forbid(unsafe_code)]
 
 pub mod arguments;

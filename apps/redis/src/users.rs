@@ -37,6 +37,8 @@ pub(crate) struct Users {
     pub(crate) requires_login: bool,
     /// Increases whenever any user may have changed.
     pub(crate) changes: u64,
+    /// The group has `durability: disk`.
+    pub(crate) are_on_disk: bool,
     pub(crate) file: Option<PathBuf>,
     /// The last step that loaded the file since the proxy registered, and the last result.
     pub(crate) load_step: Vec<Vec<u8>>,
@@ -47,8 +49,8 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    pub(crate) fn new(options: &UserOptions) -> Self {
-        Self { file: options.acl_file.clone(), ..Self::default() }
+    pub(crate) fn new(options: &UserOptions, are_on_disk: bool) -> Self {
+        Self { are_on_disk, file: options.acl_file.clone(), ..Self::default() }
     }
 }
 

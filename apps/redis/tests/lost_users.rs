@@ -3,12 +3,16 @@
 use std::net::{TcpListener, TcpStream};
 use std::{env, fs, process, thread};
 
+use hovercraft_client::test_server::TestServer;
 use hovercraft_redis::Settings;
 use hovercraft_redis::arguments::ProxyOptions;
 use hovercraft_redis::listener::Listeners;
-use r2p2::service::Service;
+use r2p2::service::{Service, state_hash};
+use redis_machine::wire::INTERNAL;
+use redis_service::Redis;
 
-use crate::support::{Client, Running, SharedRedis, eventually, metric};
+use crate::replicas::{Log, apply};
+use crate::support::{Client, Running, SharedRedis, encoded, eventually, metric};
 
 const NO_LOGIN: &str = "-NOAUTH Authentication required.";
 const DENIED: &str = "-DENIED the cluster has lost its access rules";
@@ -151,4 +155,78 @@ fn the_sentinel_port_does_not_name_a_proxy_that_refuses_clients() {
     assert_eq!(Running::before(&server).client().ask("config set requirepass secret"), "+OK");
     sentinel.until("info", "status=ok");
     eventually(|| (refusing() == 0).then_some(()));
+}
+
+/// Starts a proxy whose ACL file gives the user `default` these rules.
+fn with_file(server: &TestServer, rules: &str, replaces: bool) -> Running {
+    let file = env::temp_dir().join(format!("hovercraft-{}.acl", rand::random::<u64>()));
+    fs::write(&file, format!("user default ~* +@all {rules}\n")).unwrap();
+    let mut options = ProxyOptions::default();
+    (options.users.acl_file, options.users.replace_users) = (Some(file.clone()), replaces);
+    let proxy = Running::try_with(server, Settings::default(), &options);
+    fs::remove_file(file).unwrap();
+    proxy.unwrap()
+}
+
+#[test]
+fn u4_a_proxy_that_starts_after_the_loss_refuses_clients_too() {
+    testing::needs!("redis-server");
+    for (rules, error, replaces) in
+        [("on >secret", NO_LOGIN, false), ("on nopass -set", "-NOPERM", true)]
+    {
+        let (redis, server) = SharedRedis::serve();
+        redis.lock().upgrade_to(2);
+        let witness = Running::before(&server);
+        change(&mut witness.client(), &format!("acl setuser default {rules}"));
+        redis.restart_with(2);
+        stays_closed(&witness, DENIED);
+        drop(witness);
+        let late = Running::before(&server);
+        stays_closed(&late, DENIED);
+        // It has learned what is missing, and tells the next empty cluster.
+        redis.restart_with(2);
+        eventually(|| (metric(&redis.lock(), "redis_refusing_proxies") == 1).then_some(()));
+        let later = Running::before(&server);
+        stays_closed(&later, DENIED);
+        stays_closed(&with_file(&server, rules, replaces), error);
+        for proxy in [&late, &later] {
+            stays_closed(proxy, error);
+        }
+    }
+}
+
+#[test]
+fn u4_only_replace_users_accepts_an_unprotected_default_user() {
+    testing::needs!("redis-server");
+    let (redis, server) = SharedRedis::serve();
+    redis.lock().upgrade_to(2);
+    let witness = Running::before(&server);
+    change(&mut witness.client(), "config set requirepass secret");
+    redis.restart_with(2);
+    stays_closed(&witness, DENIED);
+    drop(witness);
+    stays_closed(&with_file(&server, "on nopass", false), DENIED);
+    drop(with_file(&server, "on nopass", true));
+    assert_eq!(Running::before(&server).client().ask("set k v"), "+OK");
+}
+
+#[test]
+fn u4_the_nodes_deny_the_clients_of_an_uninformed_proxy_also_after_a_snapshot() {
+    testing::needs!("redis-server");
+    let (mut log, [mut redis, mut restored]) = Log::upgraded();
+    let step = [&[INTERNAL][..], &encoded("users-expect 2")].concat();
+    let expect = |log: &mut Log, redis: &mut Redis| {
+        let entry = log.entry(2, &step, false);
+        log.read(2, &apply(redis, &entry, false))
+    };
+    assert_eq!(expect(&mut log, &mut redis), "-ERR unknown internal command");
+    assert_eq!(log.write(&mut redis, 1, "set k v"), "+OK");
+    redis.upgrade_to(2);
+    assert!(expect(&mut log, &mut redis).starts_with(":2"));
+    restored.restore(&mut *redis.snapshot()).unwrap();
+    assert_eq!(state_hash(&restored), state_hash(&redis));
+    for (command, is_read) in [("get k", true), ("acl setuser default >mine", false)] {
+        let reply = log.say(&mut restored, 1, command, is_read);
+        assert!(reply.starts_with(DENIED), "{reply}");
+    }
 }

@@ -45,8 +45,13 @@ impl SharedRedis {
 
     /// Loses all state, as a restart of all nodes in memory mode does.
     pub(crate) fn restart(&self) {
+        self.restart_with(1);
+    }
+
+    /// Like [`Self::restart`], with this version of the service.
+    pub(crate) fn restart_with(&self, version: u16) {
         let mut empty = Redis::start().unwrap();
-        empty.upgrade();
+        empty.upgrade_to(version);
         *self.lock() = empty;
     }
 }

@@ -290,6 +290,7 @@ fn a_restart_of_all_nodes_keeps_the_files_settings_and_health_reports_a_lost_pas
     };
     let proxy = Door::start(&program(DOOR), &config).unwrap();
     let mut client = Client::to(proxy.address).unwrap();
+    ask(&mut Client::to(proxy.address).unwrap(), "auth worker job");
     ask(&mut client, "config set maxmemory 2gb requirepass secret");
     ask(&mut client, "client list");
     lab.act(&Action::Kill { node: Target::All }).unwrap();
@@ -301,12 +302,18 @@ fn a_restart_of_all_nodes_keeps_the_files_settings_and_health_reports_a_lost_pas
     let said = health("DENIED at 1 of", true);
     assert!(!said.contains("version 1"), "{said}");
     let other = Door::start(&program(DOOR), &config).unwrap();
-    let mut client = Client::to(other.address).unwrap();
-    assert_eq!(client.ask(&["config", "get", "maxmemory"]).unwrap().at(1).bytes(), b"1073741824");
-    ask(&mut client, "config set requirepass secret");
-    ask(&mut client, "auth worker job");
+    health("DENIED at 2 of", true);
+    let users = lab.view.path.join("users.acl");
+    fs::write(&users, "user default on >secret +@all").unwrap();
+    let mut replace = Command::new(program(DOOR));
+    replace.arg("--config").arg(&config).arg("--acl-file").arg(&users);
+    let replace =
+        Process(replace.args(["--replace-users", "--listen", "127.0.0.1:0"]).spawn().unwrap());
     health("DENIED", false);
-    drop((proxy, other));
+    let mut client = Client::to(other.address).unwrap();
+    ask(&mut client, "auth secret");
+    assert_eq!(client.ask(&["config", "get", "maxmemory"]).unwrap().at(1).bytes(), b"1073741824");
+    drop((proxy, other, replace));
     lab.down().unwrap();
     fs::remove_file(conf).and_then(|()| fs::remove_file(rdb)).unwrap();
 }

@@ -8,6 +8,7 @@
 //! - Rules 3 come with version 1 of the service, which the cluster enters only if all members support it. They add
 //!   timers, wake-up events, the proxy's internal steps, and all features that need more replicated state.
 //! - Rules 4 come with version 2. They count more kinds of memory toward `maxmemory`, and add logged measurements.
+//!   They also record that the user `default` has lost its protection.
 
 use std::cell::Cell;
 

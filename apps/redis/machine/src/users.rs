@@ -37,6 +37,16 @@ pub const IN_USE: u8 = 1;
 /// Users are in use, and `default` has a password or is off.
 pub const LOGIN_REQUIRED: u8 = 2;
 
+/// `users-expect LEVEL` states the protection that the user `default` had before the proxy lost its registration.
+///
+/// The level is 0 for none, 1 for restricted permissions, and 2 for a login. If `default` now has less, the cluster
+/// denies all clients until it has that level again, or until [`LOAD`] replaces the users in any case. The reply is
+/// the level that the cluster waits for, or 0. Before rules 4, the reply is an error.
+pub const EXPECT: &str = "users-expect";
+
+/// The error for all clients while the user `default` has lost its protection.
+pub const DENIED: &str = "DENIED the cluster has lost its access rules, so the proxy refuses all clients. See the proxy's log";
+
 /// `users-load MODE LINE...` replaces all users. A line is empty, or has a name and rules between spaces. The mode is
 /// [`IF_UNUSED`] or empty. The reply is `OK`, null if the mode prevented the change, or an error.
 pub const LOAD: &str = "users-load";

@@ -13,6 +13,7 @@ use super::questions::{ANSWER, QUESTION};
 use super::{BEAT, Door, EVENTS, enqueue};
 use crate::control::Received;
 use crate::input::trim;
+use crate::users::admission::Protection;
 
 const RULES: &str = "rules";
 
@@ -90,6 +91,7 @@ impl Door {
             _ if matches!(reply, Value::Line(INTERNAL, _)) => self.is_downgraded = true,
             users::USERS => self.on_users_state(reply),
             users::MAY => self.house.users.is_default_unrestricted = reply.bytes() == b"1",
+            users::EXPECT => self.house.users.admission.lost = Protection::of_level(reply.bytes()),
             users::LOAD => self.on_file_loaded(reply),
             // Only a cluster with users denies the command, and users need rules 3.
             RULES if [&b"NOAUTH"[..], b"NOPERM"].iter().any(|it| reply.bytes().starts_with(it)) => {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use redis_machine::resp::{Value, integer};
 use redis_machine::rules;
-use redis_machine::users::{self as steps, IF_UNUSED, LOAD};
+use redis_machine::users::{self as steps, DENIED, IF_UNUSED, LOAD};
 use stdio::eprintln;
 
 use super::Door;
@@ -14,14 +14,12 @@ use crate::conversation::Conversation;
 use crate::users::admission::{Protection, State, requires_login};
 use crate::users::{UserOptions, read_file};
 
-/// The error for the clients of a proxy in [`State::Refusing`].
-pub(super) const DENIED: &str = "DENIED the cluster has lost its access rules, so the proxy refuses all clients. See the proxy's log";
-
 impl Door {
-    /// Whether the cluster's `default` user had a password or was off when the proxy connected.
+    /// Whether the cluster's `default` user had a password or was off when the proxy connected, or the proxy refuses
+    /// all clients.
     #[must_use]
     pub fn cluster_requires_login(&self) -> bool {
-        self.house.users.requires_login
+        self.house.users.requires_login || self.refuses_clients()
     }
 
     /// Loads the ACL file, and learns whether users are in use. No client must be accepted before that.
@@ -80,6 +78,8 @@ impl Door {
     fn query_users(&mut self) {
         // An unknown command is never denied, so it adds nothing to `ACL LOG`.
         self.control.send(steps::MAY, &[steps::MAY, "0", ""], true);
+        let level = self.house.users.admission.demand().level();
+        self.control.send(steps::EXPECT, &[steps::EXPECT, level], true);
         self.control.send(steps::USERS, &[steps::USERS], true);
     }
 
@@ -117,7 +117,7 @@ impl Door {
     /// The reply to [`steps::USERS`].
     pub(super) fn on_users_state(&mut self, reply: &Value) {
         let (users, state) = (&mut self.house.users, integer(reply.bytes()));
-        let was_in_use = users.are_in_use;
+        let (was_in_use, required_login) = (users.are_in_use, users.requires_login);
         users.are_in_use = state != Some(steps::UNUSED.into());
         users.requires_login = state == Some(steps::LOGIN_REQUIRED.into());
         (users.registered_as, users.changes) = (Some(self.link.head.door), users.changes + 1);
@@ -126,6 +126,15 @@ impl Door {
             (false, false) => Protection::Rules,
             (false, true) => Protection::None,
         };
+        let is_kept = users.are_on_disk || users.admission.file_requires_login;
+        if users.requires_login && !required_login && !is_kept && self.house.password.is_none() {
+            eprintln!(
+                "hovercraft-redis: warning: the cluster requires a login, but keeps its users only in memory. If all \
+                 nodes and proxies restart, this proxy admits everybody, unless the nodes start with a --settings-rdb \
+                 file that has the users. Give every proxy an --acl-file that protects the user default, or use \
+                 `durability: disk`"
+            );
+        }
         // The proxy has missed the first change, and has admitted clients without a login since then.
         if users.requires_login && !was_in_use {
             self.close_clients(|client| client.sentinel.is_none());
@@ -143,11 +152,11 @@ impl Door {
         match (was_refusing, self.refuses_clients()) {
             (false, true) => {
                 eprintln!(
-                    "hovercraft-redis: refusing all clients, because the user default is less protected than before \
-                     the cluster became unreachable, or than --acl-file requires. A restart in memory mode or a \
-                     restore can cause this. Write an ACL file that protects the user default, start another proxy \
-                     with --acl-file FILE --replace-users --listen 127.0.0.1:0, and stop it once it listens. A restart \
-                     of this proxy without --acl-file would instead admit clients as the unprotected user default"
+                    "hovercraft-redis: refusing all clients, because the user default is less protected than a proxy \
+                     last saw it, or than --acl-file requires. A restart in memory mode or a restore can cause this. \
+                     Write an ACL file that protects the user default, start another proxy with --acl-file FILE \
+                     --replace-users --listen 127.0.0.1:0, and stop it once it listens. To accept an unprotected \
+                     user default, stop all proxies first, and give that user `on nopass` in every ACL file"
                 );
                 for (id, one) in &mut self.connections {
                     one.conversation.deny_access(DENIED);

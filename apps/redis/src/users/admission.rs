@@ -15,6 +15,23 @@ pub(crate) enum Protection {
     Login,
 }
 
+impl Protection {
+    /// Its level in [`redis_machine::users::EXPECT`].
+    pub(crate) fn level(self) -> &'static str {
+        match self {
+            Self::None => "0",
+            Self::Rules => "1",
+            Self::Login => "2",
+        }
+    }
+
+    /// The error of a cluster with version 1 of the service counts as level 0.
+    pub(crate) fn of_level(level: &[u8]) -> Self {
+        let is_it = |it: &Self| it.level().as_bytes() == level;
+        [Self::Rules, Self::Login].into_iter().find(is_it).unwrap_or_default()
+    }
+}
+
 /// Whether the lines of an ACL file, with hashed passwords, leave the user `default` off or without `nopass`.
 pub(crate) fn requires_login(lines: &[Vec<u8>]) -> bool {
     lines.iter().any(|line| {
@@ -49,6 +66,10 @@ pub(crate) enum State {
 pub(crate) struct Admission {
     state: State,
     expected: Protection,
+    /// Like `expected`, but only what the cluster has reported. An assumption must not close other proxies.
+    reported: Protection,
+    /// What the cluster knows that it has lost. It precedes each report.
+    pub(crate) lost: Protection,
     /// As of the last time that the ACL file could be read.
     pub(crate) file_requires_login: bool,
 }
@@ -56,6 +77,11 @@ pub(crate) struct Admission {
 impl Admission {
     pub(crate) fn state(&self) -> State {
         self.state
+    }
+
+    /// The protection that the cluster must have, or else deny the clients of all proxies.
+    pub(crate) fn demand(&self) -> Protection {
+        if self.state == State::Serving { Protection::None } else { self.reported }
     }
 
     pub(crate) fn on_disconnect(&mut self) {
@@ -73,8 +99,13 @@ impl Admission {
 
     pub(crate) fn on_report(&mut self, protection: Protection) {
         let needed = if self.file_requires_login { Protection::Login } else { self.expected };
-        if self.state == State::Serving || protection >= needed {
-            (self.state, self.expected) = (State::Serving, protection);
+        if self.lost > protection {
+            if self.state == State::Serving || self.lost > self.expected {
+                self.expected = self.lost;
+            }
+            (self.state, self.reported) = (State::Refusing, self.lost);
+        } else if self.state == State::Serving || protection >= needed {
+            (self.state, self.expected, self.reported) = (State::Serving, protection, protection);
         } else {
             self.state = State::Refusing;
         }
@@ -95,6 +126,7 @@ mod tests {
             (Protection::Login, State::Serving),
         ] {
             admission.on_disconnect();
+            assert_eq!(admission.demand(), Protection::None);
             admission.on_report(protection);
             assert_eq!(admission.state(), state);
         }

@@ -174,3 +174,15 @@ fn a_prepared_rdb_file_is_refused_if_its_limit_would_evict_keys() {
         assert!(String::from_utf8_lossy(&reply).contains(":7000\r\n"), "{line}");
     }
 }
+
+#[test]
+fn a_proxy_warns_about_a_password_that_no_file_keeps() {
+    testing::needs!("redis-server");
+    let target = Target::start();
+    target.files.write("users.acl", "user default on >secret");
+    for (options, warns) in [(" --acl-file users.acl", false), ("", true)] {
+        let mut proxy = target.files.spawn(&format!("--listen 127.0.0.1:0{options}"));
+        proxy.prints("listening at");
+        assert_eq!(proxy.output().contains("keeps its users only in memory"), warns);
+    }
+}

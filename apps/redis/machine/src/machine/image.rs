@@ -71,6 +71,7 @@ impl Machine {
         if rules::at_least(4) {
             let saved = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
             LEDGER.with_borrow_mut(|ledger| (ledger.measurement, ledger.has_old_limit) = saved);
+            self.extended.users.lost.0 = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
         }
         self.count_scripts();
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
@@ -131,6 +132,7 @@ impl Machine {
         }
         if rules::at_least(4) {
             LEDGER.with_borrow(|ledger| (ledger.measurement, ledger.has_old_limit).put(out));
+            self.extended.users.lost.0.put(out);
         }
     }
 

@@ -7,13 +7,15 @@
 //! - U1. A command is checked against the rules at its own position in the log.
 //! - U2. A denial is added to `ACL LOG`, so a read that is denied is sent again as a write (M2).
 //! - U3. Until the first change to a user, no command is checked.
+//! - U4. Once a proxy has reported that `default` has lost its protection, the clients of all proxies are denied. This
+//!   overrides U3, and outlasts that proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Machine;
 use crate::acl::{self, Denial, OBJECT_MAX, Profile, Reason};
 use crate::channels::CHANNELS;
-use crate::codec::coded;
+use crate::codec::{Local, coded};
 use crate::commands::Command;
 use crate::hooks::{self, Caller};
 use crate::resp::{self, Value, integer};
@@ -56,10 +58,22 @@ pub(super) struct Users {
     log: Log,
     /// `acl-pubsub-default` is `allchannels`.
     grants_channels: bool,
+    /// The level of [`steps::EXPECT`] that `default` lacks, or 0 (U4). Snapshots have it after the rest of the state,
+    /// with rules 4.
+    pub(super) lost: Local<u64>,
 }
-coded!(Users: all, last_id, listeners, proxies, log, grants_channels);
+coded!(Users: all, last_id, listeners, proxies, log, grants_channels, lost);
 
 impl Users {
+    /// The level of [`steps::EXPECT`] that `default` has.
+    fn protection(&self) -> u64 {
+        match self.all.get(DEFAULT.as_bytes()) {
+            Some(user) if !user.profile.accepts(b"") => 2,
+            Some(user) if !user.profile.is_unrestricted() => 1,
+            _ => 0,
+        }
+    }
+
     /// Appends the commands that give a new cluster these users and their settings.
     pub(super) fn put_setup(&self, out: &mut Bytes) {
         for (name, user) in &self.all {
@@ -86,6 +100,8 @@ enum Access {
     Deleted,
     /// `default` needs a login, and the proxy is too old for that or has missed the first change.
     NotLoggedIn,
+    /// U4.
+    Denied,
 }
 
 /// The user of the current job.
@@ -157,6 +173,10 @@ impl Machine {
             None if all.is_empty() && login.id == 0 => Access::Unrestricted,
             None => Access::Deleted,
         };
+        let is_denied = self.extended.users.lost.0 > 0 && self.turn.client.1 != PROXY_ITSELF;
+        if is_denied && login.access != Access::Deleted {
+            login.access = Access::Denied;
+        }
     }
 
     fn disconnect(&mut self, client: Client) {
@@ -202,6 +222,7 @@ impl Machine {
             Access::Restricted => acl::denial(server, &self.login.name, command, words),
             Access::Deleted => return Ok(Some(DELETED.to_owned())),
             Access::NotLoggedIn => return Ok(Some(OLD_PROXY.to_owned())),
+            Access::Denied => return Ok(Some(steps::DENIED.to_owned())),
         };
         let Some(denial) = denial else { return Ok(None) };
         let error = denial.error();
@@ -322,6 +343,7 @@ impl Machine {
     pub(super) fn is_users_step(first: &[u8]) -> bool {
         use steps::{LOAD, LOGIN, MAY, QUEUE, SAVE, USERS};
         [LOAD, LOGIN, MAY, QUEUE, SAVE, USERS].map(str::as_bytes).contains(&first)
+            || (first == steps::EXPECT.as_bytes() && rules::at_least(4))
     }
 
     /// Executes one of the steps of [`crate::users`].
@@ -349,12 +371,17 @@ impl Machine {
                 let error = self.check_front(server, &[b"acl", b"save"], false)?;
                 error.unwrap_or_else(|| self.list_users())
             }
-            (steps::USERS | steps::LOAD, _) if self.is_read => return Err(Said::AsWrite),
+            (steps::USERS | steps::EXPECT | steps::LOAD, _) if self.is_read => {
+                return Err(Said::AsWrite);
+            }
+            (steps::EXPECT, [[digit @ b'0'..=b'2']]) => self.expect(server, (digit - b'0').into()),
             (steps::USERS, []) => {
-                let Users { all, proxies, .. } = &mut self.extended.users;
+                let Users { all, proxies, lost, .. } = &mut self.extended.users;
                 let state = match all.get(DEFAULT.as_bytes()) {
                     Some(user) if user.profile.accepts(b"") => steps::IN_USE,
                     Some(_) => steps::LOGIN_REQUIRED,
+                    // A proxy of release 0.2.0 then also asks about the commands that it answers itself.
+                    None if lost.0 > 0 => steps::IN_USE,
                     None => {
                         proxies.insert(self.head.door);
                         steps::UNUSED
@@ -373,6 +400,16 @@ impl Machine {
         };
         reply.put(out, self.turn.resp3);
         Ok(())
+    }
+
+    /// See [`steps::EXPECT`].
+    fn expect(&mut self, server: &Server, level: u64) -> Value {
+        let users = &mut self.extended.users;
+        if level > users.protection().max(users.lost.0) {
+            users.lost.0 = level;
+            self.enforce(server, &BTreeSet::new(), &[]);
+        }
+        Value::Line(b':', self.extended.users.lost.0.to_string().into())
     }
 
     /// Checks a command without keys or channels by its first two words, on which its permission depends.

@@ -148,6 +148,9 @@ impl Machine {
                 deleted.extend(id.map(|id| (name, id)));
             }
         }
+        if users.protection() >= users.lost.0 {
+            users.lost.0 = 0;
+        }
         self.enforce(server, &changed, &deleted);
         ok()
     }
@@ -178,6 +181,10 @@ impl Machine {
         changes.entry(DEFAULT.into()).or_insert_with(|| Some(Profile::initial()));
         for name in all.keys() {
             changes.entry(name.clone()).or_insert(None);
+        }
+        if mode != IF_UNUSED.as_bytes() {
+            // The operator has chosen these users, even if they leave `default` unprotected (U4).
+            self.extended.users.lost.0 = 0;
         }
         self.change_users(server, changes)
     }
