@@ -9,6 +9,7 @@ use clap::ArgGroup;
 use hovercraft_config::Cluster;
 
 mod apply;
+mod backlog;
 mod clock;
 mod conf;
 mod cut_over;

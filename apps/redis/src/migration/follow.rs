@@ -2,21 +2,21 @@
 //!
 //! The process keeps no state of its own. It reads the position from the cluster, and sends one batch at a time. The
 //! invariants I1 to I4 are in `redis-machine`'s module `import`.
+//!
+//! A refusal changes nothing. So the follower claims the import only after all checks, and it reads a whole copy as a
+//! trial before it deletes any data.
 
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, Read};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use redis_machine::resp;
-use redis_machine::wire::COMMAND_MAX;
 use stdio::eprintln;
 
+use super::backlog::Backlog;
 use super::clock::{self, Clock};
 use super::session::{Refusal, Session, Status};
-use super::source::{Connection, Sample, Source, closed};
-use super::translate::client_form;
-use crate::input::Scanner;
+use super::source::{Connection, Sample, Source};
 use crate::rdb::reader::Reader;
 
 /// The default `repl-timeout` of Redis. An idle source sends a `PING` every 10 s.
@@ -39,27 +39,39 @@ struct Follower<'a> {
     status: Status,
     /// `--overwrite`, until the first copy begins or the stream is resumed.
     overwrite: bool,
+    has_claimed: bool,
+    /// A trial has found no unsupported data since the last copy began.
+    has_passed_trial: bool,
     /// Full copies since the cluster last caught up.
     copies: u32,
     reported_at: Instant,
 }
 
+/// A supervisor may restart the follower with its old arguments.
+fn check_not_ended(status: &Status, source: &Source) -> Result<()> {
+    ensure!(
+        status.is_active() || status.source != source.address,
+        "the import from {} has ended, and the cluster may have newer writes. To import again, run --reset-import \
+         first",
+        source.address
+    );
+    Ok(())
+}
+
+fn unreadable(version: u16) -> anyhow::Error {
+    anyhow!(
+        "the cluster's servers cannot read the source's RDB version {version}. Run the cluster with the source's \
+         server or a later version of it. The cluster is unchanged"
+    )
+}
+
 /// Follows the source until the import ends.
 pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Result<()> {
-    // A supervisor may restart the follower with its old arguments.
-    let check = |status: Status| -> Result<Status> {
-        ensure!(
-            status.is_active() || status.source != source.address,
-            "the import from {} has ended, and the cluster may have newer writes. To import again, run \
-             --reset-import first",
-            source.address
-        );
-        Ok(status)
-    };
-    let status = check(session.status()?)?;
-    // A wrong address or password must not displace a running follower.
+    let status = session.status()?;
+    check_not_ended(&status, source)?;
+    // A wrong address or password is not retried.
     let mut link = source.connect()?;
-    let sample = link.sample().map_err(|error| match error.is::<io::Error>() {
+    link.sample().map_err(|error| match error.is::<io::Error>() {
         true => {
             error.context("the source does not answer. If it uses TLS, add --remote-ca-cert-file")
         }
@@ -67,18 +79,19 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
     })?;
     link.ask(&CAPABILITIES)?;
     drop(link);
-    let name = rand::random_range(1..i64::MAX).to_string();
-    let can_resume =
-        status.phase == "streaming" && sample.can_resume(&status.replication_id, status.offset);
-    let reported_at = Instant::now();
-    let mut follower =
-        Follower { source, session, name, sequence: 0, status, overwrite, copies: 0, reported_at };
-    if !can_resume {
-        follower.may_copy(&sample)?;
-    }
-    // A cut-over may have finished meanwhile. One that finishes later revokes the claim.
-    follower.status = check(follower.session.import(&[b"claim", follower.name.as_bytes()])?)?;
-    follower.session.is_patient = true;
+    session.is_patient = true;
+    let mut follower = Follower {
+        source,
+        session,
+        name: rand::random_range(1..i64::MAX).to_string(),
+        sequence: 0,
+        status,
+        overwrite,
+        has_claimed: false,
+        has_passed_trial: false,
+        copies: 0,
+        reported_at: Instant::now(),
+    };
     let mut last_error = String::new();
     loop {
         let sequence = follower.sequence;
@@ -98,6 +111,9 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
         if !error.root_cause().is::<io::Error>() {
             return Err(error);
         }
+        if !follower.has_claimed {
+            follower.renew(current)?;
+        }
         let error = format!("{error:#}");
         if error != last_error || follower.sequence != sequence {
             eprintln!("hovercraft-redis: {error}. Reconnecting");
@@ -111,8 +127,13 @@ impl Follower<'_> {
     /// Uses one connection until it fails.
     fn replicate(&mut self) -> Result<std::convert::Infallible> {
         let mut link = self.source.connect()?;
-        let before = link.sample()?;
-        if self.status.phase != "streaming" {
+        let mut before = link.sample()?;
+        if !self.has_claimed && self.can_resume(&before) {
+            self.claim()?;
+            // The previous follower may have passed the first sample.
+            before = link.sample()?;
+        }
+        if !self.can_resume(&before) {
             // Fail before the source forks.
             self.may_copy(&before)?;
         }
@@ -120,11 +141,13 @@ impl Follower<'_> {
         link.socket.set_read_timeout(Some(SILENCE_MAX))?;
         let (known_id, next) = (self.status.replication_id.clone(), self.status.offset + 1);
         let reply = match self.status.phase.as_str() {
-            "streaming" => link.ask(&["psync", &known_id, &next.to_string()])?,
+            "streaming" if self.has_claimed => {
+                link.ask(&["psync", &known_id, &next.to_string()])?
+            }
             _ => link.ask(&["psync", "?", "-1"])?,
         };
         match reply.split(' ').collect::<Vec<_>>()[..] {
-            ["CONTINUE", id] if self.status.phase == "streaming" => {
+            ["CONTINUE", id] if self.status.phase == "streaming" && self.has_claimed => {
                 eprintln!("hovercraft-redis: resuming at offset {}", self.status.offset);
                 self.overwrite = false;
                 let mut clock = Clock::new(before, id);
@@ -133,15 +156,55 @@ impl Follower<'_> {
             }
             ["FULLRESYNC", id, offset] => {
                 let offset = offset.parse().context("the reply to PSYNC has no offset")?;
-                let overwrite = self.may_copy(&before)?;
-                self.copies += 1;
-                let mut clock = Clock::new(before, id);
-                self.copy(&mut link, overwrite, offset, &mut clock)?;
+                if self.may_copy(&before)? && !self.has_passed_trial && self.has_data()? {
+                    self.try_copy(link)?;
+                    return self.replicate();
+                }
+                let mut clock = Clock::new(before.clone(), id);
+                self.copy(&mut link, &before, offset, &mut clock)?;
                 self.apply(&[], id, offset, &mut clock)?;
                 self.stream(link, clock)
             }
             _ => bail!("the source answered PSYNC with \"{reply}\""),
         }
+    }
+
+    fn can_resume(&self, sample: &Sample) -> bool {
+        let Status { phase, replication_id, offset, .. } = &self.status;
+        phase == "streaming" && sample.can_resume(replication_id, *offset)
+    }
+
+    /// Accepts a status that another follower or a cut-over may have changed.
+    fn renew(&mut self, status: Status) -> Result<()> {
+        check_not_ended(&status, self.source)?;
+        ensure!(status.is_active() || !self.status.is_active(), "the import has ended");
+        self.status = status;
+        Ok(())
+    }
+
+    /// Takes the import over from any other follower. A later cut-over revokes the claim.
+    fn claim(&mut self) -> Result<()> {
+        let status = self.session.import(&[b"claim", self.name.as_bytes()])?;
+        self.renew(status)?;
+        self.has_claimed = true;
+        Ok(())
+    }
+
+    /// Claims the import for a copy that the source has prepared. Returns whether the copy may delete data.
+    fn claim_for_copy(&mut self, before: &Sample) -> Result<bool> {
+        if self.has_claimed {
+            return self.may_delete(before);
+        }
+        // Another follower may have made progress meanwhile. The sample must be newer than that progress.
+        let status = self.session.status()?;
+        self.renew(status)?;
+        let now = self.source.connect()?.sample()?;
+        let overwrite = self.may_delete(if now.replication_id == before.replication_id {
+            &now
+        } else {
+            before
+        })?;
+        self.claim().map(|()| overwrite)
     }
 
     fn step(&mut self, step: &str, words: &[&[u8]]) -> Result<()> {
@@ -175,6 +238,11 @@ impl Follower<'_> {
         if let Some(what) = before.unsupported {
             bail!("the source has {what}. No key of the cluster was deleted");
         }
+        self.may_delete(before)
+    }
+
+    /// Whether a full copy may delete data. It is an error if it may not, and the cluster has data.
+    fn may_delete(&mut self, before: &Sample) -> Result<bool> {
         let starts_over = self.status.is_active() && self.status.source == self.source.address;
         // An incomplete copy has no replication ID.
         let Status { replication_id, offset, .. } = &self.status;
@@ -185,9 +253,8 @@ impl Follower<'_> {
         let is_lagging_replica = self.status.is_active()
             && !has_all_writes
             && before.previous.as_ref().is_some_and(|(id, _)| id == replication_id);
-        match self.session.import(&[b"empty"]) {
-            Err(error) if !Refusal::is(&error, "NOTEMPTY") => Err(error),
-            Err(_) if starts_over || is_lagging_replica => bail!(
+        match self.is_empty()? {
+            false if starts_over || is_lagging_replica => bail!(
                 "the source {}. To keep the cluster's copy without the source's later writes, run --stop-following. To \
                  replace it with the source's data, add --overwrite",
                 if before.has_keys {
@@ -196,9 +263,51 @@ impl Follower<'_> {
                     "has lost all its keys"
                 }
             ),
-            Err(_) => bail!(NOT_EMPTY),
-            Ok(_) => Ok(false),
+            false => bail!(NOT_EMPTY),
+            true => Ok(false),
         }
+    }
+
+    fn is_empty(&mut self) -> Result<bool> {
+        match self.session.import(&[b"empty"]) {
+            Err(error) if Refusal::is(&error, "NOTEMPTY") => Ok(false),
+            reply => reply.map(|_| true),
+        }
+    }
+
+    /// Whether the cluster has anything but a part of a copy.
+    fn has_data(&mut self) -> Result<bool> {
+        let is_partial = self.status.is_active() && self.status.replication_id.is_empty();
+        Ok(!is_partial && !self.is_empty()?)
+    }
+
+    /// Reads the header of the RDB data. Nodes of release 0.2.0 check its version only in [`Self::begin`].
+    fn open<R: Read>(&mut self, data: R) -> Result<Reader<R>> {
+        let reader = Reader::new(data)?;
+        if self.session.refuses_version(&reader.empty_payload())? {
+            return Err(unreadable(reader.version()));
+        }
+        Ok(reader)
+    }
+
+    /// Reads the RDB data that follows `FULLRESYNC` and discards it, to find what the cluster cannot take.
+    fn try_copy(&mut self, mut link: Connection) -> Result<()> {
+        eprintln!(
+            "hovercraft-redis: checking a full copy of the source before deleting the cluster's data"
+        );
+        // Only a trial that breaks off counts as a copy.
+        self.copies += 1;
+        let header = link.line()?;
+        ensure!(header.starts_with('$'), "the source sent no copy: {header}");
+        let (mut reader, mut commands) = (self.open(&mut link.stream)?, Vec::new());
+        while reader.next(&mut commands).context("no key of the cluster was deleted")? {
+            commands.clear();
+            if self.is_report_due() {
+                eprintln!("hovercraft-redis: checking: {} keys", reader.keys);
+            }
+        }
+        (self.copies, self.has_passed_trial) = (self.copies - 1, true);
+        Ok(())
     }
 
     /// Empties the cluster.
@@ -208,16 +317,12 @@ impl Follower<'_> {
             if Refusal::is(&error, "NOTEMPTY") {
                 anyhow!(NOT_EMPTY)
             } else if Refusal::is(&error, "VERSION") {
-                anyhow!(
-                    "the cluster's servers cannot read the source's RDB version {}. Run the cluster with the \
-                     source's server or a later version of it. The cluster is unchanged",
-                    reader.version()
-                )
+                unreadable(reader.version())
             } else {
                 error
             }
         })?;
-        self.overwrite = false;
+        (self.overwrite, self.has_passed_trial) = (false, false);
         Ok(())
     }
 
@@ -225,17 +330,19 @@ impl Follower<'_> {
     fn copy(
         &mut self,
         link: &mut Connection,
-        overwrite: bool,
+        before: &Sample,
         offset: u64,
         clock: &mut Clock,
     ) -> Result<()> {
+        self.copies += 1;
         eprintln!("hovercraft-redis: the source is preparing a full copy");
         let (header, began) = (link.line()?, Instant::now());
         // Without a file on the source's disk, a random marker follows the data.
         let marker = header.strip_prefix("$EOF:").unwrap_or_default();
         let size = header.strip_prefix('$').and_then(|size| size.parse::<u64>().ok());
         ensure!(size.is_some() || !marker.is_empty(), "the source sent no copy: {header}");
-        let mut reader = Reader::new(&mut link.stream)?;
+        let mut reader = self.open(&mut link.stream)?;
+        let overwrite = self.claim_for_copy(before)?;
         self.begin(overwrite, &reader, clock.safe_us(offset))?;
         let (mut batch, mut has_more) = (Vec::new(), true);
         while has_more {
@@ -317,85 +424,5 @@ impl Follower<'_> {
             self.reported_at = Instant::now();
         }
         is_due
-    }
-}
-
-/// The received part of the stream that is not applied.
-#[derive(Default)]
-struct Backlog {
-    bytes: Vec<u8>,
-    scanner: Scanner,
-    /// The commands of an incomplete transaction, and the length of their part of the stream.
-    transaction: Option<(Vec<u8>, u64)>,
-}
-
-impl Backlog {
-    /// Waits briefly for input, and then reads about `wanted` bytes if they are available. Returns whether any came.
-    fn receive(&mut self, link: &mut Connection, wanted: usize) -> io::Result<bool> {
-        let before = self.bytes.len();
-        let result = loop {
-            match link.stream.fill_buf() {
-                // The bytes before the end are applied first.
-                Ok([]) if self.bytes.len() > before => break Ok(()),
-                Ok([]) => break Err(closed()),
-                Ok(bytes) => {
-                    let len = bytes.len();
-                    self.bytes.extend_from_slice(bytes);
-                    link.stream.consume(len);
-                }
-                Err(error)
-                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
-                {
-                    break Ok(());
-                }
-                Err(error) => break Err(error),
-            }
-            if self.bytes.len() - before >= wanted {
-                break Ok(());
-            }
-            link.socket.set_nonblocking(true)?;
-        };
-        link.socket.set_nonblocking(false)?;
-        result.map(|()| self.bytes.len() > before)
-    }
-
-    /// Removes the complete commands and transactions. Returns their writes, and their length in the stream.
-    fn take(&mut self, clock: &Clock) -> Result<(Vec<u8>, u64)> {
-        const TOO_LONG: &str = "Start the follower again. It makes a new copy once that write has left the source's backlog";
-        let (mut batch, mut batch_len, mut at, mut words) = (Vec::new(), 0, 0, Vec::new());
-        while let Some(frame) = (self.scanner.next(&self.bytes[at..], COMMAND_MAX))
-            .map_err(|why| anyhow!("cannot read the source's next write: {why}. {TOO_LONG}"))?
-        {
-            let frame = &self.bytes[at..at + frame.len];
-            at += frame.len();
-            resp::words(&mut &*frame, &mut words).context("the source's stream is corrupt")?;
-            let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
-            if is("multi") {
-                self.transaction.get_or_insert_default();
-            }
-            let (commands, len) = match &mut self.transaction {
-                Some((commands, len)) => (commands, len),
-                None => (&mut batch, &mut batch_len),
-            };
-            *len += frame.len() as u64;
-            if let Some(translated) = client_form(&words) {
-                resp::put_strings(commands, &translated);
-            } else if !["multi", "exec", "ping", "replconf"].into_iter().any(is) {
-                clock.put_command(&words, frame, commands);
-            }
-            if let Some((commands, len)) = self.transaction.take_if(|_| is("exec")) {
-                batch.extend_from_slice(&commands);
-                batch_len += len;
-            }
-            ensure!(
-                self.transaction.as_ref().is_none_or(|(commands, _)| commands.len() <= COMMAND_MAX),
-                "a transaction of the source exceeds {COMMAND_MAX} bytes. {TOO_LONG}"
-            );
-        }
-        if at > 0 {
-            self.bytes.drain(..at);
-            self.bytes.shrink_to(1 << 20);
-        }
-        Ok((batch, batch_len))
     }
 }

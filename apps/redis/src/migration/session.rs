@@ -215,6 +215,13 @@ impl Session {
         Ok(number(0).zip(number(1)))
     }
 
+    /// Whether the servers refuse the RDB version of a payload without a value. A node of release 0.2.0 cannot tell.
+    pub(super) fn refuses_version(&mut self, payload: &[u8]) -> Result<bool> {
+        let mut step = Vec::new();
+        put_step(&mut step, &["rdb-version"], &[payload]);
+        Ok(self.run(Kind::Read, &step)?.bytes() == b"0")
+    }
+
     pub(super) fn close(mut self) {
         // If this is lost, the cluster forgets the silent process by itself.
         let mut request = Vec::new();

@@ -90,6 +90,11 @@ impl<R: Read> Reader<R> {
         self.payload(&[0], &[0])
     }
 
+    /// A payload that has only this RDB version.
+    pub(crate) fn empty_payload(&self) -> Vec<u8> {
+        self.payload(&[], &[])
+    }
+
     /// Reads one record, and appends its commands, if any. Returns false at the end of the data.
     pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Result<bool> {
         self.bytes.clear();

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use super::scripted;
 use super::support::{Scratch, Standalone, Target};
 use crate::support::eventually;
 
@@ -147,4 +148,42 @@ fn overwrite_deletes_nothing_if_the_source_reports_unsupported_data() {
     target.client().ask("set own 1");
     target.files.run(&format!("--follow {} --overwrite", source.address), 1, "MOVE them");
     assert_eq!(target.client().ask("incr own"), ":2");
+}
+
+#[test]
+fn a_copy_with_unsupported_data_deletes_nothing_and_ends_no_follower() {
+    testing::needs!("redis-server");
+    let (source, target) = (Standalone::start(""), Target::start());
+    let mut old = source.client();
+    let _follower = target.follow(&source, "");
+    let newer = (&b"REDIS0999\xff"[..], "RDB version 999");
+    // The first source finds the cluster empty.
+    for (count, (rdb, error)) in (1..).zip([
+        newer,
+        newer,
+        (b"REDIS0009\0\x01a\x01b\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03", "module type"),
+        (b"REDIS0009\0\x01a\x01b\0\x01s\x80\x08\0\0\x01", "more than 128 MiB"),
+        (b"REDIS0009\xff\x01\0\0\0\0\0\0\0", "checksum is wrong"),
+    ]) {
+        target.files.run(&format!("--follow {} --overwrite", scripted(rdb, "ping")), 1, error);
+        assert_eq!(old.ask("incr own; wait 1 20000"), format!(":{count}; :1"));
+        assert_eq!(target.client().ask("get own"), count.to_string());
+    }
+}
+
+#[test]
+fn a_follower_takes_over_although_the_running_one_advances_meanwhile() {
+    testing::needs!("redis-server");
+    let (source, target) = (Standalone::start("repl-backlog-size 64mb"), Target::start());
+    let (mut writer, mut running) = (source.client(), target.follow(&source, ""));
+    for _ in 0..5 {
+        let next = target.files.spawn(&format!("--follow {}", source.address));
+        eventually(|| {
+            writer.ask("incr count");
+            let output = next.output();
+            assert!(!output.contains("history"), "{output}");
+            output.contains("resuming").then_some(())
+        });
+        std::mem::replace(&mut running, next).ends(1, "taken over");
+    }
 }

@@ -7,6 +7,9 @@ use crate::server::Server;
 use crate::wire::{Mail, News, PROXY_ITSELF, Said};
 use crate::{peers, resp, rules};
 
+/// The length of a `DUMP` payload that has only its RDB version and its checksum.
+const EMPTY_PAYLOAD: usize = 10;
+
 impl Machine {
     /// A step in a proxy's own job writes exactly one reply.
     pub(super) fn internal(
@@ -24,6 +27,11 @@ impl Machine {
                 let needed = super::memory::needed_limit(server, rules::in_force());
                 let amounts = [LEDGER.with_borrow(|ledger| ledger.limit), needed];
                 resp::put_strings(out, &amounts.map(|bytes| bytes.to_string()));
+            }
+            // The same holds for this step. The payload has no function, so the server only checks its RDB version.
+            [b"rdb-version", payload] if self.is_read && payload.len() == EMPTY_PAYLOAD => {
+                let is_readable = !server.ask(&[b"function", b"restore", payload]).is_error();
+                resp::put_number(out, b':', usize::from(is_readable));
             }
             [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {
                 self.peer_step(server, words, out)?
