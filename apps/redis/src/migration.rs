@@ -53,6 +53,9 @@ pub struct MigrationOptions {
     /// Make the cluster writable without waiting for the followed server. Its latest writes can be lost.
     #[arg(long)]
     stop_following: bool,
+    /// Allow --stop-following although the copy is incomplete or the import has failed. Any key may then be missing.
+    #[arg(long, requires = "stop_following")]
+    allow_incomplete: bool,
     /// Allow --follow for the server whose import has ended.
     #[arg(long)]
     reset_import: bool,
@@ -122,7 +125,9 @@ impl MigrationOptions {
                     follow::run(source, &mut session, self.overwrite)
                 }
                 Some(source) => cut_over::run(source, &mut session, timeout, self.allow_eviction),
-                None if self.stop_following => cut_over::stop(&mut session, self.allow_eviction),
+                None if self.stop_following => {
+                    cut_over::stop(&mut session, self.allow_eviction, self.allow_incomplete)
+                }
                 None if self.reset_import => cut_over::reset(&mut session),
                 None => cut_over::print_status(&mut session),
             };

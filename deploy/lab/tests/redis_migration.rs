@@ -228,7 +228,9 @@ fn an_incomplete_import_is_not_exported_silently() {
     assert!(errors(Path::new("redis-cli"), &export, false).contains("is incomplete"));
     run(&directory, &program("hovercraft-ctl"), "--config cluster.ron snapshot save backup");
     assert!(errors(&program(DOOR), "--extract-rdb backup dump.rdb", true).contains("lacks keys"));
-    run(&directory, &program(DOOR), "--config cluster.ron --stop-following");
+    let stop = "--config cluster.ron --stop-following";
+    assert!(errors(&program(DOOR), stop, false).contains("the copy of"));
+    run(&directory, &program(DOOR), &format!("{stop} --allow-incomplete"));
     run(&directory, Path::new("redis-cli"), &export);
     drop(proxy);
     lab.down().unwrap();

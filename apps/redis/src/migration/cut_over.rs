@@ -193,19 +193,33 @@ fn reach(session: &mut Session, sample: &Sample, timeout: Duration) -> Result<()
     }
 }
 
-pub(super) fn stop(session: &mut Session, allows_eviction: bool) -> Result<()> {
+pub(super) fn stop(
+    session: &mut Session,
+    allows_eviction: bool,
+    allows_incomplete: bool,
+) -> Result<()> {
     let before = session.status()?;
     ensure!(before.is_active(), "{}", describe(&before));
+    ensure!(
+        before.phase == "streaming" || allows_incomplete,
+        "{}. Any key may be missing or incomplete. Let --follow complete the copy, or add --allow-incomplete",
+        describe(&before)
+    );
     check_memory(session, allows_eviction)?;
-    let status = session.import(&[b"stop"])?;
-    let Status { source, offset, .. } = status;
-    if before.phase == "streaming" {
+    let Status { source, offset, replication_id, error, .. } = session.import(&[b"stop"])?;
+    // The follower may have failed or begun a new copy since the check.
+    if !replication_id.is_empty() && error.is_empty() {
         println!(
             "The cluster accepts writes. It lacks the writes of {source} after offset {offset}."
         );
     } else {
         eprintln!("hovercraft-redis: warning: the copy is incomplete");
         println!("The cluster accepts writes. Any key of {source} may be missing or incomplete.");
+        ensure!(
+            allows_incomplete,
+            "the copy became incomplete while this command ran. For a new copy, run --reset-import, and then --follow \
+             with --overwrite"
+        );
     }
     Ok(())
 }

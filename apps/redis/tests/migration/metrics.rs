@@ -25,6 +25,8 @@ fn the_metrics_show_an_abandoned_and_a_failed_import() {
     source.client().ask("select 20; set k v");
     follower.ends(1, "databases 0 to 15");
     eventually(|| (raised() == ["failed", "idle_seconds"]).then_some(()));
-    target.files.run("--stop-following", 0, "accepts writes. Any key of");
+    target.files.run("--stop-following", 1, "add --allow-incomplete");
+    assert_eq!(raised(), ["failed", "idle_seconds"]);
+    target.files.run("--stop-following --allow-incomplete", 0, "accepts writes. Any key of");
     assert!(raised().is_empty());
 }

@@ -55,7 +55,8 @@ fn import(report: RedisReport) -> Option<Finding> {
         "import",
         &format!("the import from another Redis server {trouble}"),
         "See `hovercraft-redis --follow-status` and the follower's output. Remove the cause, and run `--follow` again. \
-         To end the import with the data copied so far, run `hovercraft-redis --stop-following`",
+         To end the import with the data copied so far, run `hovercraft-redis --stop-following`. If the copy is \
+         incomplete, that needs `--allow-incomplete`",
     ))
 }
 
