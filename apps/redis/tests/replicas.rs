@@ -419,3 +419,16 @@ fn damaged_requests_and_commands_that_no_door_sends_end_no_server() {
         assert_ne!(state_hash(&redis), 0);
     }
 }
+
+#[test]
+fn a_score_of_negative_zero_has_the_same_digest_after_a_snapshot() {
+    testing::needs!("redis-server");
+    let (mut log, [mut redis, mut restored]) = Log::begin();
+    redis.upgrade_to(2);
+    // A long member forces the encoding that keeps the sign.
+    let long = "m".repeat(100);
+    let commands = format!("zadd a 0 x 1 {long}; zunionstore z 1 a weights -1; zrem z {long}");
+    assert_eq!(log.write(&mut redis, 1, &commands), ":2; :2; :1");
+    restored.restore(&mut *redis.snapshot()).unwrap();
+    assert_eq!(state_hash(&restored), state_hash(&redis));
+}

@@ -42,6 +42,27 @@ fn check_import(server: &Server) -> Result<(), String> {
     }
 }
 
+/// One page of `SCAN` with all keys of a type in the selected database, sorted.
+fn scan(server: &Server, kind: &[u8]) -> Value {
+    chance::steady(server, "scan", &[b"scan", b"0", b"type", kind, b"count", b"1000"], false)
+}
+
+/// Replaces each score of -0 with 0, in a fork. Loading a snapshot does the same to a sorted set that has shrunk, so
+/// the sign must not affect the digest.
+fn drop_signs_of_zero(server: &Server) -> Result<(), String> {
+    for db in 0..DATABASES {
+        server.select(db);
+        for key in scan(server, b"zset").at(1).elements().iter().map(Value::bytes) {
+            let zeros = must(server, &[b"zrangebyscore", key, b"0", b"0", b"withscores"])?;
+            for pair in zeros.elements().chunks_exact(2).filter(|pair| pair[1].bytes() == b"-0") {
+                // The server ignores a new score that equals the old one.
+                must(server, &[b"zadd", key, b"1", pair[0].bytes(), b"0", pair[0].bytes()])?;
+            }
+        }
+    }
+    Ok(())
+}
+
 impl Machine {
     /// The server has read its RDB file, if there is one.
     pub(crate) fn begin(&mut self, server: &Server, name: &[u8]) -> Result<(), String> {
@@ -152,6 +173,10 @@ impl Machine {
     fn digest(&self, server: &Server) -> Result<Bytes, String> {
         let mut out = self.equal_state();
         self.put_extended(&mut out);
+        // Nodes of release 0.2.0 must get the same digest.
+        if rules::at_least(4) {
+            drop_signs_of_zero(server)?;
+        }
         must(server, &[b"debug", b"digest"])?.put(&mut out, false);
         for (when, key) in self.expiry.iter() {
             when.put(&mut out);
@@ -164,13 +189,7 @@ impl Machine {
         codes.into_iter().for_each(|code| put_bytes(&mut out, code));
         for db in 0..DATABASES {
             server.select(db);
-            let streams = chance::steady(
-                server,
-                "scan",
-                &[b"scan", b"0", b"type", b"stream", b"count", b"1000"],
-                false,
-            );
-            for stream in streams.at(1).elements() {
+            for stream in scan(server, b"stream").at(1).elements() {
                 let groups = server.ask(&[b"xinfo", b"groups", stream.bytes()]);
                 groups.put(&mut out, false);
                 for group in groups.elements() {
