@@ -239,7 +239,7 @@ fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
     scratch.file("cluster.key", &format!("{old}\n{new}"));
     assert!(reload(7).contains("\"accepts\":\""));
     scratch.file("cluster.key", &new);
-    assert!(reload(8).contains("current sending key, is not in the file"), "by the second");
+    assert!(reload(8).contains("is still in use, but is not in the file"), "by the second");
     scratch.file("cluster.key", &format!("{new}\n{old}"));
     assert!(reload(7).contains("\"accepts\":\""));
     scratch.file("cluster.key", &new);
