@@ -29,8 +29,15 @@ fn group(number: u8) -> SocketAddr {
 /// Opens a peer with its sockets' configuration and its secondary address.
 type Open = fn(UdpConfig, Option<SocketAddr>, Inbox) -> [Box<dyn Queue>; 2];
 
+/// Opens a queue in the place of an earlier one. The kernel releases XDP rings after a delay. Under `cargo test`, a child
+/// process of another test also holds each socket until its `exec`.
+fn when_released<T, E: core::fmt::Debug>(open: impl Fn() -> Result<T, E>) -> T {
+    let wait = |_: &E| std::thread::sleep(core::time::Duration::from_millis(10));
+    (0..500).find_map(|_| open().inspect_err(wait).ok()).unwrap_or_else(|| open().unwrap())
+}
+
 fn udp(config: UdpConfig, secondary: Option<SocketAddr>, _inbox: Inbox) -> [Box<dyn Queue>; 2] {
-    let queue = Udp::open_with(config, UdpOptions::new(secondary)).unwrap();
+    let queue = when_released(|| Udp::open_with(config.clone(), UdpOptions::new(secondary)));
     let transmit = queue.transmit_queue().unwrap();
     [Box::new(queue), Box::new(transmit)]
 }
@@ -42,13 +49,7 @@ fn xdp(config: UdpConfig, secondary: Option<SocketAddr>, inbox: Inbox) -> [Box<d
     let (config, mut options) =
         (XdpConfig { ring, ..XdpConfig::new("net", config) }, XdpOptions::default());
     options.secondary = secondary;
-    // The kernel releases the rings of an earlier peer after a delay.
-    let opened = (0..500).find_map(|_| {
-        Xdp::open_with(config.clone(), options)
-            .inspect_err(|_| std::thread::sleep(core::time::Duration::from_millis(10)))
-            .ok()
-    });
-    let mut queue = opened.unwrap();
+    let mut queue = when_released(|| Xdp::open_with(config.clone(), options));
     let transmit = queue.transmit_queue().unwrap();
     [Box::new(queue), Box::new(transmit)]
 }
