@@ -51,7 +51,7 @@ impl Files {
     /// aggregator address.
     pub(crate) fn new(nodes: u8, fields: &str) -> Self {
         let [third, fourth] = network_of_our_own(100..200);
-        let directory = format!("hovercraft-node-test-{}-{third}", std::process::id());
+        let directory = format!("hovercraft-node-test-{}-{third}-{fourth}", std::process::id());
         let directory = std::env::temp_dir().join(directory);
         std::fs::create_dir_all(&directory).unwrap();
         let members: Vec<String> = (1..=nodes)
