@@ -153,6 +153,7 @@ fn a_node_that_cannot_serves_and_says_so() {
 
 #[test]
 fn a_node_says_when_another_program_keeps_packets_from_its_own() {
+    testing::needs!("clang");
     let _alone = alone();
     let Some(plan) = plan("bypassed", Wire::Udp, &[Part::Quorum]) else { return };
     let lab = loaded(plan);
