@@ -101,11 +101,10 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         Waited::Enough => hand_over(&handle, signals),
         Waited::Broken => return broken(&handle),
     }
-    if waited == Waited::LetGo {
-        crate::replay_check::record_last(&handle, end, |pause| {
-            signals.wait(pause) == Some(Signal::End)
-        });
-    }
+    let end = (waited == Waited::LetGo).then_some(end);
+    crate::replay_check::record_last(&handle, end, |pause| {
+        signals.wait(pause) == Some(Signal::End)
+    });
     if let Some(ended) = cut_short(&node, signals, END_MAX) {
         // Dropping the node would wait for its threads. They exit with the process instead.
         core::mem::forget(node);

@@ -135,11 +135,17 @@ pub(crate) fn record_compared(handle: &Handle, comparison: &Comparison) {
     }
 }
 
-/// Records the state of a node that must stop by `end`. `is_hurried` waits for the given time, or for another signal.
-pub(crate) fn record_last(handle: &Handle, end: Instant, is_hurried: impl Fn(Duration) -> bool) {
+/// Records the state of a node that must stop by `end`, or at once for `None`. `is_hurried` waits for the given time, or
+/// for another signal.
+pub(crate) fn record_last(
+    handle: &Handle,
+    end: Option<Instant>,
+    is_hurried: impl Fn(Duration) -> bool,
+) {
     let is_trusted = handle.is_serving() && handle.boards().divergence.open().is_none();
     let Some(file) = file_of(handle).filter(|_| is_trusted) else { return };
     let write = || {
+        let end = end.ok_or_else(|| io::Error::other("the stop left no time for its checksum"))?;
         let (index, state) = current_state(handle)
             .ok_or_else(|| io::Error::other("the service provides no state"))?;
         let (done, result) = crossbeam::channel::bounded(1);

@@ -228,6 +228,16 @@ fn hc18e_a_replay_after_a_crash_is_checked_against_the_last_comparison() {
 }
 
 #[test]
+fn a_stop_without_time_for_the_checksum_warns() {
+    let mut site = Site::new(3, true, r#"stop_wait: "0s","#);
+    site.serve();
+    let node = site.nodes.get_mut(&1).unwrap();
+    node.signal("-TERM");
+    assert_eq!(node.end(), Some(0));
+    site.logs(1, "the final state was not recorded");
+}
+
+#[test]
 fn a_follower_that_replays_its_whole_log_gets_ready_without_a_new_entry() {
     let mut site = Site::serving(true, &[]);
     let follower = site.leader() % 3 + 1;
