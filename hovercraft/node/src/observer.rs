@@ -254,6 +254,7 @@ impl Host for Arc<Observer> {
             cluster: state.cluster_id.unwrap_or(0),
             applied: state.applied,
             members: state.members.clone(),
+            votes: None,
             defect: state.stopped.clone(),
             stall,
             patience: FAIL_OVER_TIME,

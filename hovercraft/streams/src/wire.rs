@@ -55,6 +55,8 @@ pub enum Operation {
         /// The service's request.
         body: Vec<u8>,
     },
+    /// Tell which members vote. The reply has one byte for each member in [`Record::Accepted`], which is 1 for a voter.
+    Voters,
 }
 
 impl Request {
@@ -87,6 +89,7 @@ impl Request {
                 put_numbers(out, &[*index]);
                 put_bytes(out, &[body]);
             }
+            Operation::Voters => out.push(3),
         }
     }
 
@@ -108,6 +111,7 @@ impl Request {
                 Operation::Listen(Listen { stream, start, key: key.to_vec(), is_prefix })
             }
             2 => Operation::Read { index: fields.u64()?, body: fields.bytes()?.to_vec() },
+            3 => Operation::Voters,
             _ => return None,
         };
         fields.0.is_empty().then_some(Self { nonce, cluster, heartbeat_ms, operation })

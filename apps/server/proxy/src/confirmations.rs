@@ -1,7 +1,7 @@
 //! Holds back output that depends on newly read host files, for `check: later`. See [`server_service::host_reads`].
 //!
 //! Invariants:
-//! - C1. A stamped frame is released only if a majority of the members has had its host hash. Their copies of the files
+//! - C1. A stamped frame is released only if a majority of the voters has had its host hash. Their copies of the files
 //!   are then equal and durable, so no repair can undo what the frame acknowledges.
 //! - C2. Frames keep their order.
 
@@ -52,7 +52,7 @@ pub(crate) struct Confirmations {
     options: Options,
     /// How long a round may take.
     patience: Duration,
-    /// The thread of each member.
+    /// The thread of each voter.
     members: Vec<Sender<Question>>,
     /// The last hash that a majority has confirmed.
     agreed: Option<u64>,
@@ -107,7 +107,7 @@ impl Confirmations {
 
     pub(crate) fn set_members(&mut self, members: &Members) -> io::Result<()> {
         (self.members, self.round) = (Vec::new(), None);
-        for &admin in members.addresses() {
+        for &admin in members.voters() {
             let (cluster, options) = (self.cluster.clone(), self.options);
             let (sender, questions) = mpsc::channel();
             let run = move || ask(&cluster, &options, admin, &questions);
@@ -185,7 +185,7 @@ impl Round {
         );
         let why = || {
             format!(
-                "only {confirmed} of {members} members have confirmed the host files of log index {index}. Check that \
+                "only {confirmed} of {members} voters have confirmed the host files of log index {index}. Check that \
                  this host reaches the nodes' admin ports, and run `hovercraft-ctl health`"
             )
         };

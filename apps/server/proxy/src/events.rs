@@ -1,4 +1,4 @@
-//! Receives the proxy's event stream: from any node, or from all members with `check: before`.
+//! Receives the proxy's event stream: from any node, or from all voters with `check: before`.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::thread;
@@ -90,7 +90,7 @@ impl Events {
     /// For `check: before`. All descriptors are new afterwards.
     pub(crate) fn listen_to(&mut self, members: &Members) -> anyhow::Result<()> {
         let source = |&admin| self.source(Some(members.name(admin)), &Sources::only(vec![admin]));
-        self.sources = members.addresses().iter().map(source).collect::<Result<_, _>>()?;
+        self.sources = members.voters().iter().map(source).collect::<Result<_, _>>()?;
         self.votes.iter_mut().for_each(|votes| votes.set_members(self.sources.len()));
         Ok(())
     }

@@ -234,7 +234,8 @@ impl Session {
             }
         }
         if let Ok(Some(members)) = self.changes.try_recv() {
-            log!("the cluster's members are now {:?}", members.addresses());
+            let (all, voters) = (members.addresses(), members.voters());
+            log!("the cluster's members are now {all:?}, and its voters are {voters:?}");
             if let Some(confirmations) = &mut self.confirmations {
                 confirmations.set_members(&members)?;
             } else {

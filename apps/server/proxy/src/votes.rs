@@ -1,7 +1,7 @@
 //! Compares the members' events for `check: before`.
 //!
 //! Invariants:
-//! - V1. An event is released only if a majority of the members sent it with the same number, log index and bytes.
+//! - V1. An event is released only if a majority of the voters sent it with the same number, log index and bytes.
 //! - V2. A member's event that arrives after the release is still compared, by its hash.
 
 use std::collections::VecDeque;

@@ -176,7 +176,7 @@ fn load_on_leader(shell: &Shell, name: &str, meanwhile: impl FnOnce()) -> TcpStr
     shell.run(":");
     let _followers: Vec<_> =
         (1..=3).filter(|&id| id != leader).map(|id| shell.suspend(id)).collect();
-    let waits = || shell.nodes.log("proxy").matches("only 1 of 3 members have confirmed").count();
+    let waits = || shell.nodes.log("proxy").matches("only 1 of 3 voters have confirmed").count();
     let (before, load) = (waits(), format!("read x <$H/{name}; echo $x >seen; echo loaded\n"));
     client.write_all(load.as_bytes()).unwrap();
     client.set_nonblocking(true).unwrap();

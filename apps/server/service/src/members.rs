@@ -14,6 +14,8 @@ pub struct Members {
     options: Options,
     /// They are sorted.
     addresses: Vec<SocketAddr>,
+    /// The addresses without those of learners.
+    voters: Vec<SocketAddr>,
     /// The log index of the newest answer. A node that is cut off cannot reach it later.
     index: u64,
 }
@@ -23,15 +25,22 @@ impl Members {
     #[must_use]
     pub fn new(cluster: &Cluster, options: &Options) -> Self {
         let group = cluster.group(options.group).into_iter();
-        let mut addresses: Vec<_> = group.flat_map(|it| &it.members).map(|it| it.admin).collect();
-        addresses.sort_unstable();
-        Self { cluster: cluster.clone(), options: *options, addresses, index: 0 }
+        let addresses = sorted(group.flat_map(|it| &it.members).map(|it| it.admin).collect());
+        let voters = addresses.clone();
+        Self { cluster: cluster.clone(), options: *options, addresses, voters, index: 0 }
     }
 
     /// The addresses, in ascending order.
     #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// The addresses of the voters, in ascending order. Learners are included until a node of release 0.3.0 or later
+    /// has answered.
+    #[must_use]
+    pub fn voters(&self) -> &[SocketAddr] {
+        &self.voters
     }
 
     /// "node 2" for a member that cluster.ron lists, and otherwise its address.
@@ -43,7 +52,7 @@ impl Members {
         }
     }
 
-    /// Asks a member that has applied `index`, and returns whether the addresses changed. It blocks.
+    /// Asks a member that has applied `index`, and returns whether the addresses or the voters changed. It blocks.
     ///
     /// A list without the answering node is ignored. That node was removed, or is reached through NAT.
     pub fn refresh(&mut self, index: u64) -> bool {
@@ -54,14 +63,28 @@ impl Members {
             return false;
         };
         let Ok(answer) = reader.read_at_least(index.max(self.index), STATUS) else { return false };
-        let mut addresses = reader.members().to_vec();
-        addresses.sort_unstable();
-        addresses.dedup();
-        let has_changed = addresses != self.addresses && addresses.contains(&answer.from);
-        if has_changed {
-            self.addresses = addresses;
-        }
         self.index = answer.index;
+        let addresses = sorted(reader.members().to_vec());
+        if !addresses.contains(&answer.from) {
+            return false;
+        }
+        // Only the node that has just answered is known not to be cut off.
+        let same_node = Sources::only(vec![answer.from]);
+        let asked = Reader::new(&self.cluster, &self.options, &same_node);
+        let voters = match asked.and_then(|mut reader| reader.voters()) {
+            Ok(voters) if !voters.is_empty() => sorted(voters),
+            _ if addresses == self.addresses => return false,
+            _ => addresses.clone(),
+        };
+        let has_changed = addresses != self.addresses || voters != self.voters;
+        (self.addresses, self.voters) = (addresses, voters);
         has_changed
     }
+}
+
+/// Two incarnations of a member can have the same address.
+fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
 }

@@ -54,9 +54,19 @@ impl Reader {
             return Err(ListenError::Setup(text));
         }
         let read = Operation::Read { index: index.max(self.seen.1), body: request.to_vec() };
-        self.link.restart();
-        self.link.request(self.seen.0, read.clone());
-        self.wait_for_reply(&read).inspect_err(|_| self.link.disconnect())
+        self.ask(&read).inspect(|answer| self.seen.1 = answer.index)
+    }
+
+    /// Asks a member for the admin addresses of the voters, without the learners. They can be a few seconds old, or
+    /// older if that member is cut off.
+    ///
+    /// # Errors
+    ///
+    /// [`ListenError::Unsupported`] from observers and from release 0.2.0, or another [`ListenError`].
+    pub fn voters(&mut self) -> Result<Vec<SocketAddr>, ListenError> {
+        let flags = self.ask(&Operation::Voters)?.body;
+        let members = self.members.iter().zip(flags.iter());
+        Ok(members.filter(|&(_, &flag)| flag == 1).map(|(&admin, _)| admin).collect())
     }
 
     /// The admin addresses of the members, according to the node that answered last. They can be a few seconds old.
@@ -65,7 +75,13 @@ impl Reader {
         &self.members
     }
 
-    fn wait_for_reply(&mut self, read: &Operation) -> Result<Answer, ListenError> {
+    fn ask(&mut self, operation: &Operation) -> Result<Answer, ListenError> {
+        self.link.restart();
+        self.link.request(self.seen.0, operation.clone());
+        self.wait_for_reply(operation).inspect_err(|_| self.link.disconnect())
+    }
+
+    fn wait_for_reply(&mut self, operation: &Operation) -> Result<Answer, ListenError> {
         loop {
             let (mut cluster, mut reply) = (0, None);
             self.link.turn(|record| match *record {
@@ -80,12 +96,12 @@ impl Reader {
                 _ => {}
             })?;
             if let Some(((index, outcome, body), from)) = reply.zip(self.link.node()) {
-                self.seen = (cluster, index);
+                self.seen.0 = cluster;
                 return Ok(Answer { body, index, outcome, from });
             }
             self.link.check_outage(self.timeout)?;
             if self.link.needs_request() {
-                self.link.request(self.seen.0, read.clone());
+                self.link.request(self.seen.0, operation.clone());
             }
             self.link.wait(self.link.timeout(self.timeout));
         }

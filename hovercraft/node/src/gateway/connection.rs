@@ -136,6 +136,7 @@ impl Connection {
             return self.end(now, End::OtherCluster, "");
         }
         self.heartbeat = Duration::from_millis(request.heartbeat_ms.clamp(50, 60_000));
+        let accepted = Record::Accepted { cluster: host.cluster, members: host.members.clone() };
         self.state = match request.operation {
             Operation::Listen(listen) => {
                 match Feed::new(listen, host.cluster, self.key.as_ref().map(ClientKey::id)) {
@@ -149,10 +150,25 @@ impl Connection {
                 since: now,
                 is_early: false,
             }),
+            Operation::Voters => return self.send_voters(now, &accepted, host),
             _ => return self.end(now, End::Unsupported, "the node does not serve this request"),
         };
-        Record::Accepted { cluster: host.cluster, members: host.members.clone() }
-            .write(&mut self.records);
+        accepted.write(&mut self.records);
+    }
+
+    fn send_voters(&mut self, now: Instant, accepted: &Record<'_>, host: &HostStatus) {
+        let Some(votes) = &host.votes else {
+            return self.end(now, End::Unsupported, "an observer does not know the voters");
+        };
+        let body: Vec<u8> = votes.iter().map(|&is_voter| is_voter.into()).collect();
+        accepted.write(&mut self.records);
+        self.reply(now, &Record::Reply { index: host.applied, is_failed: false, body: &body });
+    }
+
+    fn reply(&mut self, now: Instant, reply: &Record<'_>) {
+        reply.write(&mut self.records);
+        self.state = State::Idle(now + IDLE_TIMEOUT);
+        self.send_records(now);
     }
 
     /// Verifies a frame. The first one also shows which key the client has.
@@ -241,9 +257,7 @@ impl Connection {
         match *result {
             ReadResult::Reply { index, outcome, ref body } => {
                 let is_failed = outcome == Outcome::Failed;
-                Record::Reply { index, is_failed, body }.write(&mut self.records);
-                self.state = State::Idle(now + IDLE_TIMEOUT);
-                self.send_records(now);
+                self.reply(now, &Record::Reply { index, is_failed, body });
             }
             ReadResult::Early => read.is_early = true,
             ReadResult::Refused(text) => self.end(now, End::Unsupported, text),

@@ -1,10 +1,10 @@
 //! A member of the cluster as the host of a gateway.
 
 use core::time::Duration;
-use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use hovercraft::members::MemberState;
 use hovercraft_config::Mode;
 
 use super::{Host, HostStatus, Question};
@@ -41,7 +41,7 @@ pub(crate) struct MemberHost {
 struct Known {
     at: Option<Instant>,
     cluster: u64,
-    members: Vec<SocketAddr>,
+    members: Vec<MemberState>,
     has_listeners: bool,
 }
 
@@ -58,7 +58,7 @@ impl MemberHost {
         *known = Known {
             at: Some(Instant::now()),
             cluster: if is_alone { view.status.incarnation } else { view.status.cluster_id },
-            members: view.members.iter().map(|member| member.admin).collect(),
+            members: view.members,
             has_listeners,
         };
     }
@@ -78,7 +78,8 @@ impl Host for MemberHost {
         HostStatus {
             cluster: known.cluster,
             applied: handle.boards().network.read().get("applied"),
-            members: known.members.clone(),
+            members: known.members.iter().map(|member| member.admin).collect(),
+            votes: Some(known.members.iter().map(|member| member.voter).collect()),
             defect: trouble(&DEFECTS),
             stall: trouble(&STALLS),
             patience: handle.plan().group.timing.election_max,

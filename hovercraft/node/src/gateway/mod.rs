@@ -61,6 +61,8 @@ pub(crate) struct HostStatus {
     pub(crate) applied: u64,
     /// The admin addresses of the members.
     pub(crate) members: Vec<SocketAddr>,
+    /// Whether each of `members` is a voter. An observer does not know.
+    pub(crate) votes: Option<Vec<bool>>,
     /// Why its state must not be shown to anybody.
     pub(crate) defect: Option<String>,
     /// Why it may not get new entries. Listeners are sent away if this lasts for `patience`.

@@ -127,28 +127,14 @@ fn a_namesake_is_stopped(on_disk: bool) {
 
 fn a_waiting_change_is_completed(on_disk: bool) {
     let mut site = Site::serving(on_disk, &[]);
-    let ip = site.files.admin(1).ip().to_string();
-    let ip = format!("{}4", ip.strip_suffix('1').unwrap());
-    let (data, admin) = (format!("{ip}:8200"), format!("{ip}:9200"));
-    let add = |site: &Site, how: &str| {
-        site.ctl(&["members", "add", "--id", "4", "--data", &data, "--admin", &admin, how]).0
-    };
     // A new leader forgets the pending change.
     wait_for("a change that waits", || {
-        add(&site, "--no-wait");
+        site.request_learner();
         site.findings().into_iter().find(|(_, one)| {
             one["check"] == "change" && one["remedy"].as_str().unwrap().contains("start that node")
         })
     });
-    site.edit(
-        "], multicast",
-        &format!(r#", (id: 4, data: "{data}", admin: "{admin}")], multicast"#),
-    );
-    site.start(&[4]);
-    wait_for("node 4", || {
-        add(&site, "--no-wait");
-        site.files.status(4).filter(|status| status.standing == "learner")
-    });
+    site.add_learner();
     site.assert_whole();
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{fs, thread};
 
+use hovercraft_client::{Options, Reader, Sources};
 use hovercraft_proxy::Settings;
 use serde_json::Value;
 
@@ -72,6 +73,38 @@ fn status_with(site: &Site, field: &str, value: impl Into<Value>) -> Vec<Value> 
             serde_json::from_str(&site.ctl(&["server", "status", "--json"]).1).unwrap();
         rows.iter().all(|row| row[field] == value).then_some(rows)
     })
+}
+
+/// Two of three voters are a majority, but two of four members are not.
+fn serves_without_a_voter_and_a_learner(check: &str) {
+    let mut site = Site::new(3, false, "");
+    let data = build(&site.files.directory);
+    serve(&mut site, &format!(r#"command: ["./server"], data: {data:?}, check: {check}"#));
+    let early = Proxy::start(&site);
+    assert_eq!(early.count(), "1 1");
+    site.add_learner();
+    let voters = ALL.map(|id| site.files.admin(id));
+    for admin in voters {
+        let sources = Sources::only(vec![admin]);
+        let mut reader = Reader::new(&site.files.cluster, &Options::default(), &sources).unwrap();
+        let listed = wait_for("the learner", || {
+            reader.voters().ok().filter(|_| reader.members().len() == 4)
+        });
+        assert_eq!(listed, voters);
+    }
+    let follower = site.leader() % 3 + 1;
+    site.stop(&[4, follower]);
+    assert_eq!([Proxy::start(&site).count(), early.count()], ["2 2", "3 3"]);
+}
+
+#[test]
+fn a_proxy_that_checks_before_does_not_wait_for_a_learner() {
+    serves_without_a_voter_and_a_learner("before");
+}
+
+#[test]
+fn a_proxy_that_checks_later_does_not_wait_for_a_learner() {
+    serves_without_a_voter_and_a_learner("later");
 }
 
 #[test]

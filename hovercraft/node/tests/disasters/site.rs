@@ -174,6 +174,25 @@ impl Site {
         ids.iter().for_each(|id| drop(self.nodes.remove(id)));
     }
 
+    /// Asks the leader to add node 4, and returns that node's entry for cluster.ron.
+    pub(super) fn request_learner(&self) -> String {
+        let ip = self.files.admin(1).ip().to_string();
+        let ip = format!("{}4", ip.strip_suffix('1').unwrap());
+        let (data, admin) = (format!("{ip}:8200"), format!("{ip}:9200"));
+        self.ctl(&["members", "add", "--id", "4", "--data", &data, "--admin", &admin, "--no-wait"]);
+        format!(r#"(id: 4, data: "{data}", admin: "{admin}")"#)
+    }
+
+    /// Starts node 4, and waits until it is a learner.
+    pub(super) fn add_learner(&mut self) {
+        self.edit("], multicast", &format!(", {}], multicast", self.request_learner()));
+        self.start(&[4]);
+        wait_for("node 4", || {
+            self.request_learner();
+            self.files.status(4).filter(|status| status.standing == "learner")
+        });
+    }
+
     pub(super) fn restart(&mut self, id: u8) {
         self.stop(&[id]);
         self.start(&[id]);

@@ -27,6 +27,7 @@ fn requests_have_their_bytes() {
         (listen(Start::After(CURSOR)), "01 01 #2 00000000 03 #ab #2 #3 #4 #5"),
         (Operation::Listen(Listen::stream(2).key("k")), "01 00 #2 00000001 6b 00"),
         (Operation::Read { index: 9, body: b"hi".into() }, "02 #9 00000002 6869"),
+        (Operation::Voters, "03"),
     ] {
         let request = Request { nonce: [0x11; 16], cluster: 0xAB, heartbeat_ms: 250, operation };
         let (expected, mut bytes) = (hex(&format!("{head} {text}")), Vec::new());
@@ -35,7 +36,8 @@ fn requests_have_their_bytes() {
         assert_eq!(Request::parse(&bytes), Some(request));
         assert!((0..bytes.len()).all(|len| Request::parse(&bytes[..len]).is_none()), "{text}");
     }
-    for text in ["03", "01 02 #2 00000000 00", "01 01 #2 00000000 04", "02 #9 00000000 00"] {
+    for text in ["04", "03 00", "01 02 #2 00000000 00", "01 01 #2 00000000 04", "02 #9 00000000 00"]
+    {
         assert_eq!(Request::parse(&hex(&format!("{head} {text}"))), None, "{text}");
     }
 }

@@ -128,7 +128,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let listens = listens.into_iter().flat_map(|listen| [listen.clone().key([1]), listen]);
     let mut payloads: Vec<_> = listens.clone().map(|listen| serve(&listen)).collect();
     let read = Operation::Read { index: 3, body: b"read".into() };
-    for operation in listens.map(Operation::Listen).chain([read]) {
+    for operation in listens.map(Operation::Listen).chain([read, Operation::Voters]) {
         let mut bytes = Vec::new();
         Request::new([3; 16], CLUSTER, 100, operation).write(&mut bytes);
         payloads.push(bytes);
