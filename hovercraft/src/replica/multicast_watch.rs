@@ -9,7 +9,7 @@
 //! - E2. Bodies that a node recovers after downtime or packet loss are no evidence. Only recently ordered requests
 //!   count, and they must be missed over a period of time.
 //! - E3. A path is narrow if short packets from members arrive, but long packets that were requested for a while do
-//!   not.
+//!   not. The time in which a source prepares a snapshot does not count, and the evidence of earlier streams stays.
 //! - E4. A node that gets a unicast copy of each request needs no multicast.
 
 use core::time::Duration;
@@ -44,6 +44,8 @@ pub(super) struct MulticastWatch {
     missed: Signs,
     asked: Signs,
     long: Signs,
+    /// The last snapshot stream that was requested, and `long` before its first request.
+    stream: (u64, Signs),
     fan_out: FanOut,
     /// The cluster has no multicast address.
     is_unused: bool,
@@ -82,11 +84,26 @@ impl MulticastWatch {
         }
     }
 
+    /// Notes a request for the chunks of a snapshot.
+    pub(super) fn ask_for_snapshot(&mut self, now: Instant, stream: u64) {
+        if stream != self.stream.0 {
+            self.stream = (stream, self.long);
+        }
+        self.long.add(now);
+    }
+
+    /// Notes that the source is still preparing the snapshot, which explains the silence of this stream so far.
+    pub(super) fn source_prepares(&mut self, now: Instant) {
+        let Signs { count, first, last } = self.stream.1;
+        let first = now.saturating_sub(last.saturating_sub(first));
+        self.long = Signs { count, first, last: now };
+    }
+
     /// Notes a member's answer: a chunk of this many bytes, or `None` if the member has no data to send.
     #[inline]
     pub(super) fn get(&mut self, bytes: Option<usize>) {
         if bytes.is_none_or(|bytes| bytes > SHORT) {
-            self.long.count = 0;
+            (self.long.count, self.stream.1.count) = (0, 0);
         }
     }
 
@@ -206,6 +223,25 @@ mod tests {
             multicast_watch.get(None);
         };
         assert!(!after(long, answered).is_narrow(), "they have none");
+    }
+
+    #[test]
+    fn e3_a_source_that_prepares_each_snapshot_does_not_hide_a_narrow_path() {
+        // Each stream lasts 6 s, and its source prepares for the first `seconds` of them.
+        let preparing = |seconds| {
+            after(Duration::from_secs(30), |watch, now| {
+                watch.ask_for_snapshot(now, now.as_secs() / 6);
+                if now.as_secs() % 6 < seconds {
+                    watch.source_prepares(now);
+                }
+            })
+        };
+        assert!(!preparing(6).is_narrow());
+        let mut narrow = preparing(1);
+        assert!(narrow.is_narrow());
+        narrow.get(Some(1_200));
+        narrow.source_prepares(Duration::from_secs(40));
+        assert!(!narrow.is_narrow());
     }
 
     #[test]

@@ -141,8 +141,10 @@ impl Replica {
 
     fn on_snapshot_chunk(&mut self, now: Instant, from: Member, chunk: &SnapshotChunk<'_>) {
         let SnapshotChunk { stream, number, last, bytes } = *chunk;
-        // The last chunk may be short, which is no evidence about long packets.
-        self.multicast_watch.get(Some(bytes.len()).filter(|_| !last));
+        // The last chunk may be short, which is no evidence about long packets unless it is the only one.
+        if !last || number == 0 {
+            self.multicast_watch.get(Some(bytes.len()).filter(|_| !last));
+        }
         if self.catch_up.fetch.chunk(now, from.id, stream, number, last, bytes) {
             self.counters.snapshot_chunks_received += 1;
         } else {
@@ -197,7 +199,7 @@ impl Replica {
         let mut packet = [0; PACKET_MAX];
         while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, leader) {
             if leader.is_some() {
-                self.multicast_watch.ask_for(now, PACKET_MAX);
+                self.multicast_watch.ask_for_snapshot(now, request.stream);
             }
             let len = self.encoder.snapshot_request(&mut packet, &head, &request);
             self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);

@@ -99,7 +99,7 @@ impl Replica {
             Notice::SnapshotPending(stream)
                 if is_member && self.catch_up.fetch.pending(now, head.sender.id, stream) =>
             {
-                self.multicast_watch.get(None);
+                self.multicast_watch.source_prepares(now);
                 self.catch_up.pending += 1;
             }
             Notice::CatchingUp(term, needs)
