@@ -16,6 +16,9 @@ use tracing::error;
 use crate::folder::Folder;
 use crate::server::Server;
 
+const APPEND_ONLY: &str = "the file is an append-only file (AOF) or is truncated. Load an AOF into a standalone \
+                           server with `appendonly yes`, run SAVE there, and use its dump.rdb";
+
 /// Whether these first bytes are those of an RDB file.
 #[must_use]
 pub fn is_rdb(front: &[u8]) -> bool {
@@ -113,10 +116,22 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
     if !is_rdb(&front) {
         return Ok(None);
     }
-    let mut file = File::create(folder.path().join(RDB_FILE))?;
+    let path = folder.path().join(RDB_FILE);
+    let mut file = File::options().read(true).write(true).create_new(true).open(path)?;
     file.write_all(&front)?;
     io::copy(&mut source, &mut file)?;
+    if ends_with_command(&mut file) {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, APPEND_ONLY));
+    }
     Ok(Some(folder))
+}
+
+/// An RDB file ends with 0xFF and a checksum. A server would silently ignore the commands after an AOF's preamble.
+fn ends_with_command(file: &mut File) -> bool {
+    let mut end = [0; 9];
+    file.seek(SeekFrom::End(-9)).and_then(|_| file.read_exact(&mut end)).is_ok()
+        && end[0] != 0xFF
+        && end.ends_with(b"\r\n")
 }
 
 /// The server flavour and version that an unpacked snapshot records, if any.

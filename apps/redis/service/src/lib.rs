@@ -188,6 +188,10 @@ impl Service for Redis {
         let started = match image::unpack(snapshot, &mut offset) {
             Ok(None) => return Err(RestoreError { offset }),
             Ok(Some(folder)) => Server::start(&self.program, folder),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                error!("cannot load a snapshot: {error}");
+                return Err(RestoreError { offset });
+            }
             Err(error) => Err(ServerError::Folder(error)),
         };
         if let Err(error @ ServerError::OtherVersion(..)) = &started {

@@ -106,6 +106,17 @@ pub(super) struct Connection {
     pub(super) socket: TcpStream,
 }
 
+/// The system reports an expired read timeout as "Resource temporarily unavailable".
+fn name_timeout(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::WouldBlock {
+        return io::Error::new(
+            error.kind(),
+            "no answer in time. Check the address, and whether it uses TLS",
+        );
+    }
+    error
+}
+
 impl Connection {
     pub(super) fn send(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<()> {
         let mut bytes = Vec::new();
@@ -118,7 +129,11 @@ impl Connection {
     pub(super) fn line(&mut self) -> io::Result<String> {
         loop {
             let mut line = Vec::new();
-            self.stream.by_ref().take(REPLY_MAX).read_until(b'\n', &mut line)?;
+            self.stream
+                .by_ref()
+                .take(REPLY_MAX)
+                .read_until(b'\n', &mut line)
+                .map_err(name_timeout)?;
             if line.last() != Some(&b'\n') {
                 return Err(closed());
             }

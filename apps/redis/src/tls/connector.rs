@@ -69,6 +69,9 @@ impl Connector {
                         ". To accept the certificate as it is, give a copy of it with --remote-pinned-cert-file \
                          instead of a CA file"
                     }
+                    None if error.kind() == io::ErrorKind::WouldBlock => {
+                        return io::Error::new(error.kind(), "the TLS handshake got no answer. Check that the port uses TLS");
+                    }
                     _ => "",
                 };
                 let cause = cause.map_or_else(|| error.to_string(), explain);

@@ -176,6 +176,18 @@ fn a_prepared_rdb_file_is_refused_if_its_limit_would_evict_keys() {
 }
 
 #[test]
+fn an_append_only_file_is_not_restored_without_its_commands() {
+    testing::needs!("redis-server");
+    let plain = Standalone::start("");
+    assert_eq!(plain.client().ask("set a 1; save"), "+OK; +OK");
+    let (preamble, (_log, [mut redis])) =
+        (fs::read(plain.files.path("dump.rdb")).unwrap(), Log::begin());
+    let whole = [&preamble[..], b"*2\r\n$3\r\nDEL\r\n$1\r\na\r\n"].concat();
+    assert!(redis.restore(&mut SnapshotBytes::new(whole)).is_err());
+    redis.restore(&mut SnapshotBytes::new(preamble)).unwrap();
+}
+
+#[test]
 fn a_proxy_warns_about_a_password_that_no_file_keeps() {
     testing::needs!("redis-server");
     let target = Target::start();
