@@ -17,6 +17,8 @@ pub const TIMERS_MAX: u32 = 1 << 22;
 pub struct Env<S = ()> {
     pub(crate) context: Cell<Context>,
     pub(crate) caller: Cell<Option<Caller>>,
+    /// The cluster in which the sessions were opened.
+    pub(crate) cluster: u64,
     pub(crate) version: u16,
     pub(crate) settings: S,
     pub(crate) timers: Timers,
@@ -32,7 +34,8 @@ pub struct TooManyTimers;
 impl<S: Default> Env<S> {
     pub(crate) fn new() -> Self {
         let (context, caller, settings, streams) = Default::default();
-        Self { context, caller, version: 0, settings, timers: Timers::new(TIMERS_MAX), streams }
+        let timers = Timers::new(TIMERS_MAX);
+        Self { context, caller, cluster: 0, version: 0, settings, timers, streams }
     }
 }
 
@@ -47,6 +50,13 @@ impl<S> Env<S> {
     #[must_use]
     pub fn log_time_us(&self) -> u64 {
         self.context.get().log_time_us
+    }
+
+    /// The cluster's ID, in a write that has a [caller](Self::caller). It changes when a backup is restored. Other calls
+    /// may see the previous one, or 0.
+    #[must_use]
+    pub fn cluster_id(&self) -> u64 {
+        self.cluster
     }
 
     /// The version in force at this index.

@@ -29,8 +29,6 @@ pub struct Runtime<M: Machine> {
     env: Env<M::Settings>,
     settings: String,
     sessions: CowMap<ClientAddress>,
-    /// The cluster that `sessions` belong to.
-    cluster: u64,
     /// The last [`Event::Caller`] and its index, until its request takes it. An operator's query can come in between.
     next_caller: Cell<Option<(u64, Caller)>>,
     /// The cluster of that event.
@@ -62,7 +60,6 @@ impl<M: Machine> Runtime<M> {
             env: Env::new(),
             settings: String::new(),
             sessions: CowMap::default(),
-            cluster: 0,
             next_caller: Cell::new(None),
             callers_cluster: 0,
             began: 0,
@@ -148,7 +145,7 @@ impl<M: Machine> Runtime<M> {
     /// Ends the sessions of an earlier cluster.
     #[inline]
     fn enter_cluster(&mut self, cluster: u64) {
-        if core::mem::replace(&mut self.cluster, cluster) != cluster {
+        if core::mem::replace(&mut self.env.cluster, cluster) != cluster {
             for (session, _) in self.sessions.sorted_by(|&(session, _)| session) {
                 self.close(session, CloseReason::Restored);
             }
@@ -217,7 +214,7 @@ impl<M: Machine> Runtime<M> {
         }
         (env.version, env.timers, env.streams) = (version, timers, streams);
         (self.env, self.settings, self.sessions) = (env, settings, sessions);
-        (self.cluster, self.began) = (cluster, 0);
+        (self.env.cluster, self.began) = (cluster, 0);
         self.next_caller.set(None);
         if is_empty {
             return r2p2::service::SnapshotReader::new(&mut rest).end();
@@ -283,7 +280,7 @@ impl<M: Machine> Service for Runtime<M> {
         match machine {
             Some(machine) if version == 0 => machine, // R4
             machine => {
-                let front = (version, self.cluster, &*self.settings);
+                let front = (version, self.env.cluster, &*self.settings);
                 snapshot::write(front, &self.sessions, &self.env.timers, &self.env.streams, machine)
             }
         }

@@ -14,6 +14,7 @@ use app_common::proxy::prepare_client;
 use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use server_host::WINDOW;
+use server_service::host_reads::Stamp;
 use server_service::wire::Record;
 use socket2::SockRef;
 
@@ -163,6 +164,9 @@ pub(crate) struct Clients {
     /// The connections that the server has closed, each with the end of its [`LINGER`].
     lingering: VecDeque<(Instant, u64)>,
     buffer: Vec<u8>,
+    /// The host hash of the last output, and its stamp until a batch takes that to the nodes.
+    released: Option<u64>,
+    unreported: Option<Stamp>,
 }
 
 fn enqueue(readers: &mut VecDeque<u64>, id: u64, one: &mut Connection) {
@@ -229,6 +233,11 @@ impl Clients {
 
     /// Handles what the server has done on a connection.
     pub(crate) fn deliver(&mut self, record: Record<'_>, now: Instant) {
+        if let Some(stamp) = Stamp::in_record(&record)
+            && self.released.replace(stamp.hash) != Some(stamp.hash)
+        {
+            self.unreported = Some(stamp);
+        }
         let id = record.connection();
         let Some(one) = self.connections.get_mut(&id) else { return };
         match record {
@@ -255,6 +264,7 @@ impl Clients {
         now: Instant,
     ) {
         let end = batch.len() + room;
+        self.unreported.take_if(|_| room > 0).into_iter().for_each(|stamp| stamp.put(batch));
         self.buffer.resize(self.buffer.len().max(room), 0);
         // Discarded input fills no batch, so each connection gets one turn.
         for _ in 0..self.readers.len() {

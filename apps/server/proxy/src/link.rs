@@ -87,6 +87,8 @@ pub(crate) struct Link {
     pub(crate) client: Client,
     pub(crate) frames: Frames,
     pub(crate) pacing: Pacing,
+    /// The log index at which the proxy was attached.
+    pub(crate) attached_at: u64,
     proxy: u32,
     /// The most bytes of records in a batch.
     records_max: usize,
@@ -138,6 +140,7 @@ impl Link {
             client,
             frames: Frames::default(),
             pacing: Pacing::new(now),
+            attached_at: answer.index,
             proxy: attached.proxy,
             records_max,
             open: Vec::new(),

@@ -161,7 +161,8 @@ impl Session {
             let port = settings.port.or(default.copied()).context("the server has no port")?;
             check_port(port, &attached.ports)?;
             let mut members = Members::new(cluster, &options);
-            members.refresh(0);
+            // A removed node that is cut off still lists itself, but has not reached this index.
+            members.refresh(link.attached_at);
             let patience = group.limits.session_expiry;
             let confirm = || Confirmations::open(cluster, &options, patience, &members);
             let confirmations = (!attached.checks_before).then(confirm).transpose()?;

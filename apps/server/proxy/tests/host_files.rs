@@ -207,6 +207,28 @@ fn output_waits_until_a_majority_has_the_same_copy_of_a_host_file() {
 }
 
 #[test]
+fn two_nodes_that_missed_a_host_file_do_not_outvote_the_one_that_read_it() {
+    let mut shell = Shell::new([":"; 2], ON_DISK);
+    shell.nodes.processes[2] = None;
+    let client = connect(shell.address);
+    assert_eq!(ask(&client, "cat $H/file >seen; cat seen\n", 1), "old");
+    // Its batch follows the proxy's report.
+    assert_eq!(ask(&client, "echo reported\n", 1), "reported");
+    fs::remove_file(shell.host.join("file")).unwrap();
+    shell.nodes.processes[1] = None;
+    fs::remove_dir_all(shell.nodes.directory.join("d2")).unwrap();
+    [3, 2].into_iter().for_each(|id| shell.nodes.start(id));
+    let log = wait_for("a comparison of all three nodes", || {
+        let log = shell.nodes.log("1");
+        let is_split = log.lines().any(|line| line.matches(" differ from ").count() == 2);
+        (is_split || log.contains("equal again")).then_some(log)
+    });
+    assert!(!log.contains("restoring this node's state"));
+    let is_wrong = |id: usize| shell.nodes.log(&id.to_string()).contains("state is wrong");
+    assert_eq!([1, 3].map(is_wrong), [false, true]);
+}
+
+#[test]
 fn an_observer_replays_from_its_copies_and_stops_without_them() {
     let shell = Shell::new([":"; 2], ON_DISK);
     let ((observer, address), control) = (shell.nodes.observer(), shell.nodes.control());

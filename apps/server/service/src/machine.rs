@@ -6,7 +6,9 @@ use hovercraft_config::OutputCheck;
 use hovercraft_machine::{Caller, CloseReason, Machine};
 use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot};
 use server_host::Input;
+use tracing::error;
 
+use crate::host_reads::Stamp;
 use crate::proxies::server_id;
 use crate::restart::OutsideData;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
@@ -17,6 +19,10 @@ use crate::{Env, Server, ServerSettings, program, snapshot};
 
 const FOREIGN: &str = "this cluster runs the service `server`, and cannot parse the request. Connect through \
                        hovercraft-proxy of the same release";
+
+const CONTRADICTED: &str = "this node's state is wrong: clients have got output that depends on other host files than \
+                            it has read. It waits for a repair. Without a majority, save and restore the state of a node \
+                            that lacks this notice (docs/operations/servers.md)";
 
 /// Why a request has no result (S2).
 enum Refusal {
@@ -108,6 +114,7 @@ impl Server {
         let supervisor = self.supervisor.as_mut().ok_or(Refusal::Early)?;
         let checks_before = env.settings().server.check == OutputCheck::Before;
         let inline_max = if checks_before { 0 } else { attach.inline_max };
+        self.proxies.change_host_hashes(|hashes| hashes.enter_cluster(env.cluster_id()));
         let proxy = env.caller().and_then(|caller| self.proxies.attach(env, caller, inline_max));
         let (proxy, stream) =
             proxy.zip(env.caller().and_then(|it| it.session())).ok_or("a proxy needs a session")?;
@@ -143,7 +150,9 @@ impl Server {
                 env.acknowledge(proxy.session, batch.acknowledged);
             }
             supervisor.observe_date(env, batch.date_us);
+            let mut released = None;
             while let Some(record) = Record::take(&mut records) {
+                released = Stamp::in_record(&record).or(released);
                 let (number, connection) =
                     (record.connection(), server_id(batch.proxy, record.connection()));
                 let input = match (record, proxy.connections.contains(&number)) {
@@ -170,11 +179,20 @@ impl Server {
                 };
                 supervisor.push(input);
             }
+            released.into_iter().for_each(|stamp| self.check_released(env, stamp));
             self.advance(env);
             self.proxies.by_number.get_mut(&batch.proxy).ok_or(DETACHED)?.end_batch(env);
             self.flush(env);
         }
         Ok(self.proxies.by_number.get(&batch.proxy).ok_or(DETACHED)?.reply(batch.sequence))
+    }
+
+    fn check_released(&mut self, env: &Env, stamp: Stamp) {
+        if env.version() >= 3
+            && self.proxies.change_host_hashes(|hashes| hashes.check(env.cluster_id(), stamp))
+        {
+            error!(index = stamp.index, "{CONTRADICTED}");
+        }
     }
 
     fn outside_data(&self) -> Result<Vec<u8>, Refusal> {
@@ -187,6 +205,7 @@ impl Server {
     fn status(&self, env: &Env) -> Status {
         let wanted = program(&env.settings().server);
         let running = self.supervisor.as_ref().map_or(&wanted, |it| &it.state.program);
+        let contradiction = (self.proxies.host_hashes.salt() != 0).then(|| CONTRADICTED.to_owned());
         let status = Status {
             phase: self.phase(),
             command: running.command.clone(),
@@ -196,7 +215,7 @@ impl Server {
             proxies: self.proxies.by_number.len().try_into().unwrap_or(u32::MAX),
             connections: self.proxies.connections(),
             log: self.local.log_lines(),
-            notices: self.local.notices.iter().cloned().collect(),
+            notices: self.local.notices.iter().cloned().chain(contradiction).collect(),
             ..Status::default()
         };
         let Some(Supervisor { state, instance, .. }) = &self.supervisor else { return status };
@@ -304,7 +323,8 @@ impl Machine for Server {
     fn output_hash(&self) -> Option<u64> {
         Some(self.supervisor.as_ref().map_or(0, |supervisor| {
             let step = supervisor.instance.borrow().step();
-            step.output_hash ^ step.call_hash.rotate_left(32) ^ supervisor.state.starts
+            let hash = step.output_hash ^ step.call_hash.rotate_left(32) ^ supervisor.state.starts;
+            hash ^ self.proxies.host_hashes.salt()
         }))
     }
 

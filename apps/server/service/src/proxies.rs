@@ -111,10 +111,11 @@ pub(crate) struct Proxies {
 }
 
 impl Proxies {
-    /// Call it before the output of the step that has read from the host.
-    pub(crate) fn set_host_hash(&mut self, hash: u64) {
-        self.host_hashes.push(hash);
-        self.by_number.values_mut().for_each(|proxy| proxy.host_hash = Some(hash));
+    /// P4. Add a hash before the output of the step that has read from the host.
+    pub(crate) fn change_host_hashes<T>(&mut self, change: impl FnOnce(&mut HostHashes) -> T) -> T {
+        let result = change(&mut self.host_hashes);
+        self.by_number.values_mut().for_each(|proxy| proxy.host_hash = self.host_hashes.newest());
+        result
     }
 
     pub(crate) fn of_session(&self, session: u64) -> Option<u32> {

@@ -315,7 +315,7 @@ impl Supervisor {
             };
             next_us.map(paced).into_iter().chain(deadline_us).min()
         };
-        self.note_host_read(proxies, local);
+        self.note_host_read(env, proxies, local);
         // Each step fires the server's due timers. While requests keep coming, the timer moves and never fires.
         let moves = |set, due_us| if env.version() >= 2 { due_us != set } else { due_us < set };
         if let Some(due_us) =
@@ -326,9 +326,10 @@ impl Supervisor {
     }
 
     /// Call it after the server was loaded or has run. Its copies are durable by then (J1).
-    fn note_host_read(&mut self, proxies: &mut Proxies, local: &Local) {
+    fn note_host_read(&mut self, env: &Env, proxies: &mut Proxies, local: &Local) {
         if local.take_host_read() && self.state.restarts.knows_files {
-            proxies.set_host_hash(self.instance.get_mut().step().call_hash);
+            let hash = self.instance.get_mut().step().call_hash;
+            proxies.change_host_hashes(|hashes| hashes.push(env.index(), hash));
         }
     }
 
@@ -336,7 +337,7 @@ impl Supervisor {
         local.begin_step(env);
         let step = or_exit(self.instance.get_mut().run(env.log_time_us()));
         local.end_step(env, step);
-        self.note_host_read(proxies, local);
+        self.note_host_read(env, proxies, local);
         for output in self.instance.get_mut().outputs() {
             let id = match output {
                 Output::Data { connection, .. }
