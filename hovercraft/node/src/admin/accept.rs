@@ -85,7 +85,8 @@ struct Acceptor<R> {
 pub(super) fn serve<R: Respond>(listener: &TcpListener, routes: Arc<R>, ending: &AtomicBool) {
     let (waiting, watches) = (VecDeque::new(), VecDeque::new());
     let mut acceptor = Acceptor { routes, waiting, watches, workers: Arc::new(()) };
-    loop {
+    // The previous iteration may have accepted the connection that announces the end.
+    while !ending.load(Ordering::Acquire) {
         let due = acceptor.wait(listener);
         if ending.load(Ordering::Acquire) {
             return;

@@ -45,6 +45,29 @@ fn raw(address: SocketAddr, bytes: &[u8]) -> String {
 }
 
 #[test]
+fn the_listener_ends_although_it_was_busy_when_it_was_woken() {
+    /// Acts like `Admin::drop` while the accepting thread answers a probe.
+    struct Ends(SocketAddr, Arc<AtomicBool>);
+    impl Respond for Ends {
+        fn answer(&self, _: &Request<'_>, _: &mut impl Write) -> io::Result<()> {
+            self.1.store(true, Ordering::Release);
+            TcpStream::connect(self.0).map(drop)
+        }
+    }
+    let (listener, ending) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+    listener.set_nonblocking(true).unwrap();
+    let routes = Arc::new(Ends(listener.local_addr().unwrap(), Arc::clone(&ending)));
+    let mut probe = TcpStream::connect(routes.0).unwrap();
+    probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+    let (ended, end) = std::sync::mpsc::channel();
+    thread::spawn(move || {
+        accept::serve(&listener, routes, &ending);
+        ended.send(())
+    });
+    assert_eq!(end.recv_timeout(TIMEOUT), Ok(()));
+}
+
+#[test]
 fn a_request_is_taken_apart() {
     let head = "GET /audit?from=7&to=9 HTTP/1.1\r\nHost: x\r\nHovercraft-MAC:  0a \r\n\r\n";
     let request = Request::parse(head).unwrap();
