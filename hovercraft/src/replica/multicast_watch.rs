@@ -11,10 +11,13 @@
 //! - E3. A path is narrow if short packets from members arrive, but long packets that were requested for a while do
 //!   not. The time in which a source prepares a snapshot does not count, and the evidence of earlier streams stays.
 //! - E4. A node that gets a unicast copy of each request needs no multicast.
+//! - E5. A path is also narrow if heartbeats keep announcing committed entries that never arrive, although this node
+//!   could take them. An append is a long packet too.
 
 use core::time::Duration;
 
 use r2p2::Instant;
+use raft_core::ids::LogIndex;
 
 use super::Replica;
 
@@ -46,6 +49,8 @@ pub(super) struct MulticastWatch {
     long: Signs,
     /// The last snapshot stream that was requested, and `long` before its first request.
     stream: (u64, Signs),
+    /// The end of the log, and the heartbeats since then that have announced later entries (E5).
+    appends: (LogIndex, Signs),
     fan_out: FanOut,
     /// The cluster has no multicast address.
     is_unused: bool,
@@ -107,9 +112,19 @@ impl MulticastWatch {
         }
     }
 
-    /// E3.
+    /// Notes the time of the last heartbeat while the entries after `last` are missing, or else `None`.
+    fn await_entries(&mut self, last: LogIndex, heartbeat: Option<Instant>) {
+        let (end, signs) = &mut self.appends;
+        match heartbeat.filter(|_| core::mem::replace(end, last) == last) {
+            Some(at) if at > signs.last => signs.add(at),
+            Some(_) => {}
+            None => signs.count = 0,
+        }
+    }
+
+    /// E3 and E5.
     pub(super) fn is_narrow(&self) -> bool {
-        self.long.say(ASKED_LONG, ASKED_LONG_FOR)
+        [self.long, self.appends.1].iter().any(|signs| signs.say(ASKED_LONG, ASKED_LONG_FOR))
     }
 
     /// Notes whether a request arrived by multicast, as one of the unicast copies for each node, or as neither.
@@ -162,6 +177,17 @@ impl Signs {
 }
 
 impl Replica {
+    /// E5.
+    #[inline]
+    pub(super) fn watch_appends(&mut self, now: Instant) {
+        let (core, last) = (&self.core, self.core.last_index());
+        let lacks_entries = core.leader_commit().is_some_and(|commit| commit > last)
+            && self.replication.parked().is_empty()
+            && self.dispatch.applied() == core.commit()
+            && !(self.catch_up.is_fetching() || self.has_disk_trouble(now));
+        self.multicast_watch.await_entries(last, core.leader_heard_at().filter(|_| lacks_entries));
+    }
+
     /// Declares that the cluster has no multicast address, so that missing multicast is not reported.
     pub fn expect_no_multicast(&mut self) {
         self.multicast_watch.is_unused = true;
@@ -242,6 +268,19 @@ mod tests {
         narrow.get(Some(1_200));
         narrow.source_prepares(Duration::from_secs(40));
         assert!(!narrow.is_narrow());
+    }
+
+    #[test]
+    fn e5_only_heartbeats_without_progress_show_that_appends_are_too_long() {
+        let (long, index) = (Duration::from_secs(12), LogIndex::from_wire);
+        let mut stuck = after(long, |watch, now| watch.await_entries(index(2), Some(now)));
+        assert!(stuck.is_narrow());
+        stuck.await_entries(index(2), None);
+        assert!(!stuck.is_narrow());
+        let slow =
+            after(long, |watch, now| watch.await_entries(index(now.as_secs() / 5), Some(now)));
+        let leaderless = after(long, |watch, _| watch.await_entries(index(2), Some(long)));
+        assert!(!slow.is_narrow() && !leaderless.is_narrow());
     }
 
     #[test]

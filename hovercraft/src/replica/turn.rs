@@ -69,6 +69,7 @@ impl Replica {
         self.check_leave(now);
         self.check_snapshots(now);
         self.report_catch_up(now);
+        self.watch_appends(now);
         self.tick_throttle(now);
         if self.keys.rewrap_at() <= now {
             self.drain_core(now, now);

@@ -74,6 +74,20 @@ fn a_small_mtu_is_configured(on_disk: bool) {
     site.assert_whole();
 }
 
+/// The first append for the empty node exceeds the MTU, so that node never asks for a body or a snapshot.
+#[test]
+fn appends_that_exceed_the_mtu_are_reported() {
+    let Some(mut site) = Site::in_namespaces(false, "") else { return };
+    site.serve();
+    site.write(30);
+    site.stop(&[3]);
+    site.network().drop_packets(3, "ip length > 1200");
+    site.start(&[3]);
+    site.advises(3, "mtu", "through a backup");
+    site.network().stop_dropping(3);
+    site.assert_whole();
+}
+
 /// Without a querier, the bridge knows no listener, and does not flood the port of node 3.
 fn lose_multicast(on_disk: bool, advice: &str) -> Option<Site> {
     // With `auto`, a client may change to unicast by itself.
