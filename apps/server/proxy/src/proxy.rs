@@ -163,10 +163,16 @@ impl Session {
             let mut members = Members::new(cluster, &options);
             // A removed node that is cut off still lists itself, but has not reached this index.
             members.refresh(link.attached_at);
+            let events = loop {
+                match Events::open(cluster, group, &options, &attached, &members) {
+                    // A node's list of members can be a few seconds old.
+                    Err(_) if members.refresh(0) => {}
+                    opened => break opened?,
+                }
+            };
             let patience = group.limits.session_expiry;
             let confirm = || Confirmations::open(cluster, &options, patience, &members);
             let confirmations = (!attached.checks_before).then(confirm).transpose()?;
-            let events = Events::open(cluster, group, &options, &attached, &members)?;
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             epoll::add(
                 &epoll,

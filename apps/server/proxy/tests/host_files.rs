@@ -226,6 +226,10 @@ fn two_nodes_that_missed_a_host_file_do_not_outvote_the_one_that_read_it() {
     assert!(!log.contains("restoring this node's state"));
     let is_wrong = |id: usize| shell.nodes.log(&id.to_string()).contains("state is wrong");
     assert_eq!([1, 3].map(is_wrong), [false, true]);
+    assert!(
+        is_wrong(2) || log.contains("equal again"),
+        "node 2 has a wrong state, and does not say so"
+    );
 }
 
 #[test]

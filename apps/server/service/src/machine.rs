@@ -337,7 +337,11 @@ impl Machine for Server {
     }
 
     fn restore(&mut self, version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        snapshot::restore(self, version, snapshot)
+        snapshot::restore(self, version, snapshot)?;
+        if self.proxies.host_hashes.salt() != 0 {
+            error!("after loading a snapshot, {CONTRADICTED}");
+        }
+        Ok(())
     }
 
     #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
