@@ -27,6 +27,8 @@ impl Replica {
             self.drain_core(now, now);
             if self.leads() {
                 self.time_commit();
+            } else {
+                self.watch_appends(now);
             }
             self.check_caught_up();
             self.send_applied(now);
@@ -69,7 +71,6 @@ impl Replica {
         self.check_leave(now);
         self.check_snapshots(now);
         self.report_catch_up(now);
-        self.watch_appends(now);
         self.tick_throttle(now);
         if self.keys.rewrap_at() <= now {
             self.drain_core(now, now);
