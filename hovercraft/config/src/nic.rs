@@ -11,11 +11,10 @@ use crate::file::{DpdkFile, XdpFile};
 /// Descriptors of a device's queue.
 const QUEUE: RangeInclusive<u64> = 64..=16_384;
 
-/// The MTU ranges from the largest packet between nodes to jumbo frames.
-const MTU: RangeInclusive<u64> = hovercraft_types::PACKET_MAX as u64 + 28..=9_000;
+/// The MTU ranges from IPv4's minimum to the largest jumbo frames.
+const MTU: RangeInclusive<u64> = 576..=9_216;
 
-const MTU_REMEDIES: Remedies =
-    ["packets between nodes need that size, so raise it here and on the switches", "lower it"];
+const MTU_REMEDIES: Remedies = ["every IPv4 network supports that size", "lower it"];
 
 const VLAN: Remedies = ["omit it for untagged frames", "a VLAN ID has 12 bits"];
 
@@ -137,6 +136,14 @@ mod tests {
             error.contains("dpdk.transmit_queues = 3") && error.contains("at most 2"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn the_mtus_of_clouds_are_accepted() {
+        for mtu in [576, 1_460, 9_001, 9_216] {
+            assert_eq!(read(&format!("dpdk: (mtu: {mtu})")).unwrap().groups[0].node.dpdk.mtu, mtu);
+        }
+        assert!(read("dpdk: (mtu: 9217)").unwrap_err().contains("at most 9216"));
     }
 
     /// The frozen struct refuses unknown fields, as the parser of an earlier release does.

@@ -399,8 +399,8 @@ fn a_network_on_dpdk_is_bounded() {
             "18: groups[0].dpdk.vlan = 4095 must be at most 4094; a VLAN ID has 12 bits",
         ),
         (
-            "mtu: 1499",
-            "17: groups[0].dpdk.mtu = 1499 must be at least 1500; packets between nodes need that size, so raise it here and on the switches",
+            "mtu: 575",
+            "17: groups[0].dpdk.mtu = 575 must be at least 576; every IPv4 network supports that size",
         ),
         (
             "receive_descriptors: 63",
