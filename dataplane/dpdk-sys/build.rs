@@ -55,6 +55,7 @@ mod with_bindings {
         "rte_eth_dev_stop",
         "rte_eth_dev_vlan_filter",
         "rte_eth_find_next",
+        "rte_eth_find_next_owned_by",
         "rte_eth_from_rings",
         "rte_eth_promiscuous_enable",
         "rte_get_main_lcore",
@@ -84,6 +85,7 @@ mod with_bindings {
         "rte_eal",
         "rte_bus_vdev",
         "rte_net_ring",
+        "rte_net_bond",
     ];
 
     pub(crate) fn build() -> Result<(), String> {

@@ -1,5 +1,7 @@
 /* For the processor sets of <sched.h>. */
 #define _GNU_SOURCE
+/* DPDK 23.11 marks the renamed functions of bonds as experimental. */
+#define ALLOW_EXPERIMENTAL_API
 #include <errno.h>
 #include <string.h>
 
@@ -8,14 +10,26 @@
 #include <rte_devargs.h>
 #include <rte_eal.h>
 #include <rte_errno.h>
+#include <rte_eth_bond.h>
 #include <rte_ethdev.h>
+#include <rte_flow.h>
 #include <rte_lcore.h>
 #include <rte_log.h>
+#include <rte_mbuf_pool_ops.h>
+#include <rte_version.h>
 
 #include "shim.h"
 
 /* Header and check sequence, as rte_eth_dev_configure counts. */
 #define ETHERNET_OVERHEAD (RTE_ETHER_HDR_LEN + RTE_ETHER_CRC_LEN)
+
+#if RTE_VERSION < RTE_VERSION_NUM(23, 11, 0, 0)
+#define rte_eth_bond_members_get rte_eth_bond_slaves_get
+#define rte_eth_bond_active_members_get rte_eth_bond_active_slaves_get
+#endif
+
+/* Vector drivers receive nothing into a shorter array. */
+#define BURST 32
 
 int shim_errno(void)
 {
@@ -59,6 +73,14 @@ unsigned int shim_pool_within_reach(struct rte_mempool *pool)
 
 	/* As rte_mempool_ops_get_count() does, which no library exports. */
 	return rte_mempool_get_ops(pool->ops_index)->get_count(pool) + (own == NULL ? 0 : own->len);
+}
+
+bool shim_has_pool_driver(void)
+{
+	for (uint32_t i = 0; i < rte_mempool_ops_table.num_ops; i++)
+		if (strcmp(rte_mempool_ops_table.ops[i].name, rte_mbuf_best_mempool_ops()) == 0)
+			return true;
+	return false;
 }
 
 void shim_mbuf_free(struct rte_mbuf *mbuf)
@@ -214,6 +236,113 @@ int shim_port_groups(uint16_t port, const uint8_t *macs, uint32_t count)
 	for (uint32_t i = 0; i < count; i++)
 		memcpy(theirs[i].addr_bytes, macs + 6 * i, 6);
 	return rte_eth_dev_set_mc_addr_list(port, theirs, count);
+}
+
+unsigned int shim_port_interface(uint16_t port)
+{
+	struct rte_eth_dev_info info;
+
+	return rte_eth_dev_info_get(port, &info) == 0 ? info.if_index : 0;
+}
+
+int shim_port_isolate(uint16_t port, const char **message)
+{
+	struct rte_flow_error error = { 0 };
+	int status = rte_flow_isolate(port, 1, &error);
+
+	*message = error.message;
+	return status;
+}
+
+int shim_port_steer(uint16_t port, const struct shim_flow *flow, const char **message)
+{
+	/* Each pair is a value and its mask. */
+	struct rte_flow_item_eth eth[2] = { 0 };
+	struct rte_flow_item_vlan vlan[2] = { 0 };
+	struct rte_flow_item_ipv4 ipv4[2] = { 0 };
+	struct rte_flow_item_ipv6 ipv6[2] = { 0 };
+	struct rte_flow_item_udp udp[2] = { 0 };
+	struct rte_flow_item pattern[5] = { 0 }, *next = pattern;
+	const struct rte_flow_attr attributes = { .ingress = 1 };
+	const struct rte_flow_action_queue queue = { .index = 0 };
+	const struct rte_flow_action actions[] = {
+		{ .type = RTE_FLOW_ACTION_TYPE_QUEUE, .conf = &queue },
+		{ .type = RTE_FLOW_ACTION_TYPE_END },
+	};
+	struct rte_flow_error error = { 0 };
+
+#define MATCH(kind, pair, field, value) do { \
+		memcpy(&pair[0].hdr.field, value, sizeof(pair[0].hdr.field)); \
+		memset(&pair[1].hdr.field, 0xff, sizeof(pair[1].hdr.field)); \
+		*next++ = (struct rte_flow_item){ .type = RTE_FLOW_ITEM_TYPE_##kind, .spec = &pair[0], .mask = &pair[1] }; \
+	} while (0)
+
+	/* mlx4 accepts no rule without a MAC address. */
+	MATCH(ETH, eth, dst_addr, flow->mac);
+	if (flow->vlan != 0) {
+		MATCH(VLAN, vlan, vlan_tci, &(rte_be16_t){ rte_cpu_to_be_16(flow->vlan) });
+		/* Any priority. */
+		vlan[1].hdr.vlan_tci = RTE_BE16(0x0fff);
+	}
+	if (flow->is_ipv6)
+		MATCH(IPV6, ipv6, dst_addr, flow->address);
+	else
+		MATCH(IPV4, ipv4, dst_addr, flow->address);
+	if (flow->udp_port != 0)
+		MATCH(UDP, udp, dst_port, &(rte_be16_t){ rte_cpu_to_be_16(flow->udp_port) });
+#undef MATCH
+	next->type = RTE_FLOW_ITEM_TYPE_END;
+
+	/* Closing the port removes the rule. */
+	if (rte_flow_create(port, &attributes, pattern, actions, &error) != NULL)
+		return 0;
+	*message = error.message;
+	return -1;
+}
+
+int shim_bond_state(uint16_t port, struct shim_bond *bond)
+{
+	uint16_t ports[RTE_MAX_ETHPORTS];
+	int members = rte_eth_bond_members_get(port, ports, RTE_DIM(ports));
+	int active = rte_eth_bond_active_members_get(port, ports, RTE_DIM(ports));
+	int primary = rte_eth_bond_primary_get(port);
+
+	if (members < 0 || active < 0 || primary < 0)
+		return -EINVAL;
+	*bond = (struct shim_bond){ .members = members, .active = active, .primary = primary };
+	return 0;
+}
+
+bool shim_bond_uses_lacp(uint16_t port)
+{
+	return rte_eth_bond_mode_get(port) == BONDING_MODE_8023AD;
+}
+
+unsigned int shim_bond_discard(uint16_t port)
+{
+	uint16_t members[RTE_MAX_ETHPORTS], polled[RTE_MAX_ETHPORTS];
+	struct rte_mbuf *frames[BURST];
+	int count = rte_eth_bond_members_get(port, members, RTE_DIM(members));
+	int mode = rte_eth_bond_mode_get(port), polled_count = 1;
+	unsigned int discarded = 0;
+
+	if (mode == BONDING_MODE_ACTIVE_BACKUP || mode == BONDING_MODE_TLB)
+		polled[0] = rte_eth_bond_primary_get(port);
+	else
+		polled_count = rte_eth_bond_active_members_get(port, polled, RTE_DIM(polled));
+	for (int i = 0; i < count; i++) {
+		bool is_polled = false;
+		uint16_t received;
+
+		for (int j = 0; j < polled_count; j++)
+			is_polled |= polled[j] == members[i];
+		if (is_polled)
+			continue;
+		received = rte_eth_rx_burst(members[i], 0, frames, BURST);
+		rte_pktmbuf_free_bulk(frames, received);
+		discarded += received;
+	}
+	return discarded;
 }
 
 unsigned int shim_ring_put(struct rte_ring *ring, void *const *objects, unsigned int count)

@@ -63,6 +63,26 @@ struct shim_link {
 	bool full_duplex;
 };
 
+/* The packets that a flow rule steers to receive queue 0. */
+struct shim_flow {
+	uint8_t mac[6];
+	/* 0 for untagged frames. */
+	uint16_t vlan;
+	bool is_ipv6;
+	/* The destination. An IPv4 address is in the first four bytes. */
+	uint8_t address[16];
+	/* 0 for all packets to the address. */
+	uint16_t udp_port;
+};
+
+/* The state of a bond. */
+struct shim_bond {
+	uint16_t members;
+	/* The members whose link is up. */
+	uint16_t active;
+	uint16_t primary;
+};
+
 int shim_errno(void);
 unsigned int shim_lcore_id(void);
 /* Writes up to `room` numbers of processors that a logical core may run on; returns how many. */
@@ -74,6 +94,8 @@ struct rte_mbuf *shim_mbuf_alloc(struct rte_mempool *pool);
 int shim_mbuf_alloc_bulk(struct rte_mempool *pool, struct rte_mbuf **mbufs, unsigned int count);
 /* Buffers that the calling thread can take at once: its own cache's and the ones that nobody keeps. */
 unsigned int shim_pool_within_reach(struct rte_mempool *pool);
+/* Whether the driver that packet pools need is loaded. */
+bool shim_has_pool_driver(void);
 void shim_mbuf_free(struct rte_mbuf *mbuf);
 void shim_mbuf_reference(struct rte_mbuf *mbuf, int16_t more);
 uint16_t shim_mbuf_references(const struct rte_mbuf *mbuf);
@@ -91,6 +113,17 @@ int shim_port_stats(uint16_t port, struct shim_port_stats *stats);
 int shim_link_nowait(uint16_t port, struct shim_link *link);
 int shim_port_mac(uint16_t port, uint8_t mac[6]);
 int shim_port_groups(uint16_t port, const uint8_t *macs, uint32_t count);
+/* The index of the kernel interface that the driver reports, or 0. */
+unsigned int shim_port_interface(uint16_t port);
+
+/* After a failure of these two, `message` is the driver's explanation or NULL. */
+int shim_port_isolate(uint16_t port, const char **message);
+int shim_port_steer(uint16_t port, const struct shim_flow *flow, const char **message);
+
+int shim_bond_state(uint16_t port, struct shim_bond *bond);
+bool shim_bond_uses_lacp(uint16_t port);
+/* Frees a burst from queue 0 of each member that the bond does not receive from. Returns the number of frames. */
+unsigned int shim_bond_discard(uint16_t port);
 
 unsigned int shim_ring_put(struct rte_ring *ring, void *const *objects, unsigned int count);
 unsigned int shim_ring_take(struct rte_ring *ring, void **objects, unsigned int count);

@@ -57,6 +57,7 @@ static const uint32_t SHIM_L3_LEN_SHIFT = RTE_MBUF_L2_LEN_BITS;
 static const uint16_t SHIM_HEADROOM = RTE_PKTMBUF_HEADROOM;
 
 static const uint16_t SHIM_PORTS_MAX = RTE_MAX_ETHPORTS;
+static const uint64_t SHIM_NO_OWNER = RTE_ETH_DEV_NO_OWNER;
 static const uint32_t SHIM_LCORES_MAX = RTE_MAX_LCORE;
 static const uint32_t SHIM_NO_LCORE = LCORE_ID_ANY;
 static const uint32_t SHIM_RING_ONE_EACH = RING_F_SP_ENQ | RING_F_SC_DEQ;

@@ -31,6 +31,7 @@ mod limits;
 #[cfg(any(feature = "dpdk", feature = "xdp"))]
 mod memlock;
 pub mod net;
+pub mod nic;
 mod not_before;
 mod peer_cache;
 pub mod pieces;

@@ -121,8 +121,8 @@ pub struct Arguments {
     /// Source address. Default: the local address that routes to the cluster.
     #[arg(long, value_name = "ADDRESS")]
     pub from: Option<IpAddr>,
-    /// DPDK: the Ethernet port, as a number or a device name.
-    #[arg(long, value_name = "PORT", default_value = "0")]
+    /// DPDK: the Ethernet port, as a number or a device name. `auto` chooses as a node does.
+    #[arg(long, value_name = "PORT", default_value = dataplane::nic::AUTO)]
     pub port: String,
     /// The EAL arguments before `--`. See [`Arguments::of`].
     #[arg(skip)]

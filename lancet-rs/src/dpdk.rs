@@ -20,11 +20,12 @@ pub(crate) fn connect(
     tick: Duration,
 ) -> Result<Connections, ConnectionsError> {
     use dataplane::dpdk::port::PortOptions;
-    use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, Eal, choose_port};
+    use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, Eal, choose_port_for};
 
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Dpdk(error.to_string());
     let eal = Eal::start(&wanted.eal).map_err(|error| told(&error))?;
-    let device = choose_port(&eal, &wanted.port).map_err(|error| told(&error))?;
+    let device = choose_port_for(&eal, &wanted.port, Some(wanted.from.ip()))
+        .map_err(|error| told(&error))?;
     let group = &plan.cluster.groups[plan.group];
     let network = group.node.dpdk;
     let mut config = DpdkConfig {

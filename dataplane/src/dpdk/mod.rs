@@ -24,7 +24,7 @@
 //! let clock = Clock::start(); // before EAL
 //! let eal = Eal::start(&arguments.map(str::to_owned))?;
 //!
-//! let device = choose_port(&eal, "0")?; // a number, a name, or `net_virtio_user0,path=/run/switch/3`
+//! let device = choose_port(&eal, "auto")?; // or a number, a name, or `net_virtio_user0,path=/run/switch/3`
 //! let mut config = DpdkConfig { clock, ..DpdkConfig::new("10.0.0.1:8000".parse()?, 24, device) };
 //! config.groups = vec!["239.0.0.1:8000".parse()?];
 //! config.port.mtu = 1_500;
@@ -61,4 +61,4 @@ pub mod port;
 pub mod queue;
 
 pub use eal::{Eal, EalError, Lcore, NoInterface, RegisteredThread};
-pub use queue::{Addresses, Dpdk, DpdkConfig, DpdkError, choose_port};
+pub use queue::{Addresses, Dpdk, DpdkConfig, DpdkError, choose_port, choose_port_for};

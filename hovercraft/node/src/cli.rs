@@ -51,8 +51,9 @@ pub(crate) struct NodeArgs {
     /// Log one JSON object per line
     #[arg(long)]
     pub(crate) log_json: bool,
-    /// DPDK only: the Ethernet port, by number or device name
-    #[arg(long, value_name = "PORT", default_value = "0")]
+    /// DPDK only: the Ethernet port, by number or device name. `auto` prefers a bond to its members, and a NIC that is
+    /// bound to DPDK to one that the kernel keeps
+    #[arg(long, value_name = "PORT", default_value = dataplane::nic::AUTO)]
     pub(crate) port: String,
     /// DPDK only: capture received and sent frames to this file (pcapng)
     #[arg(long, value_name = "FILE")]

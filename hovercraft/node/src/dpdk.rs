@@ -5,9 +5,12 @@
 
 use dataplane::capture::{Capture, CaptureConfig};
 use dataplane::clock::Clock;
-use dataplane::dpdk::port::{self, PortOptions};
-use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, DpdkError, Eal, EalError, Lcore, choose_port};
+use dataplane::dpdk::port::{self, PortOptions, PortWatch};
+use dataplane::dpdk::{
+    Addresses, Dpdk, DpdkConfig, DpdkError, Eal, EalError, Lcore, choose_port_for,
+};
 use dataplane::net::MacAddress;
+use dataplane::nic::AUTO;
 use hovercraft_config::Idle;
 use thiserror::Error;
 use tracing::{info, warn};
@@ -62,27 +65,39 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
     {
         return Err(DpdkStartError::OneCore(*id));
     }
-    let device = choose_port(&eal, &options.port)?;
+    let device = choose_port_for(&eal, &options.port, Some(plan.member.data.ip()))?;
     // They are usually about NICs that the kernel keeps.
     for line in eal.complaints() {
         info!("DPDK reported while it started: {line}");
     }
-    if let (names @ [first, _, ..], "0") = (port::names(&eal).as_slice(), options.port.as_str()) {
-        warn!(
-            "the EAL has opened {} ports, and the node uses {first}. Add `-a {first}` before `--` to leave the others to \
-             other programs, or choose one with --port: {}",
-            names.len(),
-            names.join(", ")
-        );
+    if let Some(warning) = unused_cores(plan, eal.lcores()) {
+        warn!("{warning}");
     }
     let nic = plan.group.node.nic;
     let port_options = PortOptions::new(nic.transmit_queues, nic.offloads);
     let addresses = Addresses::new(plan.secondary(), nic.ipv6_prefix, nic.ipv6_gateway);
     let mut network = Dpdk::open_on(&eal, config(plan, device, clock), port_options, addresses)?;
+    let watch = network.watch();
+    let name = watch.as_ref().map_or(options.port.as_str(), PortWatch::name);
+    let names = port::names(&eal);
+    if options.port == AUTO && names.len() > 1 {
+        info!(
+            "the node uses {name}, and --port selects another of the EAL's ports: {}",
+            names.join(", ")
+        );
+    }
+    if let Some(mtu) =
+        watch.as_ref().map(PortWatch::mtu).filter(|&mtu| mtu < plan.group.mtu.min(1_500))
+    {
+        warn!(
+            "{name} has an MTU of {mtu}, and cannot receive longer packets. Set `mtu: {mtu}` for the group in every \
+             cluster.ron, including the clients'"
+        );
+    }
     let mut application = network.transmit_queue().map_err(DpdkStartError::Second)?;
     let mut capture = None;
     if let Some((file, bytes_max)) = &options.pcap {
-        let told = CaptureConfig::new(file, &options.port);
+        let told = CaptureConfig::new(file, name);
         let told = CaptureConfig { bytes_max: *bytes_max, ..told };
         let (started, taps) = Capture::start(told, clock, 2)?;
         for (queue, tap) in [&mut network, &mut application].into_iter().zip(taps) {
@@ -101,6 +116,22 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
         cores,
         description,
         capture,
+    })
+}
+
+/// The warning for lcores that get no thread.
+fn unused_cores(plan: &Plan, lcores: &[Lcore]) -> Option<String> {
+    let (used, threads) = if plan.is_inline() && plan.group.node.threads_chosen {
+        (1, "with `threads: inline`, the node uses one core")
+    } else {
+        (2, "the node uses two cores, for its network thread and its application thread")
+    };
+    let unused: Vec<String> = lcores.iter().skip(used).map(|lcore| lcore.id.to_string()).collect();
+    (!unused.is_empty()).then(|| {
+        format!(
+            "{threads}. Remove these unused lcores from the EAL's arguments: {}",
+            unused.join(",")
+        )
     })
 }
 
@@ -142,6 +173,22 @@ mod tests {
 
     use super::*;
     use crate::testing::cluster;
+
+    #[test]
+    fn lcores_without_a_thread_are_named() {
+        let unused = |fields, count| {
+            let plan = Plan::new(cluster(3, fields), None, Some(1)).unwrap();
+            let lcores: Vec<_> =
+                (2..).take(count).map(|id| Lcore { id, cpus: vec![id], socket: 0 }).collect();
+            unused_cores(&plan, &lcores).map(|text| text.rsplit(' ').next().unwrap().to_owned())
+        };
+        assert_eq!(
+            [unused("", 1), unused("", 2), unused("threads: inline,", 1)],
+            [None, None, None]
+        );
+        assert_eq!(unused("", 4).as_deref(), Some("4,5"));
+        assert_eq!(unused("threads: inline,", 2).as_deref(), Some("3"));
+    }
 
     /// HC3c, HC8: what waited for longer at its sender would be older than its receiver can know.
     #[test]

@@ -83,6 +83,9 @@ impl Silence {
 pub(crate) struct Watcher {
     #[cfg(feature = "dpdk")]
     port: Option<(PortWatch, u64)>,
+    /// The members of a DPDK bond that had no link at the last check.
+    #[cfg(feature = "dpdk")]
+    members_down: u16,
     /// The AF_XDP counters at the last check: received, sent and dropped.
     rings: [u64; 3],
     ring_silence: Silence,
@@ -123,6 +126,12 @@ impl Watcher {
         let missed = changes - core::mem::replace(seen, changes);
         if missed > 1 {
             warn!("the link of {name} changed {missed} times since the last check");
+        }
+        let down = port.members_down();
+        match (core::mem::replace(&mut self.members_down, down) == down, down) {
+            (true, _) => {}
+            (false, 0) => info!("all members of the bond {name} have a link"),
+            (false, _) => warn!("the bond {name} has no link on {down} of its members"),
         }
         Some(if !port.is_present() {
             let remedy = "The node uses it again when it returns with the same kernel driver.";

@@ -88,6 +88,10 @@ const REMEDIES: &[(&str, &str)] = &[
         "the EAL needs a writable runtime directory: set the environment variable RUNTIME_DIRECTORY=/some/directory \
          (systemd: `RuntimeDirectory=`)",
     ),
+    (
+        "To use high physical core ids",
+        "-l takes only low CPU numbers, so use the form --lcores '0@130,1@131'",
+    ),
     ("invalid core list", "use CPUs that are listed in /sys/devices/system/cpu/online"),
     ("invalid coremask", "use CPUs that are listed in /sys/devices/system/cpu/online"),
     (

@@ -46,7 +46,7 @@ impl Pool {
     ///
     /// # Errors
     ///
-    /// Fails if the EAL has too little memory.
+    /// Fails if the EAL has too little memory, or no mempool driver.
     pub fn new(eal: &Eal, count: u32, room: u16, socket: Option<u32>) -> Result<Self, PoolError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let data_room = room.saturating_add(sys::SHIM_HEADROOM);
@@ -55,6 +55,13 @@ impl Pool {
             let megabytes = ((u64::from(count) * u64::from(bytes)) >> 19) + 64;
             PoolError { count, bytes, socket, cause, megabytes }
         };
+        // SAFETY: reads a table that does not change after the EAL has started.
+        if !unsafe { sys::shim_has_pool_driver() } {
+            return Err(failed(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "no mempool driver is loaded",
+            )));
+        }
         let name = format!("packets{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let name = CString::new(name).map_err(|why| failed(io::Error::other(why)))?;
         let cache = CACHE.min(count / 4);

@@ -19,8 +19,8 @@ pub const BURST: usize = 32;
 /// A pool could not be created.
 #[derive(Debug, Error)]
 #[error(
-    "cannot allocate {count} packet buffers of {bytes} bytes on NUMA socket {socket:?}: {cause}; \
-         give the EAL more memory (-m {megabytes})"
+    "cannot allocate {count} packet buffers of {bytes} bytes on NUMA socket {socket:?}: {cause}; {}",
+    self.remedy()
 )]
 pub struct PoolError {
     /// The requested number of buffers.
@@ -33,6 +33,15 @@ pub struct PoolError {
     pub cause: std::io::Error,
     /// The suggested value for `-m`: about twice the pool's size, in megabytes.
     pub megabytes: u64,
+}
+
+impl PoolError {
+    fn remedy(&self) -> String {
+        if self.cause.kind() == std::io::ErrorKind::Unsupported {
+            return "install DPDK's driver mempool_ring (Debian: apt-get install 'librte-mempool-ring*')".to_owned();
+        }
+        format!("give the EAL more memory (-m {})", self.megabytes)
+    }
 }
 
 /// A device's verdicts on the checksums of a received packet.

@@ -3,7 +3,10 @@
 //!
 //! A driver that is not listed gets one transmit queue: several drivers advertise more, and then lose packets.
 
+use core::time::Duration;
+
 use super::{Abilities, PortConfig, PortOptions};
+use crate::nic::{BOND, TAP, UPPER};
 
 /// Drivers that work with one receive queue and two transmit queues.
 ///
@@ -41,6 +44,14 @@ const NEED_SET_MTU: [&str; 2] = ["net_ena", "net_gve"];
 /// know that. ENA needs `rte_eth_tx_prepare`, which the transmit path does not call.
 const SOFTWARE_CHECKSUMS: [&str; 4] = ["net_ena", "net_vhost", "net_virtio", "net_virtio_user"];
 
+/// Drivers that learn the state of their link only if its interrupt is requested. Other drivers are polled, because
+/// DPDK then stops asking them, and netvsc would never report a change.
+const NEED_LINK_INTERRUPT: [&str; 1] = ["net_ena"];
+
+/// Drivers whose link query is a request to the hypervisor. netvsc busy-waits for two answers, in steps of 10 ms.
+const SLOW_LINK_QUERY: [&str; 2] = ["net_gve", "net_netvsc"];
+const SLOW_LINK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The ixgbe VF keeps only this many multicast addresses, and reports success for more.
 const MULTICAST_FILTERS_MAX: usize = 30;
 
@@ -53,6 +64,14 @@ pub(in crate::dpdk) struct Setup {
     pub(super) tx_descriptors: u16,
     pub(super) mtu: u16,
     pub(super) needs_set_mtu: bool,
+    pub(super) link_interrupt: bool,
+    /// The least time between two link queries.
+    pub(super) link_interval: Duration,
+    pub(super) is_bond: bool,
+    /// The device passes its calls on to NICs, which can take long to answer.
+    pub(super) is_upper: bool,
+    /// tap accepts the isolation before it has a queue, and then keeps the rules that take all frames.
+    pub(super) isolates_late: bool,
     pub(super) strip_vlan: bool,
     /// The VLAN to register with the device.
     pub(super) vlan_filter: Option<u16>,
@@ -77,6 +96,11 @@ impl Setup {
             tx_descriptors: config.tx_descriptors,
             mtu: config.mtu,
             needs_set_mtu: is(&NEED_SET_MTU),
+            link_interrupt: is(&NEED_LINK_INTERRUPT) && device.link_interrupt,
+            link_interval: if is(&SLOW_LINK_QUERY) { SLOW_LINK_INTERVAL } else { Duration::ZERO },
+            is_bond: is(&[BOND]),
+            is_upper: is(&UPPER),
+            isolates_late: is(&[TAP]),
             strip_vlan: config.strip_vlan && device.strip_vlan && options.offloads,
             vlan_filter: options.vlan.filter(|_| is(&FILTER_VLANS)),
             filters_groups: options.offloads && config.groups.len() <= MULTICAST_FILTERS_MAX,

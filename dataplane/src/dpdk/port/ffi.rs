@@ -1,25 +1,21 @@
-//! Finds, configures, starts, stops and queries DPDK ports, and provides their queues.
+//! Finds, configures, starts, stops and queries DPDK ports.
 //!
-//! Safety rules:
-//! - A queue uses its port only while it holds the guard from [`Visitor::enter`]. Code that stops, closes or removes
-//!   the port first shuts the gate, which waits until all queues have left.
-//! - Each queue of a port is represented by one value, which each call borrows mutably. So two threads never use a
-//!   queue at the same time.
+//! Safety rule: code that stops, closes or removes a port first shuts its gate, which waits until all queues have left.
 
 use core::ffi::{CStr, c_char, c_int, c_void};
+use core::net::IpAddr;
 use core::ptr::null;
 use std::ffi::CString;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dpdk_sys as sys;
 
 use super::drivers::Setup;
-use super::gate::{Gate, Visitor};
+use super::sharing::Flow;
 use super::{Abilities, Link, PortStats};
 use crate::dpdk::eal::error_of;
-use crate::dpdk::packet::{BURST, Burst, Mbuf, Pool};
+use crate::dpdk::packet::Pool;
 
 /// A port ID. It is valid while the port exists. The functions here return an error for an invalid ID.
 pub(super) type PortId = u16;
@@ -72,21 +68,38 @@ pub(super) fn find(name: &str) -> io::Result<PortId> {
     Ok(port)
 }
 
-/// All ports' names, in DPDK's order.
+/// The names of the ports, in DPDK's order. Ports that another driver owns, as netvsc owns its virtual function, are
+/// left out.
 pub(super) fn names() -> Vec<String> {
     let mut names = Vec::new();
     // SAFETY: the other arguments are integers, and `name` is longer than `RTE_ETH_NAME_MAX_LEN` (64 bytes).
     unsafe {
-        let mut port = sys::rte_eth_find_next(0);
+        let mut port = next_unowned(0);
         while port < sys::SHIM_PORTS_MAX {
             let mut name = [0; 256];
             if sys::rte_eth_dev_get_name_by_port(port, name.as_mut_ptr()) == 0 {
                 names.push(CStr::from_ptr(name.as_ptr()).to_string_lossy().into_owned());
             }
-            port = sys::rte_eth_find_next(port + 1);
+            port = next_unowned(port + 1);
         }
     }
     names
+}
+
+fn next_unowned(from: PortId) -> PortId {
+    // SAFETY: all arguments are integers.
+    let port = unsafe { sys::rte_eth_find_next_owned_by(from, sys::SHIM_NO_OWNER) };
+    port.try_into().unwrap_or(sys::SHIM_PORTS_MAX)
+}
+
+/// The kernel interface that the driver reports.
+pub(super) fn interface(port: PortId) -> Option<String> {
+    let mut name = [0; libc::IF_NAMESIZE];
+    // SAFETY: `name` has the length that the call requires, and is zero-terminated after a success.
+    unsafe {
+        let found = libc::if_indextoname(sys::shim_port_interface(port), name.as_mut_ptr());
+        (!found.is_null()).then(|| CStr::from_ptr(found).to_string_lossy().into_owned())
+    }
 }
 
 fn info(port: PortId) -> io::Result<sys::shim_port_info> {
@@ -140,8 +153,8 @@ pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
     })
 }
 
-/// Configures a port and its queues, and starts it. Returns the numbers of receive and transmit descriptors.
-pub(super) fn start(
+/// Configures a port and its queues. Returns the numbers of receive and transmit descriptors.
+pub(super) fn configure(
     port: PortId,
     abilities: &Abilities,
     setup: &Setup,
@@ -166,7 +179,7 @@ pub(super) fn start(
         mtu: setup.mtu.into(),
         rx_offloads,
         tx_offloads,
-        link_interrupt: false,
+        link_interrupt: setup.link_interrupt,
         removal_interrupt: abilities.removal_interrupt,
     };
     // SAFETY: all pointers outlive the calls. The pool lives as long as the port's owner (`super::Port`).
@@ -180,9 +193,74 @@ pub(super) fn start(
         if setup.needs_set_mtu {
             done(sys::rte_eth_dev_set_mtu(port, setup.mtu))?;
         }
-        done(sys::rte_eth_dev_start(port))?;
     }
     Ok((rx, tx))
+}
+
+/// Starts a configured port.
+pub(super) fn start(port: PortId) -> io::Result<()> {
+    // SAFETY: the argument is an integer.
+    done(unsafe { sys::rte_eth_dev_start(port) })
+}
+
+/// Makes a call of the flow API. An error has the driver's message.
+fn with_message(call: impl FnOnce(*mut *const c_char) -> c_int) -> io::Result<()> {
+    let mut message = null();
+    let status = call(&raw mut message);
+    done(status).map_err(|error| {
+        if message.is_null() {
+            return error;
+        }
+        // SAFETY: the driver's message is zero-terminated, and valid while the port is configured.
+        io::Error::new(error.kind(), unsafe { CStr::from_ptr(message) }.to_string_lossy())
+    })
+}
+
+/// Makes a stopped port receive only what its flow rules match.
+pub(super) fn isolate(port: PortId) -> io::Result<()> {
+    // SAFETY: the output variable outlives the call.
+    with_message(|message| unsafe { sys::shim_port_isolate(port, message) })
+}
+
+/// Steers a flow to the receive queue of a started port whose address is `mac`.
+pub(super) fn steer(port: PortId, mac: [u8; 6], vlan: Option<u16>, flow: Flow) -> io::Result<()> {
+    let mut address = [0; 16];
+    match flow.address {
+        IpAddr::V4(ipv4) => address[..4].copy_from_slice(&ipv4.octets()),
+        IpAddr::V6(ipv6) => address = ipv6.octets(),
+    }
+    let rule = sys::shim_flow {
+        mac: flow.mac(mac),
+        vlan: vlan.unwrap_or(0),
+        is_ipv6: flow.address.is_ipv6(),
+        address,
+        udp_port: flow.port.unwrap_or(0),
+    };
+    // SAFETY: the rule and the output variable outlive the call.
+    with_message(|message| unsafe { sys::shim_port_steer(port, &raw const rule, message) })
+}
+
+/// The state of a bond.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Bond {
+    pub(super) members: u16,
+    /// The members whose link is up.
+    pub(super) active: u16,
+    primary: PortId,
+}
+
+/// The state of a port that is a bond.
+pub(super) fn bond(port: PortId) -> io::Result<Bond> {
+    let mut bond = sys::shim_bond::default();
+    // SAFETY: the output variable outlives the call. DPDK rejects a port that is no bond.
+    done(unsafe { sys::shim_bond_state(port, &raw mut bond) })?;
+    Ok(Bond { members: bond.members, active: bond.active, primary: bond.primary })
+}
+
+/// Whether a bond is in mode 802.3ad.
+pub(super) fn uses_lacp(port: PortId) -> bool {
+    // SAFETY: the argument is an integer. DPDK rejects a port that is no bond.
+    unsafe { sys::shim_bond_uses_lacp(port) }
 }
 
 /// Stops and closes a port. Its packets return to their pools.
@@ -329,92 +407,3 @@ pub(super) fn listen(
     register(sys::RTE_ETH_EVENT_INTR_RESET)?;
     if tells { register(sys::RTE_ETH_EVENT_INTR_RMV) } else { by_bus }
 }
-
-/// Packets that one queue has counted, on a cache line of its own. Only the queue's thread writes them.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub(super) struct Counts {
-    pub(super) offered: AtomicU64,
-    pub(super) passed: AtomicU64,
-}
-
-#[inline]
-fn add(total: &AtomicU64, more: usize) {
-    total.store(total.load(Ordering::Relaxed).wrapping_add(more as u64), Ordering::Relaxed);
-}
-
-/// The receive queue of a port.
-#[derive(Debug)]
-pub struct RxQueue {
-    visitor: Visitor,
-    counts: Arc<Counts>,
-}
-
-/// A transmit queue of a port.
-#[derive(Debug)]
-pub struct TxQueue {
-    visitor: Visitor,
-    queue: u16,
-    counts: Arc<Counts>,
-}
-
-/// Creates the only handles to a port's queues: one receive queue, and a transmit queue per element of `transmit`.
-pub(super) fn queues(
-    gate: &Arc<Gate>,
-    receive: &Arc<Counts>,
-    transmit: &[Arc<Counts>],
-) -> (RxQueue, Vec<TxQueue>) {
-    let queue = |(queue, counts)| TxQueue {
-        visitor: Gate::visitor(gate),
-        queue,
-        counts: Arc::clone(counts),
-    };
-    let receive = RxQueue { visitor: Gate::visitor(gate), counts: Arc::clone(receive) };
-    (receive, (0..).zip(transmit).map(queue).collect())
-}
-
-impl RxQueue {
-    /// Receives up to [`BURST`] frames into an empty burst, and returns their number. Returns `None` while the device
-    /// is unavailable, because it is then unknown whether frames are waiting.
-    #[inline]
-    pub fn receive(&mut self, burst: &mut Burst) -> Option<usize> {
-        let inside = self.visitor.enter()?;
-        let port = inside.port();
-        // SAFETY: inside the gate, the port is started and has this queue. Only `self` receives from it. DPDK gives up
-        // the packets that it writes.
-        let count = unsafe { burst.fill(|packets, count| sys::rx_burst(port, 0, packets, count)) };
-        add(&self.counts.passed, count);
-        Some(count)
-    }
-}
-
-impl TxQueue {
-    /// Transmits frames from the front of a burst, and returns how many the device accepted. Returns 0 while the device
-    /// is unavailable.
-    #[inline]
-    pub fn transmit(&mut self, burst: &mut Burst) -> usize {
-        let Some(inside) = self.visitor.enter() else { return 0 };
-        let (port, queue) = (inside.port(), self.queue);
-        add(&self.counts.offered, burst.len());
-        // SAFETY: inside the gate, the port is started and has this queue. Only `self` transmits on it. DPDK owns the
-        // packets that it reports as accepted.
-        let count =
-            unsafe { burst.hand_over(|packets, count| sys::tx_burst(port, queue, packets, count)) };
-        add(&self.counts.passed, count);
-        count
-    }
-
-    /// Transmits one frame.
-    ///
-    /// # Errors
-    ///
-    /// Returns the frame if the queue is full or the device is unavailable.
-    pub fn transmit_one(&mut self, frame: Mbuf) -> Result<(), Mbuf> {
-        let mut burst = Burst::default();
-        burst.push(frame)?;
-        self.transmit(&mut burst);
-        burst.pop().map_or(Ok(()), Err)
-    }
-}
-
-const _: () = assert!(BURST <= 64, "drivers take bursts of this size");

@@ -9,35 +9,45 @@
 //!   checksums.
 //! - P4. A driver's advertised capabilities are not trusted. `drivers.rs` limits them, and `monitor.rs` reports queues
 //!   that do not work.
+//! - P5. A port is started only as [`crate::nic`] allows, so that the host keeps its traffic (N1).
 
 mod drivers;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
 mod gate;
 mod monitor;
+mod queues;
+mod sharing;
 mod start;
 mod supervisor;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod types;
 mod vfio;
 mod waiting;
 
+use core::net::SocketAddr;
 use core::sync::atomic::Ordering;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-pub use ffi::{RxQueue, TxQueue};
 pub use monitor::Stall;
+pub use queues::{RxQueue, TxQueue};
+pub(super) use survey::{Survey, buffer_mtu, nics};
 pub use types::{
     Abilities, Device, Hearing, Link, PortConfig, PortError, PortHistory, PortOptions, PortStats,
 };
 
 use self::drivers::Setup;
+use self::queues::Source;
+use self::sharing::{ControlFrames, Sharing};
+use self::start::Up;
 use self::supervisor::{Shared, Supervisor};
 use super::eal::Eal;
 use super::packet::Pool;
+use crate::nic;
 
 /// The names of the devices that are open in this process. A device has one owner (P1).
 static OPEN: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -74,6 +84,7 @@ pub struct Port {
     tx_queues: u16,
     mac: [u8; 6],
     hearing: Hearing,
+    waiting_max: usize,
     /// Dropped last.
     _claim: Claim,
 }
@@ -83,7 +94,7 @@ pub(super) fn socket(device: &Device) -> Option<u32> {
     ffi::find(device_name(device)).and_then(ffi::abilities).ok()?.socket
 }
 
-/// The names of all ports that the EAL knows.
+/// The names of the EAL's ports, except those that belong to another port's driver.
 #[must_use]
 pub fn names(_eal: &Eal) -> Vec<String> {
     ffi::names()
@@ -112,6 +123,16 @@ impl Port {
         options: PortOptions,
         pools: Vec<Pool>,
     ) -> Result<(Self, RxQueue, Vec<TxQueue>), PortError> {
+        Self::open_for(config, options, pools, &[])
+    }
+
+    /// As [`Self::open_with`], for a host that receives only at these addresses. It can share a NIC with the kernel.
+    pub(super) fn open_for(
+        mut config: PortConfig,
+        options: PortOptions,
+        pools: Vec<Pool>,
+        addresses: &[SocketAddr],
+    ) -> Result<(Self, RxQueue, Vec<TxQueue>), PortError> {
         let name = device_name(&config.device).to_owned();
         let refuse = |operation, remedy| {
             let device = name.clone();
@@ -132,21 +153,33 @@ impl Port {
             "map its buffers for DMA",
             "raise the limit with `ulimit -l unlimited` (systemd: LimitMEMLOCK=infinity)",
         ))?;
-        let opened = start::bring_up(&config, &options, &name, &pools).map_err(|(operation, cause)| {
-            let remedy =
-                "see the EAL log above, and choose an MTU, descriptor counts and a pool that the device supports";
-            refuse(operation, remedy)(cause)
+        let survey = Survey::around(&name);
+        let opened = survey.sharing(&name, options.vlan, addresses).and_then(|sharing| {
+            let fitted = |sharing: &Sharing| sharing.mtu.min(config.mtu);
+            config.mtu = sharing.as_ref().map_or_else(|| survey.mtu(&name, config.mtu), fitted);
+            Ok((start(&config, &options, sharing.as_ref(), &pools)?, sharing))
         });
         if opened.is_err() {
             start::remove_added(&config, &name);
         }
-        let up = opened?;
+        let ((up, source), sharing) = opened?;
         let tx_queues = up.tx_queues;
         let is_watched = config.is_watched;
         let (abilities, mac, hearing) = (up.abilities.clone(), up.mac, up.hearing);
         let rx_descriptors = up.rx_descriptors;
-        let shared = Arc::new(Shared::new(config, options, name, pools, up));
-        let (receive, transmit) = ffi::queues(&shared.gate, &shared.received, &shared.transmitted);
+        let shared = Arc::new(Shared::new(config, options, sharing, name, pools, up));
+        let line = shared.given.as_ref().map_or("", |(line, _)| line);
+        // gve in DPDK 22.11 sizes its queue as the device says, whatever was configured.
+        let filled = usize::try_from(shared.first.rx_buffers).unwrap_or(0);
+        let in_device = waiting::waiting_max(&abilities.driver, line, rx_descriptors).max(filled);
+        let waiting_max = match source {
+            Source::Device => in_device,
+            Source::Bond => in_device.max(survey.waiting_in_members(&shared.name, rx_descriptors)),
+            // A control frame can precede each of the device's frames.
+            Source::Shared(_) => 2 * in_device + 1,
+        };
+        let (receive, transmit) =
+            queues::queues(&shared.gate, (&shared.received, source), &shared.transmitted);
         let supervisor = is_watched.then(|| Supervisor::start(&shared));
         let port = Self {
             shared,
@@ -156,6 +189,7 @@ impl Port {
             tx_queues,
             mac,
             hearing,
+            waiting_max,
             _claim: claim,
         };
         Ok((port, receive, transmit))
@@ -194,8 +228,22 @@ impl Port {
     /// The maximum number of frames that can wait in the device's receive queue.
     #[must_use]
     pub fn waiting_max(&self) -> usize {
-        let line = self.shared.given.as_ref().map_or("", |(line, _)| line);
-        waiting::waiting_max(&self.abilities.driver, line, self.rx_descriptors)
+        self.waiting_max
+    }
+
+    /// The MTU that applies. See [`PortConfig::mtu`].
+    pub(super) fn mtu(&self) -> u16 {
+        self.shared.config.mtu
+    }
+
+    /// What the host uses the NIC for, if the port shares it.
+    pub(super) fn host_usage(&self) -> Option<&str> {
+        self.shared.sharing.as_ref().map(|sharing| sharing.usage.as_str())
+    }
+
+    /// Whether the port is a bond that needs [`TxQueue::transmit_none`].
+    pub(super) fn uses_lacp(&self) -> bool {
+        self.setup().is_bond && ffi::uses_lacp(self.shared.first.port)
     }
 
     /// How the device filters multicast frames.
@@ -290,6 +338,19 @@ impl PortWatch {
         self.0.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The MTU that applies. See [`PortConfig::mtu`].
+    #[must_use]
+    pub fn mtu(&self) -> u16 {
+        self.0.config.mtu
+    }
+
+    /// The members of a bond that had no link at the last check. Zero for other ports.
+    #[must_use]
+    pub fn members_down(&self) -> u16 {
+        let bond = self.0.bond.lock().unwrap_or_else(PoisonError::into_inner);
+        bond.members.saturating_sub(bond.active)
+    }
+
     /// Whether the link was up at the last check.
     #[must_use]
     pub fn is_up(&self) -> bool {
@@ -303,6 +364,47 @@ impl Drop for Port {
         drop(self.supervisor.take());
         self.shared.close();
     }
+}
+
+/// Starts a device for the first time.
+fn start(
+    config: &PortConfig,
+    options: &PortOptions,
+    sharing: Option<&Sharing>,
+    pools: &[Pool],
+) -> Result<(Up, Source), PortError> {
+    let device = device_name(&config.device);
+    let error = |operation, cause, remedy| PortError {
+        device: device.to_owned(),
+        operation,
+        cause,
+        remedy,
+    };
+    let control = sharing.zip(pools.first()).map(|(sharing, pool)| {
+        ControlFrames::start(&sharing.interface, options.vlan, &config.groups, pool.clone())
+    });
+    let control = control.transpose().map_err(|cause| {
+        let remedy = "run the node as root, or with CAP_NET_RAW and access to AF_PACKET";
+        error("open a packet socket for ARP on the host's interface", cause, remedy)
+    })?;
+    let up = start::bring_up(config, options, sharing, device, pools).map_err(|(operation, cause)| {
+        match sharing.filter(|_| [start::ISOLATE, start::STEER].contains(&operation)) {
+            Some(Sharing { usage, .. }) => {
+                error(operation, io::Error::new(cause.kind(), format!("{cause} ({usage})")), nic::OTHER_NIC)
+            }
+            None => error(
+                operation,
+                cause,
+                "see the EAL log above, and choose an MTU, descriptor counts and a pool that the device supports",
+            ),
+        }
+    })?;
+    let source = match control {
+        Some(control) => Source::Shared(Box::new(control)),
+        None if up.setup.is_bond => Source::Bond,
+        None => Source::Device,
+    };
+    Ok((up, source))
 }
 
 fn device_name(device: &Device) -> &str {

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use super::drivers::Setup;
 use super::ffi::{self, PortId};
+use super::sharing::Sharing;
 use super::{Abilities, Device, Hearing, PortConfig, PortOptions};
 use crate::dpdk::packet::{Pool, REFILL_MAX};
 
@@ -13,6 +14,10 @@ pub(super) const FOLLOWS_PEER: &str = "net_virtio_user";
 
 /// The driver that spreads incoming packets over all of its queues, even those that are not polled.
 const SPREADS_FLOWS: &str = "net_af_packet";
+
+/// The steps that fail if a driver cannot isolate flows.
+pub(super) const ISOLATE: &str = "isolate it from the host's traffic";
+pub(super) const STEER: &str = "steer the node's traffic to it";
 
 /// A port that was started.
 #[derive(Clone, Debug)]
@@ -66,6 +71,7 @@ impl Up {
 pub(super) fn bring_up(
     config: &PortConfig,
     options: &PortOptions,
+    sharing: Option<&Sharing>,
     name: &str,
     pools: &[Pool],
 ) -> Result<Up, (&'static str, io::Error)> {
@@ -83,10 +89,16 @@ pub(super) fn bring_up(
         return Err(("use it", io::Error::other(what)));
     }
     let pool = pools.first().ok_or(("receive", io::Error::other("no pool was given")))?;
-    let setup = Setup::new(&abilities, config, options);
+    let mut setup = Setup::new(&abilities, config, options);
+    setup.mtu = sharing.map_or(setup.mtu, |sharing| sharing.mtu);
+    let isolate =
+        |is_due: bool| if is_due && sharing.is_some() { ffi::isolate(port) } else { Ok(()) };
     let free = pool.available();
-    let started = ffi::start(port, &abilities, &setup, pool);
-    let (rx_descriptors, _) = started.map_err(at("configure and start it"))?;
+    isolate(!setup.isolates_late).map_err(at(ISOLATE))?;
+    let configured = ffi::configure(port, &abilities, &setup, pool);
+    let (rx_descriptors, _) = configured.map_err(at("configure and start it"))?;
+    isolate(setup.isolates_late).map_err(at(ISOLATE))?;
+    ffi::start(port).map_err(at("configure and start it"))?;
     let rx_buffers = free.saturating_sub(pool.available());
     if rx_buffers > 0 && pool.available() < REFILL_MAX {
         let what = format!(
@@ -98,7 +110,13 @@ pub(super) fn bring_up(
     let refusal = setup.vlan_filter.and_then(|vlan| ffi::allow_vlan(port, vlan).err());
     let vlan_refusal = refusal.map(|error| error.to_string());
     let mac = ffi::mac(port).map_err(at("read its MAC address"))?;
-    let hearing = hear(port, config, setup.filters_groups);
+    let mut flows = sharing.iter().flat_map(|sharing| &sharing.flows);
+    if let Err(cause) = flows.try_for_each(|&flow| ffi::steer(port, mac, options.vlan, flow)) {
+        ffi::stop(port);
+        return Err((STEER, cause));
+    }
+    let hearing =
+        if sharing.is_some() { Hearing::Groups } else { hear(port, config, setup.filters_groups) };
     Ok(Up {
         port,
         abilities,

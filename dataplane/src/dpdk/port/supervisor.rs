@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use super::ffi::{self, Counts, Events, PortId};
+use super::ffi::{self, Bond, Events, PortId};
 use super::gate::Gate;
 use super::monitor::{Monitor, Sample, Stall, Transmitted};
+use super::queues::Counts;
+use super::sharing::Sharing;
 use super::start::{FOLLOWS_PEER, Up, bring_up, remove_added};
 use super::{Device, Link, PortConfig, PortHistory, PortOptions, PortStats, vfio};
 use crate::dpdk::packet::Pool;
@@ -33,6 +35,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Shared {
     pub(super) config: PortConfig,
     options: PortOptions,
+    pub(super) sharing: Option<Sharing>,
     pub(super) name: String,
     /// The kernel driver that a PCI device had at the start.
     pub(super) kernel_driver: Option<String>,
@@ -51,6 +54,8 @@ pub(super) struct Shared {
     pub(super) first: Up,
     pub(super) is_up: AtomicBool,
     pub(super) link_changes: AtomicU64,
+    /// The state of a bond at the last check. The lock is held only briefly.
+    pub(super) bond: Mutex<Bond>,
     /// The counters from before the last loss of the device.
     before: Mutex<PortStats>,
     /// The most recently read counters. The lock is held only briefly.
@@ -62,10 +67,20 @@ pub(super) struct Shared {
     refusals: AtomicU64,
 }
 
+/// What the driver says about its link.
+#[derive(Debug, Default)]
+struct LinkState {
+    reported: bool,
+    /// The driver has reported a link before. Until then, a received frame proves that there is one.
+    is_trusted: bool,
+    query_at: Duration,
+}
+
 impl Shared {
     pub(super) fn new(
         config: PortConfig,
         options: PortOptions,
+        sharing: Option<Sharing>,
         name: String,
         pools: Vec<Pool>,
         up: Up,
@@ -75,6 +90,8 @@ impl Shared {
         Self {
             config,
             options,
+            sharing,
+            bond: Mutex::default(),
             kernel_driver: vfio::kernel_driver(&name),
             name,
             received: Arc::default(),
@@ -117,7 +134,8 @@ impl Shared {
 
     /// Like `stats`, but never calls a NIC's driver, which can wait seconds for firmware or for a physical function.
     pub(super) fn recent_stats(&self) -> PortStats {
-        let is_sampled = self.config.is_watched && self.kernel_driver.is_some();
+        let is_nic = self.kernel_driver.is_some() || self.first.setup.is_upper;
+        let is_sampled = self.config.is_watched && is_nic;
         if is_sampled { *self.cached_stats() } else { self.stats() }
     }
 
@@ -135,7 +153,12 @@ impl Shared {
         let transmitted = self.transmitted.iter().map(totals).collect();
         let delivered = load(&self.received.passed);
         let is_stale = !self.read_stats();
-        let sample = Sample { delivered, transmitted, device: *self.cached_stats(), is_stale };
+        let mut device = *self.cached_stats();
+        // A bond also counts frames that it never delivers: LACP's, and those of its standby members.
+        if self.first.setup.is_bond {
+            device.received = 0;
+        }
+        let sample = Sample { delivered, transmitted, device, is_stale };
         if self.is_up.load(Ordering::Relaxed) {
             monitor.observe(now, sample);
         } else {
@@ -179,14 +202,28 @@ impl Shared {
     }
 
     /// Checks a running port once. Returns true if the device must be removed.
-    fn check(&self) -> bool {
+    fn check(&self, link: &mut LinkState, now: Duration) -> bool {
         let _held = self.control();
         let Some(port) = self.gate.port() else { return true };
-        let is_up = ffi::link(port).is_ok_and(|link| link.is_up);
+        if now >= link.query_at {
+            link.query_at = now + self.first.setup.link_interval;
+            link.reported = ffi::link(port).is_ok_and(|link| link.is_up);
+            link.is_trusted |= link.reported;
+        }
+        let has_received = self.received.passed.load(Ordering::Relaxed) > 0;
+        let is_up = if link.is_trusted { link.reported } else { has_received };
         let was_up = self.is_up.swap(is_up, Ordering::Relaxed);
-        self.link_changes.fetch_add(u64::from(was_up != is_up), Ordering::Relaxed);
+        // After a failover, the switches must learn the node's address and groups on another link.
+        let has_failed_over = self.first.setup.is_bond && self.bond_has_changed(port);
+        self.link_changes
+            .fetch_add(u64::from(was_up != is_up || has_failed_over), Ordering::Relaxed);
         let peer_died = was_up && !is_up && self.first.abilities.driver == FOLLOWS_PEER;
         self.events.removed.swap(false, Ordering::AcqRel) || peer_died
+    }
+
+    fn bond_has_changed(&self, port: PortId) -> bool {
+        let mut known = self.bond.lock().unwrap_or_else(PoisonError::into_inner);
+        ffi::bond(port).is_ok_and(|now| core::mem::replace(&mut *known, now) != now)
     }
 
     /// Stops and removes a lost device.
@@ -231,7 +268,7 @@ impl Shared {
         if ffi::attach(line).is_err() {
             return false;
         }
-        match bring_up(&self.config, &self.options, &self.name, &self.pools)
+        match bring_up(&self.config, &self.options, self.sharing.as_ref(), &self.name, &self.pools)
             .map(|up| up.with_mac_of(&self.first))
         {
             // The existing queues rely on the original capabilities, so a device with fewer must not be used.
@@ -259,9 +296,10 @@ impl Shared {
             (Instant::now(), Monitor::default(), Duration::ZERO);
         // The pause before the next attempt, while the device is lost.
         let mut away = None;
+        let mut link = LinkState::default();
         while !ends.load(Ordering::Acquire) {
             away = match away {
-                None if self.check() => {
+                None if self.check(&mut link, start.elapsed()) => {
                     self.lose();
                     Some(RETRY)
                 }

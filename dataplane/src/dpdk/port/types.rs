@@ -5,6 +5,7 @@ use std::io;
 
 use thiserror::Error;
 
+use super::survey::DEFAULT_MTU;
 use crate::dpdk::cable::Plug;
 
 /// The device of a port.
@@ -25,7 +26,8 @@ pub enum Device {
 pub struct PortConfig {
     /// The device.
     pub device: Device,
-    /// The maximum size of an IPv4 packet, in bytes.
+    /// The maximum size of an IP packet, in bytes. The default, 1,500, is lowered to the device's maximum. A NIC that is
+    /// shared with the host lowers any value to the MTU of its kernel interface.
     pub mtu: u16,
     /// The number of receive descriptors.
     pub rx_descriptors: u16,
@@ -55,7 +57,7 @@ impl PortConfig {
     pub fn new(device: Device) -> Self {
         Self {
             device,
-            mtu: 1_500,
+            mtu: DEFAULT_MTU,
             rx_descriptors: 1_024,
             tx_descriptors: 1_024,
             tx_queues: 2,

@@ -10,6 +10,9 @@ const VIRTIO_FRAMES: usize = 256;
 /// The maximum size of a virtqueue (virtio 1.1, 2.6). For `net_vhost`, the peer chooses the size.
 const VIRTIO_FRAMES_MAX: usize = 32_768;
 
+/// netvsc has a receive buffer of up to 31 MiB, in which a frame takes more than 1 KiB.
+const NETVSC_FRAMES_MAX: usize = 32_768;
+
 /// The maximum number of frames that can wait in a device. `line` is its device string, such as
 /// `net_af_packet0,iface=eth1,framecnt=8192`. Internal rings of a driver may double the number of descriptors.
 pub(super) fn waiting_max(driver: &str, line: &str, descriptors: u16) -> usize {
@@ -22,6 +25,7 @@ pub(super) fn waiting_max(driver: &str, line: &str, descriptors: u16) -> usize {
         "net_af_packet" => given("framecnt").unwrap_or(PACKET_FRAMES),
         "net_virtio_user" => given("queue_size").unwrap_or(VIRTIO_FRAMES),
         "net_vhost" => VIRTIO_FRAMES_MAX,
+        "net_netvsc" => NETVSC_FRAMES_MAX + 2 * usize::from(descriptors),
         _ => 0,
     };
     own.max(2 * usize::from(descriptors))

@@ -15,7 +15,8 @@ use crate::net::{ConfigError, HOLD_FOR, MacAddress};
 /// The addresses, device and memory of the DPDK back end.
 #[derive(Debug)]
 pub struct DpdkConfig {
-    /// The node's address and port. The address must not be assigned to a kernel interface.
+    /// The node's address and port. The address must not be assigned to a kernel interface, except to that of a
+    /// NIC that the port [shares with the host](crate::nic).
     pub own: SocketAddr,
     /// The IPv4 subnet's prefix length. Addresses in the subnet are resolved with ARP.
     pub prefix: u8,
@@ -130,7 +131,7 @@ pub enum DpdkError {
     /// The EAL found no device.
     #[error(
         "EAL found no Ethernet port; give it one before `--`: -a 0000:01:00.0 (a NIC bound to vfio-pci), or \
-         --vdev net_af_packet0,iface=eth1"
+         --vdev net_af_packet0,iface=eth1. `hovercraft-node doctor --for dpdk` tells whether a NIC lacks its driver"
     )]
     NoPort,
     /// A virtual device refers to an interface that does not exist.

@@ -23,7 +23,7 @@ use std::io;
 use rtrb::RingBuffer;
 
 pub use config::{Addresses, DpdkConfig, DpdkError, Pools};
-pub use open::{choose_port, pools_for};
+pub use open::{choose_port, choose_port_for, pools_for};
 
 use self::receive::Receiver;
 use self::transmit::{Outlet, Sender};

@@ -1,5 +1,6 @@
 //! Opens the DPDK back end: its pools, port, network stack and receiving queue.
 
+use core::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use super::config::{Addresses, DpdkConfig, DpdkError, Pools};
@@ -9,8 +10,9 @@ use super::transmit::{Outlet, Sender, SenderParts};
 use super::{Dpdk, HANDED_MAX, Network};
 use crate::dpdk::eal::{Eal, interface};
 use crate::dpdk::packet::{BURST, CACHE, FRAME_OVERHEAD, Pool, PoolError, room_for};
-use crate::dpdk::port::{self, Device, Port, PortConfig, PortError, PortOptions};
+use crate::dpdk::port::{self, Device, Port, PortConfig, PortError, PortOptions, Survey};
 use crate::net::{MacAddress, Offload};
+use crate::nic;
 use crate::not_before::{NotBefore, Short};
 use crate::pieces::{Fragmenter, HEADERS, IPV6_EXTRA};
 use crate::udp::Waker;
@@ -26,41 +28,52 @@ const THREADS: u32 = 3;
 ///
 /// Fails if the EAL has too little memory.
 pub fn pools_for(eal: &Eal, port: &PortConfig, socket: Option<u32>) -> Result<Pools, PoolError> {
-    let room = room_for(port.mtu);
+    let room = room_for(port::buffer_mtu(&port.device, port.mtu));
     let bursts = 4 * u32::try_from(BURST).unwrap_or(0);
     let kept = THREADS * (CACHE + CACHE / 2) + bursts;
     let queues = u32::from(port.tx_queues.max(1));
     let handed = u32::try_from(HANDED_MAX).unwrap_or(0);
+    let nics = port::nics(&port.device);
     // vmxnet3 fills two rings of that many descriptors.
-    let receive = 2 * u32::from(port.rx_descriptors) + kept;
-    let transmit = u32::from(port.tx_descriptors) * queues + handed + kept;
+    let receive = 2 * nics * u32::from(port.rx_descriptors) + kept;
+    let transmit = u32::from(port.tx_descriptors) * queues * nics + handed + kept;
     Ok(Pools {
         receive: Pool::new(eal, receive, room, socket)?,
         transmit: Pool::new(eal, transmit, room, socket)?,
     })
 }
 
-/// Resolves an operator's choice of device. `asked` is a port number (from 0), a port name, or the device string of a
-/// device to add (`net_virtio_user0,path=/run/switch/3`).
+/// Resolves an operator's choice of device. `asked` is a port number (from 0), a port name, the device string of a
+/// device to add (`net_virtio_user0,path=/run/switch/3`), or [`AUTO`](nic::AUTO).
 ///
 /// # Errors
 ///
 /// Fails if the EAL has no port, if the port is unknown, or if the device's kernel interface does not exist.
 /// [`DpdkError::UnknownPort`] lists the available ports.
 pub fn choose_port(eal: &Eal, asked: &str) -> Result<Device, DpdkError> {
+    choose_port_for(eal, asked, None)
+}
+
+/// As [`choose_port`]. With [`AUTO`](nic::AUTO), the address `own` decides between NICs that the kernel keeps.
+///
+/// # Errors
+///
+/// As [`choose_port`].
+pub fn choose_port_for(eal: &Eal, asked: &str, own: Option<IpAddr>) -> Result<Device, DpdkError> {
     if asked.contains(',') {
         interface::check(asked, Path::new("/"))?;
         return Ok(Device::Added(asked.to_owned()));
     }
-    let names = port::names(eal);
-    let by_number = asked.parse().ok().and_then(|number: usize| names.get(number));
-    if let Some(name) = by_number.or_else(|| names.iter().find(|name| *name == asked)) {
-        return Ok(Device::Named(name.clone()));
+    let Survey { host, ports } = Survey::new();
+    let found =
+        if asked == nic::AUTO { host.choose(&ports, own) } else { nic::find(&ports, asked) };
+    if let Some(port) = found {
+        return Ok(Device::Named(port.name.clone()));
     }
-    if names.is_empty() {
+    if ports.is_empty() {
         return Err(no_port(eal));
     }
-    let numbered = names.iter().enumerate().map(|(number, name)| format!("{number} {name}"));
+    let numbered = ports.iter().enumerate().map(|(number, port)| format!("{number} {}", port.name));
     let present: Vec<_> = numbered.collect();
     Err(DpdkError::UnknownPort { asked: asked.to_owned(), present: present.join(", ") })
 }
@@ -91,18 +104,20 @@ pub(super) fn open(
     mut options: PortOptions,
     addresses: Addresses,
 ) -> Result<Dpdk, DpdkError> {
-    let configs = Configs::new(&config, addresses)?;
-    let mtu = config.port.mtu;
     options.vlan = config.vlan;
     config.port.tx_queues = options.tx_queues.unwrap_or(config.port.tx_queues);
-    config.port.groups = configs.macs();
+    config.port.groups = Configs::new(&config, addresses)?.macs();
     let pools = match config.pools.take() {
         Some(pools) => pools,
         None => pools_for(eal, &config.port, port::socket(&config.port.device))?,
     };
     let opened_at = config.clock.now();
     let both = vec![pools.receive.clone(), pools.transmit.clone()];
-    let (port, rx, mut tx) = Port::open_with(config.port.clone(), options, both)?;
+    let (port, rx, mut tx) =
+        Port::open_for(config.port.clone(), options, both, &steered(&config, addresses))?;
+    let mtu = port.mtu();
+    config.port.mtu = mtu;
+    let configs = Configs::new(&config, addresses)?;
     let mac = mac_of(&config, &port);
     let stacks = configs.start(mac, opened_at)?;
     let offload = port.setup().tx_checksums;
@@ -121,6 +136,7 @@ pub(super) fn open(
         writers,
         offload,
         shares: port.setup().multi_segments,
+        uses_lacp: port.uses_lacp(),
         clock: config.clock,
     });
     let description = describe(&port, (mac, mtu), offload);
@@ -144,6 +160,13 @@ pub(super) fn open(
     })
 }
 
+/// The addresses whose packets a NIC that is shared with the host must steer to the port. There are none for a
+/// configured MAC address, because the kernel would not receive its ARP replies.
+fn steered(config: &DpdkConfig, addresses: Addresses) -> Vec<SocketAddr> {
+    let all = [config.own].into_iter().chain(addresses.secondary).chain(config.groups.clone());
+    all.filter(|_| config.mac.is_none()).collect()
+}
+
 /// The configured MAC address, or else the device's, or else one that is derived from the IP address.
 fn mac_of(config: &DpdkConfig, port: &Port) -> MacAddress {
     let device = Some(MacAddress(port.mac())).filter(|mac| mac.is_one_interface());
@@ -154,9 +177,11 @@ fn describe(port: &Port, (mac, mtu): (MacAddress, u16), offload: (bool, bool)) -
     let by = |device: bool| if device { "device" } else { "software" };
     let vlan =
         port.vlan_refusal().map(|why| format!(", the device refused to register the VLAN: {why}"));
+    let shared =
+        port.host_usage().map(|usage| format!(", isolated from the host's traffic: {usage}"));
     format!(
         "{} ({}), {}, MTU {}, 1 receive queue with {} buffers, {} transmit queues, checksums sent: IPv4 by {}, UDP by {}, \
-         multicast filter: {:?}, payload fan-out: {}{}",
+         multicast filter: {:?}, payload fan-out: {}{}{}",
         port.name(),
         port.abilities().driver,
         mac,
@@ -168,5 +193,6 @@ fn describe(port: &Port, (mac, mtu): (MacAddress, u16), offload: (bool, bool)) -
         port.hearing(),
         if port.setup().multi_segments { "by reference" } else { "by copy" },
         vlan.unwrap_or_default(),
+        shared.unwrap_or_default(),
     )
 }

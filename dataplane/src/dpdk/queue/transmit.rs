@@ -7,6 +7,7 @@
 //! - T3. A buffer has one owner on every code path. Frames that the device does not accept are freed here.
 
 use core::net::{SocketAddr, SocketAddrV4};
+use core::time::Duration;
 use std::thread;
 
 use rtrb::Producer;
@@ -33,6 +34,9 @@ const TRIES_SPINNING: u32 = 8;
 /// bytes and 35 ns for 1,024 bytes, but uses one NIC descriptor instead of two.
 const SHARED_MIN: usize = 512;
 
+/// A bond in mode 802.3ad needs a transmit call at least every 100 ms, or its partner drops the links.
+const LACP_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Where frames go.
 #[derive(Debug)]
 pub(super) enum Outlet {
@@ -52,6 +56,8 @@ pub(super) struct SenderParts {
     pub(super) offload: (bool, bool),
     /// Whether the device accepts multi-segment packets.
     pub(super) shares: bool,
+    /// Whether this thread must keep calling a bond for LACP.
+    pub(super) uses_lacp: bool,
     pub(super) clock: Clock,
 }
 
@@ -62,6 +68,8 @@ pub(super) struct Sender {
     writers: Writers,
     offload: (bool, bool),
     shares: bool,
+    /// When the device is next called for LACP.
+    lacp_at: Option<Instant>,
     /// Frames that wait for the flush.
     burst: Burst,
     clock: Clock,
@@ -81,10 +89,11 @@ struct Output {
 
 impl Sender {
     pub(super) fn new(parts: SenderParts) -> Self {
-        let SenderParts { outlet, pool, writers, offload, shares, clock } = parts;
+        let SenderParts { outlet, pool, writers, offload, shares, uses_lacp, clock } = parts;
+        let lacp_at = uses_lacp.then_some(Instant::ZERO);
         let output = Output { outlet, pool, at_once: Burst::default(), tap: None };
         let burst = Burst::default();
-        Self { output, writers, offload, shares, burst, clock, sent: 0, dropped: 0 }
+        Self { output, writers, offload, shares, lacp_at, burst, clock, sent: 0, dropped: 0 }
     }
 
     /// Queues one packet for each IPv4 address in `to`, and returns how many were accepted. `from` overrides the source
@@ -215,8 +224,15 @@ impl Sender {
         }
     }
 
-    /// Sends the held packets whose next hop has been resolved. Returns at once if none is held.
+    /// Sends the frames that have waited: a bond's LACP frames, and held packets whose next hop has been resolved.
+    /// Returns at once if there are none.
     pub(super) fn release(&mut self, now: Instant) {
+        if self.lacp_at.is_some_and(|due| now >= due)
+            && let Outlet::Device(queue) = &mut self.output.outlet
+        {
+            self.lacp_at = Some(now + LACP_INTERVAL);
+            queue.transmit_none();
+        }
         if !self.holds_any() {
             return;
         }
@@ -276,6 +292,7 @@ impl Sender {
             writers,
             offload: self.offload,
             shares: self.shares,
+            uses_lacp: false,
             clock: self.clock,
         })
     }

@@ -22,7 +22,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         check_config: false,
         log: "info".to_owned(),
         log_json: false,
-        port: "0".to_owned(),
+        port: "auto".to_owned(),
         pcap: None,
         pcap_max: Size(256 << 20),
     };

@@ -1,0 +1,178 @@
+//! Reads from `/proc` and `/sys` what the host uses a kernel interface for.
+
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::interface::interface_of;
+
+const INTERFACES: &str = "sys/class/net";
+const PCI: &str = "sys/bus/pci/devices";
+
+/// A machine's kernel interfaces. Files that are missing or invalid count as empty.
+#[derive(Clone, Debug)]
+pub struct Host {
+    root: PathBuf,
+    addresses: Vec<(String, IpAddr)>,
+    routes: Vec<Route>,
+}
+
+#[derive(Clone, Debug)]
+struct Route {
+    interface: String,
+    network: IpAddr,
+    prefix: u32,
+}
+
+impl Route {
+    /// From a line of `/proc/net/route`, whose numbers are in network byte order.
+    fn ipv4(line: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let number = |at: usize| u32::from_str_radix(words.get(at)?, 16).ok();
+        let network = Ipv4Addr::from_bits(u32::from_be(number(1)?)).into();
+        Some(Self { interface: words[0].to_owned(), network, prefix: number(7)?.count_ones() })
+    }
+
+    /// From a line of `/proc/net/ipv6_route`. Every interface that is up has link-local and multicast routes, so those
+    /// are left out.
+    fn ipv6(line: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let network = Ipv6Addr::from_bits(u128::from_str_radix(words.first()?, 16).ok()?);
+        let prefix = u32::from_str_radix(words.get(1)?, 16).ok()?;
+        let route =
+            Self { interface: (*words.get(9)?).to_owned(), network: network.into(), prefix };
+        (!network.is_unicast_link_local() && !network.is_multicast()).then_some(route)
+    }
+
+    fn covers(&self, address: IpAddr) -> bool {
+        let equal_bits = match (self.network, address) {
+            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        equal_bits >= self.prefix
+    }
+}
+
+/// From a line of `/proc/net/if_inet6`, unless the address is link-local.
+fn ipv6_address(line: &str) -> Option<(String, IpAddr)> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let address = Ipv6Addr::from_bits(u128::from_str_radix(words.first()?, 16).ok()?);
+    (!address.is_unicast_link_local()).then_some(((*words.get(5)?).to_owned(), address.into()))
+}
+
+/// The local addresses in `/proc/net/fib_trie`, with their interfaces in the running kernel.
+fn ipv4_addresses(trie: &str) -> Vec<(String, IpAddr)> {
+    let (mut found, mut leaf) = (Vec::new(), None);
+    for line in trie.lines().map(str::trim) {
+        if let Some(address) = line.strip_prefix("|-- ") {
+            leaf = address.parse().ok();
+        } else if line == "/32 host LOCAL" {
+            found.extend(leaf.and_then(|address| Some((interface_of(address)?, address))));
+        }
+    }
+    found
+}
+
+impl Host {
+    /// Reads the machine whose `proc` and `sys` are in `root`. IPv4 addresses are known only for the root `/`.
+    #[must_use]
+    pub fn read(root: &Path) -> Self {
+        let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+        let mut routes: Vec<_> = text("proc/net/route").lines().filter_map(Route::ipv4).collect();
+        routes.extend(text("proc/net/ipv6_route").lines().filter_map(Route::ipv6));
+        let mut addresses = Vec::new();
+        if root == Path::new("/") {
+            addresses = ipv4_addresses(&text("proc/net/fib_trie"));
+        }
+        addresses.extend(text("proc/net/if_inet6").lines().filter_map(ipv6_address));
+        Self { root: root.to_owned(), addresses, routes }
+    }
+
+    /// What the host uses an interface for, as a sentence. `None` if it does not use it.
+    #[must_use]
+    pub fn usage(&self, interface: &str) -> Option<String> {
+        // A Hyper-V NIC passes its traffic through its virtual function.
+        if let Some(master) = self.master(interface).filter(|master| self.is_synthetic(master)) {
+            return self.own_usage(&master);
+        }
+        self.own_usage(interface)
+    }
+
+    fn own_usage(&self, interface: &str) -> Option<String> {
+        let routes = self.routes.iter().filter(|route| route.interface == interface);
+        let route = routes.min_by_key(|route| route.prefix);
+        let address = self.addresses.iter().find(|(name, _)| name == interface);
+        let what = match (route, address) {
+            (Some(Route { prefix: 0, .. }), _) => "has the default route".to_owned(),
+            (_, Some((_, address))) => format!("has the address {address}"),
+            (Some(Route { network, prefix, .. }), _) => {
+                format!("has a route to {network}/{prefix}")
+            }
+            (None, None) => format!("carries {}", self.uppers(interface).next()?),
+        };
+        Some(format!("{interface} {what}"))
+    }
+
+    /// The bonds, bridges, VLANs and other interfaces on top of this one.
+    fn uppers(&self, interface: &str) -> impl Iterator<Item = String> {
+        let names = self.names(&format!("{INTERFACES}/{interface}")).into_iter();
+        names.filter_map(|name| name.strip_prefix("upper_").map(str::to_owned))
+    }
+
+    /// Whether the interface, or one on top of it, has this address.
+    pub(super) fn has(&self, interface: &str, address: IpAddr) -> bool {
+        self.addresses.iter().any(|(name, own)| *own == address && self.is_below(interface, name))
+    }
+
+    /// Whether a route other than the default one leads through the interface to this address.
+    pub(super) fn is_on_link(&self, interface: &str, address: IpAddr) -> bool {
+        let mut routes = self.routes.iter().filter(|it| it.prefix > 0 && it.covers(address));
+        routes.any(|route| self.is_below(interface, &route.interface))
+    }
+
+    fn is_below(&self, interface: &str, other: &str) -> bool {
+        interface == other || self.uppers(interface).any(|upper| upper == other)
+    }
+
+    pub(super) fn has_vlan(&self, interface: &str, vlan: u16) -> bool {
+        let table = fs::read_to_string(self.root.join("proc/net/vlan/config")).unwrap_or_default();
+        let wanted = [vlan.to_string(), interface.to_owned()];
+        table.lines().any(|line| line.split('|').skip(1).map(str::trim).eq(&wanted))
+    }
+
+    /// The bond, bridge or Hyper-V NIC that the interface is part of.
+    pub(super) fn master(&self, interface: &str) -> Option<String> {
+        self.link(&format!("{INTERFACES}/{interface}/master"))
+    }
+
+    /// Whether the interface is that of a Hyper-V NIC.
+    pub(super) fn is_synthetic(&self, interface: &str) -> bool {
+        self.link(&format!("{INTERFACES}/{interface}/device/driver")).as_deref()
+            == Some("hv_netvsc")
+    }
+
+    /// The kernel driver of a PCI device.
+    pub(super) fn pci_driver(&self, address: &str) -> Option<String> {
+        self.link(&format!("{PCI}/{address}/driver"))
+    }
+
+    /// A kernel interface of a PCI device. One that the host uses is preferred.
+    pub(super) fn interface_of_pci(&self, address: &str) -> Option<String> {
+        let names = self.names(&format!("{PCI}/{address}/net"));
+        names.into_iter().min_by_key(|name| self.usage(name).is_none())
+    }
+
+    fn link(&self, path: &str) -> Option<String> {
+        let target = fs::read_link(self.root.join(path)).ok()?;
+        Some(target.file_name()?.to_string_lossy().into_owned())
+    }
+
+    fn names(&self, directory: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.root.join(directory)).into_iter().flatten().flatten();
+        let mut names: Vec<_> =
+            entries.filter_map(|it| it.file_name().into_string().ok()).collect();
+        names.sort_unstable();
+        names
+    }
+}
