@@ -39,6 +39,9 @@ struct DoctorArgs {
         hide_default_value = true
     )]
     eal: String,
+    /// The argument of `--port` of a node on DPDK
+    #[arg(long, value_name = "PORT")]
+    port: Option<String>,
     /// The argument of `--rdma`, such as mlx5_0. Defaults to the first RDMA device
     #[arg(long, value_name = "DEVICE", default_value = "", hide_default_value = true)]
     rdma: String,
@@ -124,6 +127,7 @@ fn file(args: &DoctorArgs) -> Result<Option<PathBuf>, ConfigError> {
 fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
     let mut subject =
         Subject { eal: Eal::read(&args.eal), rdma_device: args.rdma.clone(), ..Subject::default() };
+    subject.port.clone_from(&args.port);
     if let Some(file) = file(args)? {
         let cluster = Cluster::load(&file)?;
         let named = |name: &String| args.group.as_ref().is_none_or(|wanted| wanted == name);

@@ -1,5 +1,12 @@
 //! Checks the DPDK libraries, VFIO and the IOMMU, and the driver and NUMA node of each NIC.
 
+mod drivers;
+mod ports;
+
+use dataplane::nic::{Access, bifurcated_driver};
+
+pub(super) use self::drivers::libraries;
+use self::ports::Choice;
 use super::memory::nodes_of_cores;
 use super::{Machine, Verdict, network};
 
@@ -7,12 +14,8 @@ const PCI: &str = "sys/bus/pci/devices";
 const GROUPS: &str = "sys/kernel/iommu_groups";
 const NO_IOMMU: &str = "sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
 
-/// The library directories that may contain DPDK, directly or in a multiarch subdirectory.
-const LIBRARIES: [&str; 4] = ["usr/lib", "usr/local/lib", "usr/lib64", "usr/local/lib64"];
-
-/// Kernel drivers that give a device to DPDK, and bifurcated drivers that share one with DPDK.
+/// Kernel drivers that give a device to DPDK.
 const GIVES_UP: [&str; 3] = ["vfio-pci", "igb_uio", "uio_pci_generic"];
-const SHARES: [&str; 4] = ["mlx5_core", "mlx4_core", "mana", "hv_netvsc"];
 
 /// How DPDK accesses a NIC.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -40,7 +43,7 @@ impl Device {
     /// Whether DPDK can use the device with its current driver.
     fn is_ours(&self) -> bool {
         let driver = self.driver.as_deref().unwrap_or_default();
-        GIVES_UP.contains(&driver) || SHARES.contains(&driver)
+        GIVES_UP.contains(&driver) || bifurcated_driver(driver).is_some()
     }
 
     /// Whether the device can be unbound safely (D4): it has no driver, or all its interfaces are down. A driver
@@ -87,12 +90,16 @@ fn devices(machine: &Machine) -> Vec<Device> {
     root.names(PCI).into_iter().filter_map(device).collect()
 }
 
-/// The NIC that the node would use: the first usable one that the EAL opens. A NIC bound for DPDK is preferred.
+/// The PCI devices that the node would use: its port, or the members of its bond.
+fn in_use(machine: &Machine) -> Vec<Device> {
+    let Some(Choice { name, members, .. }) = ports::choice(machine) else { return Vec::new() };
+    let is_used = |device: &Device| device.address == name || members.contains(&device.address);
+    devices(machine).into_iter().filter(is_used).collect()
+}
+
+/// The first of them.
 fn chosen(machine: &Machine) -> Option<Device> {
-    let usable = devices(machine)
-        .into_iter()
-        .filter(|one| one.is_ours() && machine.subject.eal.opens(&one.address));
-    usable.min_by_key(|one| one.driver.as_deref().is_some_and(|driver| SHARES.contains(&driver)))
+    in_use(machine).into_iter().next()
 }
 
 /// How the node accesses its NIC. `None` if it has none.
@@ -141,39 +148,6 @@ pub(super) fn access(machine: &Machine) -> Verdict {
     )
 }
 
-/// Checks that DPDK and its network drivers are installed.
-pub(super) fn libraries(machine: &Machine) -> Verdict {
-    let root = &machine.root;
-    let mut places: Vec<String> = Vec::new();
-    for library in LIBRARIES {
-        places.push(library.to_owned());
-        let kinds = root.names(library).into_iter().filter(|name| name.contains("linux"));
-        places.extend(kinds.map(|kind| format!("{library}/{kind}")));
-    }
-    let drivers = places.iter().find_map(|place| {
-        let names = root.names(&format!("{place}/dpdk")).into_iter();
-        let directory = names.rev().find(|name| name.starts_with("pmds-"))?;
-        let directory = format!("{place}/dpdk/{directory}");
-        let count =
-            root.names(&directory).iter().filter(|name| name.contains("librte_net_")).count();
-        (count > 0).then_some((directory, count))
-    });
-    let version = places
-        .iter()
-        .find_map(|place| root.field(&format!("{place}/pkgconfig/libdpdk.pc"), "Version"));
-    match (drivers, version) {
-        (Some((directory, _)), version) => {
-            let version = version.unwrap_or_else(|| "unknown version (no libdpdk.pc)".to_owned());
-            Verdict::ok(format!("{version}, network drivers in /{directory}"))
-        }
-        (None, Some(version)) => Verdict::fail(
-            format!("{version} without network drivers"),
-            "apt-get install dpdk libdpdk-dev",
-        ),
-        (None, None) => Verdict::fail("not installed", "apt-get install dpdk libdpdk-dev"),
-    }
-}
-
 /// Checks that devices can be assigned to a process safely.
 pub(super) fn vfio(machine: &Machine) -> Verdict {
     let root = &machine.root;
@@ -220,7 +194,27 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     let all: Vec<String> = devices.iter().map(Device::describe).collect();
     let found = all.join("; ");
     let eal = &machine.subject.eal;
-    if eal.is_virtual && eal.allowed.is_empty() {
+    if let Some(Choice { name, access, .. }) = ports::choice(machine) {
+        let among = if all.is_empty() { String::new() } else { format!(". NICs: {found}") };
+        return match access {
+            Ok(Access::Isolated { usage, .. }) => Verdict::ok(format!(
+                "the node shares {name} with the host by flow isolation, because {usage}{among}"
+            )),
+            Ok(_) => Verdict::ok(format!("the node uses {name}{among}")),
+            Err(refusal) => Verdict::fail(
+                format!("the node cannot share {name} with the host: {refusal}{among}"),
+                refusal.remedy,
+            ),
+        };
+    }
+    if let Some(port) = machine.subject.port.as_ref().filter(|port| *port != dataplane::nic::AUTO) {
+        return Verdict::fail(
+            format!("the EAL would have no port {port}"),
+            "omit --port, or give the address of a NIC that is bound for DPDK",
+        );
+    }
+    // The node may still add a device with --port.
+    if eal.no_pci {
         return Verdict::ok("a virtual device is used");
     }
     if devices.is_empty() {
@@ -228,9 +222,6 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
             "no PCI network device",
             format!("use a virtual device on a kernel interface: {}", virtual_device("eth0")),
         );
-    }
-    if chosen(machine).is_some() {
-        return Verdict::ok(found);
     }
     let devices: Vec<&Device> =
         devices.iter().filter(|device| eal.opens(&device.address)).collect();
@@ -262,9 +253,9 @@ fn virtual_device(interface: &str) -> String {
 /// Checks that the cores and the devices are on the same NUMA node.
 pub(super) fn numa(machine: &Machine) -> Verdict {
     let homes = nodes_of_cores(machine);
-    let devices = devices(machine);
-    let ours = devices.iter().filter(|device| device.is_ours());
-    let known: Vec<(&Device, usize)> = ours.filter_map(|one| Some((one, one.numa?))).collect();
+    let devices = in_use(machine);
+    let known: Vec<(&Device, usize)> =
+        devices.iter().filter_map(|one| Some((one, one.numa?))).collect();
     if machine.subject.cores.is_empty() || homes.is_empty() {
         return Verdict::not_applicable("the node's cores are not known: give --config or --cores");
     }

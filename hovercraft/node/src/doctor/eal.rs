@@ -1,5 +1,7 @@
 //! The EAL arguments that decide what a node on DPDK needs from the machine.
 
+use dataplane::nic::pci_address;
+
 /// The default is a command line that names only cores.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Eal {
@@ -7,6 +9,11 @@ pub(super) struct Eal {
     pub(super) no_huge: bool,
     /// A virtual device is used, or no PCI device.
     pub(super) is_virtual: bool,
+    pub(super) no_pci: bool,
+    /// The device strings of `--vdev`.
+    pub(super) virtual_devices: Vec<String>,
+    /// The PCI devices of `-b`.
+    blocked: Vec<String>,
     /// The PCI devices of `-a`. With none, the EAL opens all that it can.
     pub(super) allowed: Vec<String>,
     /// The list of `-l`.
@@ -23,7 +30,7 @@ impl Eal {
             let (name, attached) = match word.split_once('=').filter(|_| word.starts_with("--")) {
                 Some((name, value)) => (name, Some(value)),
                 None => match word.split_at_checked(2) {
-                    Some((name @ ("-a" | "-l" | "-m"), value)) if !value.is_empty() => {
+                    Some((name @ ("-a" | "-b" | "-l" | "-m"), value)) if !value.is_empty() => {
                         (name, Some(value))
                     }
                     _ => (word, None),
@@ -33,7 +40,12 @@ impl Eal {
             match name {
                 "--in-memory" => eal.in_memory = true,
                 "--no-huge" => eal.no_huge = true,
-                "--vdev" | "--no-pci" => eal.is_virtual = true,
+                "--no-pci" => (eal.is_virtual, eal.no_pci) = (true, true),
+                "--vdev" => {
+                    eal.is_virtual = true;
+                    eal.virtual_devices.extend(value().map(str::to_owned));
+                }
+                "-b" | "--block" => eal.blocked.extend(value().map(pci_address)),
                 "-a" | "--allow" => eal.allowed.extend(value().map(pci_address)),
                 "-l" => eal.cores = value().map(str::to_owned),
                 "-m" => eal.megabytes = value().and_then(|number| number.parse().ok()),
@@ -45,18 +57,9 @@ impl Eal {
 
     /// Whether the EAL opens the PCI device with this address.
     pub(super) fn opens(&self, address: &str) -> bool {
-        if self.allowed.is_empty() {
-            !self.is_virtual
-        } else {
-            self.allowed.iter().any(|one| one == address)
-        }
+        let has = |list: &[String]| list.iter().any(|one| one == address);
+        !self.no_pci && !has(&self.blocked) && (self.allowed.is_empty() || has(&self.allowed))
     }
-}
-
-/// `03:00.0,vectorized=1` as `0000:03:00.0`.
-fn pci_address(argument: &str) -> String {
-    let address = argument.split(',').next().unwrap_or_default().to_lowercase();
-    if address.matches(':').count() == 1 { format!("0000:{address}") } else { address }
 }
 
 #[cfg(test)]
@@ -74,6 +77,9 @@ mod tests {
             eal.opens("0000:03:00.0") && eal.opens("0000:0a:00.1") && !eal.opens("0000:04:00.0")
         );
         assert!(Eal::read("-l 1").opens("0000:04:00.0"));
-        assert!(!Eal::read("--vdev=net_af_packet0,iface=eth0").opens("0000:04:00.0"));
+        let eal = Eal::read("--vdev=net_af_packet0,iface=eth0 -b03:00.0");
+        assert_eq!(eal.virtual_devices, ["net_af_packet0,iface=eth0"]);
+        assert!(eal.opens("0000:04:00.0") && !eal.opens("0000:03:00.0"));
+        assert!(!Eal::read("--no-pci").opens("0000:04:00.0"));
     }
 }

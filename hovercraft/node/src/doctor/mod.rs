@@ -124,6 +124,8 @@ struct Subject {
     cores: Vec<usize>,
     /// Its EAL arguments, on DPDK.
     eal: Eal,
+    /// Its argument of `--port`.
+    port: Option<String>,
     /// Its argument of `--rdma`.
     rdma_device: String,
 }

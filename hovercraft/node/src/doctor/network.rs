@@ -6,9 +6,10 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use dataplane::pieces::{HEADERS, IPV6_EXTRA};
 use dataplane::udp::{self, Udp, UdpConfig};
 use dataplane::xdp::MTU_MAX;
+use hovercraft_config::Member;
 
 use super::host::{self, Capability};
-use super::{Machine, Verdict};
+use super::{Machine, Subject, Verdict};
 
 const INTERFACES: &str = "sys/class/net";
 const ROUTES: &str = "proc/net/route";
@@ -111,23 +112,26 @@ pub(super) fn interface(machine: &Machine) -> Verdict {
     }
 }
 
-/// Checks that the node can listen on its admin address. On DPDK, that needs a second NIC that the kernel keeps.
-pub(super) fn admin(machine: &Machine) -> Verdict {
-    let Some(group) = &machine.subject.group else {
-        return Verdict::not_applicable(UNKNOWN_MEMBER);
-    };
-    let members =
-        machine.subject.member.map_or_else(|| group.members.clone(), |member| vec![member]);
-    if !machine.root.is_live() && routes(machine).is_none() {
-        return Verdict::unreadable(ROUTES);
-    }
+/// The member whose admin address is on this machine, and the interface that has it.
+pub(super) fn local_member(machine: &Machine) -> Option<(Member, String)> {
+    let Subject { group, member, .. } = &machine.subject;
+    let members = member.as_ref().map_or(&group.as_ref()?.members[..], core::slice::from_ref);
     let interface = |address| {
         if machine.root.is_live() { udp::interface_of(address) } else { towards(machine, address) }
     };
-    let local =
-        members.iter().find_map(|member| Some((member.admin, interface(member.admin.ip())?)));
-    match local {
-        Some((address, name)) => Verdict::ok(format!("{address} is on {name}")),
+    members.iter().find_map(|member| Some((*member, interface(member.admin.ip())?)))
+}
+
+/// Checks that the node can listen on its admin address. On DPDK, that needs a NIC that the kernel keeps.
+pub(super) fn admin(machine: &Machine) -> Verdict {
+    if machine.subject.group.is_none() {
+        return Verdict::not_applicable(UNKNOWN_MEMBER);
+    }
+    if !machine.root.is_live() && routes(machine).is_none() {
+        return Verdict::unreadable(ROUTES);
+    }
+    match local_member(machine) {
+        Some((member, name)) => Verdict::ok(format!("{} is on {name}", member.admin)),
         None => Verdict::fail(
             "no kernel interface has this node's `admin` address",
             "set `admin` in cluster.ron to an address on a NIC that the kernel keeps",

@@ -32,6 +32,7 @@ fn a_user_on_vfio_needs_files_and_locked_memory_but_no_capability() {
 fn other_devices_need_capabilities() {
     let made = Made::well("capabilities");
     made.put("proc/self/status", NO_CAPABILITIES);
+    made.put("sys/bus/pci/devices/0000:01:00.0/net/eth2", b"");
     for driver in ["../uio_pci_generic", "../mlx5_core"] {
         made.link(NIC, driver);
         assert_eq!(failures(&made, "--in-memory"), ["capabilities"], "{driver}");
@@ -54,4 +55,69 @@ fn a_machine_that_was_not_prepared_fails() {
     made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"0");
     made.put("proc/net/route", b"Iface Destination\n");
     assert_eq!(failures(&made, ""), ["hugepages", "devices", "admin address"]);
+}
+
+fn found(made: &Made, check: &str, arguments: &[&str]) -> String {
+    let findings = examine(&made.asked(CLUSTER, arguments).machine, Some(BackEnd::Dpdk));
+    let Finding { state, found, advice, .. } =
+        findings.into_iter().find(|it| it.name == check).unwrap();
+    format!("{state:?}: {found} -> {}", advice.unwrap_or_default())
+}
+
+#[track_caller]
+fn says(text: &str, start: &str, end: &str) {
+    assert!(text.starts_with(start) && text.ends_with(end), "{text}");
+}
+
+#[test]
+fn the_nic_needs_a_driver_for_its_pci_id() {
+    const PLUGINS: &str = "usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0";
+    let made = Made::well("drivers");
+    let library = b"\x7fELF\xff\0PMD_INFO_STRING= {\"name\": \"net_ixgbe\", \"pci_ids\": [[32902, 4347, 65535, 65535]]}\0";
+    made.put(&format!("{PLUGINS}/librte_net_ixgbe.so.23"), library);
+    made.put("sys/bus/pci/devices/0000:01:00.0/vendor", b"0x8086\n");
+    let with = |device: &str| {
+        made.put("sys/bus/pci/devices/0000:01:00.0/device", device.as_bytes());
+        found(&made, "DPDK", &[])
+    };
+    says(&with("0x159b"), "Fail", "(PCI ID 8086:159b) -> apt-get install librte-net-ice23");
+    says(&with("0x0001"), "Fail", "a DPDK release that supports this NIC");
+    says(&with("0x10fb"), "Ok", "net_ixgbe for 0000:01:00.0 -> ");
+    made.remove(&format!("{PLUGINS}/librte_mempool_ring.so.23"));
+    says(&with("0x10fb"), "Fail", "no mempool driver -> apt-get install librte-mempool-ring23");
+}
+
+#[test]
+fn the_port_is_chosen_and_judged_as_in_the_node() {
+    const CONNECTX: &str = "sys/bus/pci/devices/0000:00:09.0";
+    let made = Made::well("ports");
+    made.put(&format!("{CONNECTX}/class"), b"0x020000");
+    made.put(&format!("{CONNECTX}/net/eth0"), b"");
+    made.link(&format!("{CONNECTX}/driver"), "../mlx5_core");
+    let devices = |arguments: &[&str]| found(&made, "devices", arguments);
+    says(&devices(&[]), "Ok: the node uses 0000:01:00.0", "");
+    let shared = "Ok: the node shares 0000:00:09.0 with the host by flow isolation, because eth0 has the default route";
+    says(&devices(&["--eal", "-a 00:09.0"]), shared, "");
+    says(&devices(&["--port", "0"]), shared, "");
+    says(&devices(&["--port", "2"]), "Fail: the EAL would have no port 2", "");
+    let bond = "--vdev net_bonding0,mode=1,slave=01:00.0";
+    says(&devices(&["--eal", bond]), "Ok: the node uses net_bonding0", "");
+    says(&found(&made, "device access", &["--eal", bond]), "Ok: /dev/vfio/7", "");
+    says(
+        &devices(&["--eal", &format!("{bond},slave=00:09.0")]),
+        "Fail: the node cannot share net_bonding0",
+        "",
+    );
+
+    // On Azure, the ConnectX is the virtual function of a Hyper-V NIC.
+    made.remove("sys/bus/pci/devices/0000:01:00.0");
+    made.link("sys/class/net/eth0/master", "../eth1");
+    made.link("sys/class/net/eth1/device/driver", "../hv_netvsc");
+    says(&devices(&[]), "Fail: the node cannot share 0000:00:09.0", "clouds.md describes");
+    made.put("sys/bus/vmbus/devices/000d3a/class_id", b"{f8615163-df3e-46c5-913f-f2d2f965ed0e}\n");
+    made.link("sys/bus/vmbus/devices/000d3a/driver", "../uio_hv_generic");
+    says(&devices(&[]), "Ok: the node uses 000d3a", "");
+    made.link("sys/bus/vmbus/devices/000d3a/driver", "../hv_netvsc");
+    made.put("sys/bus/vmbus/devices/000d3a/net/eth2", b"");
+    says(&devices(&[]), "Ok: the node uses net_failsafe_vsc0", "");
 }
