@@ -161,8 +161,10 @@ check_device() {
         [ "$node" -lt 0 ] || [ -e "$root/sys/devices/system/cpu/cpu$core/node$node" ] ||
             say "note: $1 is on NUMA node $node, but core $core is not, so every packet crosses NUMA nodes"
     done
-    if [ "$(value "$folder/vendor")" = 0x15b3 ]; then
+    # NVIDIA's ConnectX, and Microsoft's MANA.
+    if [[ $(value "$folder/vendor") =~ ^0x(15b3|1414)$ ]]; then
         say "note: $1 keeps its driver ${driver:-(none)}: DPDK shares this kind of NIC with the kernel, through ibverbs"
+        say "note: if the host uses $1, the node isolates its own traffic or refuses to start. \`hovercraft-node doctor --for dpdk\` tells which"
         return 1
     fi
     [ "$driver" != "$new_driver" ] || return 0

@@ -252,8 +252,10 @@ if [ -n "$dpdk" ]; then
     put 755 deploy/package/debian/prerm-dpdk "$root/DEBIAN/prerm"
     put 755 deploy/package/debian/postinst-dpdk "$root/DEBIAN/postinst"
     echo /etc/default/hovercraft-dpdk >"$root/DEBIAN/conffiles"
+    drivers=$(deploy/package/dpdk-drivers.sh)
     pack "$root" "Package: hovercraft-dpdk
-Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/bin/*)), $(libraries "$root/usr/bin/hovercraft-node-dpdk")
+Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/bin/*)), $(libraries "$root/usr/bin/hovercraft-node-dpdk"),
+ $drivers, kmod
 Recommends: dpdk
 Description: HovercRaft nodes and switches on DPDK
  The node and switch of the package hovercraft, built with the DPDK back end.

@@ -9,6 +9,7 @@ unit=$root/usr/lib/systemd/system/hovercraft-node-dpdk@.service
 install -D -m 644 deploy/package/hovercraft-node@.service "$unit"
 install -D -m 644 deploy/package/dpdk.conf "$unit.d/10-dpdk.conf"
 install -D -m 644 deploy/package/dpdk.default "$root/etc/default/hovercraft-dpdk"
+install -D -m 644 deploy/package/connectx.conf "$root/usr/share/hovercraft/connectx.conf"
 
 install -D -m 755 deploy/host.sh "$root/usr/lib/hovercraft/host.sh"
 install -D -m 644 -t "$root/usr/lib/hovercraft/host" deploy/host/*.sh
