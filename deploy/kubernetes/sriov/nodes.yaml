@@ -14,11 +14,13 @@ spec:
         - name: node
           image: hovercraft-dpdk
           imagePullPolicy: IfNotPresent
+          # The first two of the pod's CPUs become the lcores 0 and 1. `-l` would refuse CPU numbers from 128.
           command:
             - /bin/sh
             - -c
             - >-
-              exec hovercraft-node --dpdk -l "$(grep Cpus_allowed_list /proc/self/status | cut -f2)" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
+              set -- $(for range in $(grep Cpus_allowed_list /proc/self/status | cut -f2 | tr , ' '); do seq "${range%-*}" "${range#*-}"; done);
+              exec hovercraft-node --dpdk --lcores "0@$1,1@$2" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
               -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
           # With whole cores and requests equal to limits, the kubelet's static CPU policy gives this pod exclusive
           # cores.
