@@ -9,7 +9,9 @@
 #   no-iommu      a machine without an IOMMU
 #   zero-copy     AF_XDP with zero copy on igb, which needs the kernel of Debian 13's backports
 #   clsact        a cluster with its tc programs on Linux 6.1, and the tests of those programs
+#   drivers       a bond of two NICs that loses a link, LACP with the kernel's bond, and flow isolation on the tap driver
 #   all           all of the above
+#   package       the installed package hovercraft-dpdk under its unit, for package-dpdk.sh
 #
 # GUEST_ROOT names the root file system that the programs were built for, if it is not this machine's.
 set -euo pipefail
@@ -22,7 +24,7 @@ fi
 . "$here/../packages.sh"
 programs=$(realpath -e "$1")
 shift
-[ "${1:-}" != all ] || set -- headline 6.1 6.12 faults no-iommu zero-copy clsact
+[ "${1:-}" != all ] || set -- headline 6.1 6.12 faults no-iommu zero-copy clsact drivers
 [ $# -gt 0 ] || set -- headline
 
 # guest OPTION... -- CASE...: each case is a function of nics/cases.sh, a colon and a NIC model. The last NIC is the client's.
@@ -51,6 +53,11 @@ for suite; do
         "$here/../guest.sh" -- "$tests" tc:: copies:: --test-threads 1
         "$here/../guest.sh" -- "$here/nics/clsact.sh" "$programs"
         ;;
+    drivers)
+        "$here/../guest.sh" -- "$here/drivers.sh" "$programs" tap_isolation lacp_partner
+        guest -- dpdk:e1000 bond:e1000e
+        ;;
+    package) guest --systemd -- package:virtio ;;
     *) missing "unknown suite $suite; see --help" ;;
     esac
 done

@@ -46,6 +46,34 @@ case_dpdk_unit() {
     succeeds hovercraft-host undo
 }
 
+case_package() {
+    configure
+    succeeds hovercraft-host apply --device "$pci" --user hovercraft --hugepages-2m 32
+    succeeds hovercraft-node-dpdk doctor --for dpdk --config cluster.ron --eal '-l 2-3'
+    said "net_virtio for $pci"
+    start_unit hovercraft-node-dpdk@1
+    serves
+    stop_unit
+}
+
+# The other member is the NIC of the case before.
+case_bond() {
+    local other=0000:01:00.0 member=member
+    pkg-config --atleast-version=23.11 libdpdk || member=slave
+    local arguments=(-l 2-3 --vdev "net_bonding0,mode=1,$member=$pci,$member=$other,primary=$pci")
+    configure
+    succeeds host apply --device "$pci" --device "$other" --hugepages-2m 32
+    succeeds doctor --eal "${arguments[*]}"
+    said 'the node uses net_bonding0'
+    start hovercraft-node --dpdk "${arguments[@]}" -- --config cluster.ron
+    serves
+    monitor set_link "nic$number" off
+    eventually logged 'the bond net_bonding0 has no link on 1 of its members'
+    serves
+    monitor set_link "nic$number" on
+    off_dpdk
+}
+
 serves_by_rings() {
     serves
     eventually total_reaches rings_received 200

@@ -31,6 +31,7 @@ pub(super) const STEPS: &[Step] = &[
     tested("p4-bmv2", "nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'").only_with(&[BMV2, ROOT]),
     tested("p4-tofino", "nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'").only_with(&[TOFINO]),
     tested("nic", r#"deploy/tests/nics.sh "$DEBUG" headline"#).only_with(GUEST),
+    tested("drivers", r#"deploy/tests/drivers.sh "$DEBUG""#).only_with(&[ROOT, DPDK]).programs("ping:iputils-ping"),
     tested("benchmark", r#"HOVERCRAFT_PROGRAMS=$DEBUG deploy/benchmark.sh --quick --steps operations,end-to-end --output "$TARGET/gate/$0.tar.gz""#)
         .programs("jq valgrind"),
 
@@ -119,6 +120,7 @@ pub(super) const STEPS: &[Step] = &[
     guest("nics-no-iommu", r#"deploy/tests/nics.sh "$RELEASE" no-iommu"#),
     guest("nics-zero-copy", r#"deploy/tests/nics.sh "$RELEASE" zero-copy"#),
     guest("nics-clsact", r#"deploy/tests/nics.sh "$RELEASE" clsact"#).after("build build-release"),
+    guest("nics-drivers", r#"deploy/tests/nics.sh "$RELEASE" drivers"#),
     long("debian13", "deploy/tests/debian13.sh").only_with(GUEST),
     guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#),
     guest("rdma-contract", r#"deploy/tests/rdma.sh "$DEBUG" contract"#).after("build"),
@@ -158,6 +160,7 @@ pub(super) const STEPS: &[Step] = &[
     long("package-pack", "deploy/package.sh --dpdk --stage pack").after("package-optimize package-dpdk-optimize"),
     long("package-test", r#"deploy/tests/package.sh "$TARGET/package/out""#).after("package-pack")
         .programs("debootstrap jq systemd-nspawn:systemd-container"),
+    long("package-dpdk-test", r#"deploy/tests/package-dpdk.sh "$TARGET/package/out""#).after("package-pack").only_with(GUEST),
 ];
 
 const ALL: &[Mode] = &[Quick, Ordinary, Long];

@@ -1,0 +1,349 @@
+#!/usr/bin/env bash
+# Runs a node on the DPDK drivers that no emulated NIC has, in network namespaces. Needs root.
+#
+#   deploy/tests/drivers.sh PROGRAMS [CASE]...    PROGRAMS: a directory with the node, the switch and the tools, built with DPDK
+#
+# Bonds, fail-safe devices and tap use the real drivers. ConnectX and the clouds' NICs use drivers/stand-in.c. The cases
+# tap_isolation and lacp_partner need kernel modules, so they run only by name, as in the guest of `nics.sh PROGRAMS drivers`.
+set -euo pipefail
+here=$(dirname "$(readlink -f "$0")")
+if [ $# -eq 0 ] || [ "$1" = -h ] || [ "$1" = --help ]; then
+    sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
+    exit 0
+fi
+PATH=$(realpath -e "$1"):$PATH:/usr/sbin
+shift
+[ $# -gt 0 ] || set -- ena mute gve netvsc connectx connectx_same_address connectx_idle refusals failsafe bond lacp no_mempool
+work=$(mktemp -d) space=drivers-$$ node=''
+cd "$work"
+
+fail() {
+    printf 'FAILED: %s: %s\n' "$case" "$*"
+    tail -n 20 said node.log 2>/dev/null || true
+    exit 1
+}
+
+tear_down() {
+    local host
+    [ -z "$node" ] || { kill -9 "$node" && wait "$node"; } 2>/dev/null || true
+    node=''
+    for host in node client switch; do ip netns delete "$space-$host" 2>/dev/null || true; done
+}
+trap 'tear_down; rm -rf "$work"' EXIT
+
+on() { ip netns exec "$space-$1" "${@:2}"; }
+# links HOST COMMAND...: commands of `ip`.
+links() { printf '%s\n' "${@:2}" | ip -n "$space-$1" -batch -; }
+succeeds() { "$@" >said 2>&1 || fail "status $?: $*"; }
+logged() { grep -qF -- "$1" node.log; }
+logged_times() { [ "$(grep -cF -- "$2" node.log)" -ge "$1" ]; }
+health() { on node hovercraft-ctl --config cluster.ron --timeout 10s health; }
+ping_from_client() { on client ping -c 1 -W 1 "$@"; }
+received() { on node hovercraft-ctl --config cluster.ron --timeout 10s status --json | grep -oP '"received": *\K[0-9]+' | tail -1; }
+has_received() { [ "$(received)" -ge "$1" ]; }
+
+eventually() {
+    local deadline=$((SECONDS + 30 * ${HOVERCRAFT_SLOWDOWN:-1}))
+    until "$@" >said 2>&1; do
+        kill -0 "$node" || fail "the node ended before: $*"
+        ((SECONDS < deadline)) || fail "not in time: $*"
+        sleep 0.2
+    done
+}
+
+# plug HOST INTERFACE: connects a host to the switch, whose port is HOST-INTERFACE.
+plug() {
+    links switch "link add $1-$2 up master bridge type veth peer name $2 netns $space-$1"
+    links "$1" "link set $2 up"
+}
+
+# The node's host has eth0 and eth1, without addresses.
+set_up() {
+    local host
+    for host in node client switch; do
+        ip netns add "$space-$host"
+        on "$host" sh -c 'echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad; echo 1 >/proc/sys/net/ipv6/conf/default/addr_gen_mode'
+        links "$host" 'link set lo up'
+    done
+    links switch 'link add bridge up type bridge mcast_snooping 0'
+    plug node eth0
+    plug node eth1
+    plug client eth0
+    links client 'address add 10.0.0.9/24 dev eth0' 'address add fd00::9/64 dev eth0' 'route add 224.0.0.0/4 dev eth0'
+    configure 10.0.0.1
+}
+
+# configure DATA_ADDRESS [FIELDS]
+configure() {
+    local group=239.10.1.1
+    [[ $1 != *:* ]] || group='[ff15::1:1]'
+    cat >cluster.ron <<END
+(groups: [(
+  multicast: "$group:8000", fan_out: multicast, idle: sleep, stop_wait: "0s", ${2:-}
+  members: [(id: 1, data: "$1:8000", admin: "127.0.0.1:9000")],
+  timing: (heartbeat: "20ms", election_min: "100ms", election_max: "200ms"),
+  resources: (log_entries: 4096, in_system_max: 1024, unordered_max: 1024),
+  limits: (plain_ids_max: 1024, sessions_max: 64),
+)])
+END
+    links client 'neighbour flush all'
+}
+
+cpus=$(sed -n 's/^Cpus_allowed_list:\s*//p' /proc/self/status)
+eal=(--lcores "0@($cpus)" --no-pci --no-huge -m 128 --no-shconf --no-telemetry)
+eth0=net_af_packet0,iface=eth0 eth1=net_af_packet1,iface=eth1
+# DPDK 23.11 renamed the argument.
+member=member
+pkg-config --atleast-version=23.11 libdpdk || member=slave
+
+# prepare STAND_IN DEVICE...: sets `run` to the node's command line. STAND_IN is empty for the real drivers.
+prepare() {
+    run=(ip netns exec "$space-node")
+    if [ -n "$1" ]; then
+        # shellcheck disable=SC2046
+        [ -e stand-in.so ] || cc -shared -fPIC -Wall $(pkg-config --cflags libdpdk) "$here/drivers/stand-in.c" -o stand-in.so
+        run+=(env "LD_PRELOAD=$work/stand-in.so" "DRIVER=$1")
+    fi
+    shift
+    run+=(hovercraft-node --dpdk "${eal[@]}" "${@/#/--vdev=}" -- --config cluster.ron)
+}
+
+start() {
+    prepare "$@"
+    : >node.log
+    "${run[@]}" >>node.log 2>&1 &
+    node=$!
+    eventually logged 'thread runs'
+}
+
+stop() {
+    kill "$node"
+    wait "$node" || fail "the node ended with status $?"
+    node=''
+}
+
+# refuses WORDS: the prepared command exits with this message.
+refuses() {
+    local status=0
+    timeout 60 "${run[@]}" >node.log 2>&1 || status=$?
+    [ "$status" -eq 1 ] || fail "status $status instead of a refusal"
+    logged "$1" || fail "not said: $1"
+    ! logged 'the host loses' || fail 'the port was started'
+}
+
+# A multicast request with a value of several frames.
+serves() {
+    local value
+    value=$(printf %06000d "$RANDOM")
+    eventually health
+    succeeds on client kvctl --config cluster.ron --timeout 25s put key "$value"
+    succeeds on client kvctl --config cluster.ron --timeout 25s get key
+    [ "$(cat said)" = "$value" ] || fail 'the value came back changed'
+}
+
+host_uses_eth0() {
+    links node 'address add 10.0.0.2/24 dev eth0' 'address add fd00::2/64 dev eth0' 'route add default via 10.0.0.9'
+}
+
+is_isolated() {
+    logged "isolated from the host's traffic: $1" || fail 'the port is not isolated'
+    ! logged 'the host loses' || fail 'the port was started before it was isolated'
+}
+
+# No frame arrives, so only the driver can tell that there is a link.
+case_ena() {
+    links switch 'link set node-eth0 nomaster'
+    start net_ena "$eth0"
+    eventually health
+}
+
+case_mute() {
+    start net_mute "$eth0"
+    eventually ping_from_client 10.0.0.1
+    serves
+}
+
+case_gve() {
+    links client 'link set eth0 mtu 1460'
+    start net_gve "$eth0"
+    logged 'mtu: 1460' || fail 'no advice'
+    serves
+    stop
+    configure 10.0.0.1 'mtu: 1460,'
+    start net_gve "$eth0"
+    serves
+    ! logged 'has an MTU of' || fail 'the advice does not help'
+    stop
+    configure 10.0.0.1 'dpdk: (mtu: 9001),'
+    refuses 'its maximum MTU is 1460, but 9001 is configured'
+}
+
+case_netvsc() {
+    local began=$SECONDS
+    start net_netvsc "$eth0"
+    serves
+    ! logged_times $((SECONDS - began + 3)) 'link query' || fail 'more than one link query per second'
+}
+
+# The first port is idle. The second has the default route and jumbo frames, and is in the node's subnet.
+case_connectx() {
+    local address
+    host_uses_eth0
+    links node 'link set eth0 mtu 9000'
+    for address in 10.0.0.1 '[fd00::1]'; do
+        configure "$address"
+        start mlx5_pci "$eth1" "$eth0"
+        is_isolated 'eth0 has the default route'
+        logged 'the interface gets the MTU 9000' || fail "the host's MTU was changed"
+        serves
+        eventually ping_from_client "${address//[][]/}"
+        stop
+    done
+}
+
+case_connectx_same_address() {
+    local address
+    host_uses_eth0
+    for address in 10.0.0.2 '[fd00::2]'; do
+        configure "$address"
+        start mlx5_pci "$eth0"
+        is_isolated eth0
+        logged_times 2 'a rule for UDP port 8000' || fail 'a rule takes more than the port'
+        serves
+        stop
+    done
+}
+
+case_connectx_idle() {
+    links node 'address add 10.7.0.2/32 dev eth0'
+    start mlx5_pci "$eth0" "$eth1"
+    logged 'the node uses net_af_packet1' || fail 'the wrong port'
+    serves
+}
+
+case_refusals() {
+    host_uses_eth0
+    prepare net_mana "$eth0"
+    refuses 'eth0 has the default route, and net_mana cannot isolate flows'
+    configure '[fd00::1]'
+    prepare net_mlx4 "$eth0"
+    refuses "cannot steer the node's traffic to it: item not supported (eth0 has the default route)"
+    prepare mlx5_pci "$eth0" "$eth1"
+    run=("${run[@]/#hovercraft-node/hovercraft-switch}")
+    run=("${run[@]:0:${#run[@]}-2}" --port 0 --port 1)
+    refuses 'eth0 has the default route, and this program would take its traffic'
+    links node 'link add br0 type bridge' 'link set eth1 master br0'
+    prepare mlx5_pci "$eth1"
+    refuses "eth1 is part of the host's interface br0"
+}
+
+case_failsafe() {
+    start '' "$eth0" "net_failsafe0,dev(net_af_packet0)"
+    logged 'net_failsafe0 (net_failsafe)' || fail 'the wrong port'
+    ! logged "another of the EAL's ports" || fail 'the port below is offered'
+    serves
+}
+
+# redirect FROM TO
+redirect() {
+    on node tc qdisc replace dev "$1" ingress
+    on node tc filter add dev "$1" ingress u32 match u32 0 0 action mirred egress redirect dev "$2"
+}
+
+# The members are taps, which report their link. The switch does not see a link fail, so the node must announce itself.
+case_bond() {
+    local number before
+    # Each member fills its receive queue from the node's pool.
+    start '' net_tap{0,1,2} "net_bonding0,mode=1,$member=0,$member=1,$member=2"
+    stop
+    start net_bonding net_tap0,iface=tap0 net_tap1,iface=tap1 "net_bonding0,mode=1,$member=net_tap0,$member=net_tap1,primary=net_tap0"
+    logged 'net_bonding0 (net_bonding)' || fail 'the wrong port'
+    for number in 0 1; do
+        redirect "tap$number" "eth$number"
+        redirect "eth$number" "tap$number"
+    done
+    serves
+    # The announcements of the start take two seconds.
+    sleep 2
+    before=$(received)
+    on client bash -c 'for _ in {1..50}; do echo x >/dev/udp/239.10.1.1/8000; done'
+    eventually has_received $((before + 50))
+    links node 'link set tap0 down'
+    eventually sh -c "bridge -n $space-switch fdb show dynamic dev node-eth1 | grep ."
+    eventually logged 'the bond net_bonding0 has no link on 1 of its members'
+    ! has_received $((before + 100)) || fail 'old frames of the backup were delivered'
+    serves
+    links node 'link set tap0 up'
+    eventually logged 'all members of the bond net_bonding0 have a link'
+    serves
+    stop
+}
+
+lacp_bond=net_bonding0,mode=4,$member=net_af_packet0,$member=net_af_packet1
+
+case_lacp() {
+    start net_bonding "$eth0" "$eth1" "$lacp_bond"
+    eventually logged_times 20 'empty transmit call'
+}
+
+case_no_mempool() {
+    local plugins
+    plugins=$(echo "$(pkg-config --variable=libdir libdpdk)"/dpdk/pmds-*)
+    cp -a "$plugins" plugins
+    rm plugins/librte_mempool_ring.*
+    prepare '' "$eth0"
+    run=(unshare --mount sh -c "mount --bind plugins $plugins && exec \"\$@\"" sh "${run[@]}")
+    refuses "install DPDK's driver mempool_ring"
+}
+
+# The kernel's bond is the partner. It drops a link after three seconds without an LACP frame.
+case_lacp_partner() {
+    local port
+    links switch 'link add bond0 up master bridge type bond mode 802.3ad lacp_rate fast miimon 100'
+    for port in node-eth0 node-eth1; do links switch "link set $port down" "link set $port master bond0"; done
+    start '' "$eth0" "$eth1" "$lacp_bond"
+    eventually ping_from_client 10.0.0.1
+    serves
+    links client 'link set eth0 down'
+    sleep 8
+    # 61 and 63: in sync, collecting and distributing, and neither defaulted nor expired.
+    [ "$(on switch cat /sys/class/net/node-eth{0,1}/bonding_slave/ad_actor_oper_port_state | grep -cx '6[13]')" -eq 2 ] ||
+        fail 'the partner has dropped a link of the idle bond'
+}
+
+# With `remote`, the tap driver takes an interface's frames as mlx5 does, and has real flow rules.
+case_tap_isolation() {
+    local address tap=net_tap0,remote=eth0
+    [ -e /dev/net/tun ] || modprobe tun
+    host_uses_eth0
+    for address in 10.0.0.1 10.0.0.2 '[fd00::1]' '[fd00::2]' 10.7.0.1; do
+        if [ "$address" = 10.7.0.1 ]; then
+            configure "$address" 'dpdk: (vlan: 7),'
+            prepare '' "$tap"
+            refuses 'does not pass VLAN 7'
+            links node 'link add link eth0 name v7 up type vlan id 7'
+            links client 'link add link eth0 name v7 up type vlan id 7' 'address add 10.7.0.9/24 dev v7'
+        else
+            configure "$address"
+        fi
+        on node hovercraft-node doctor --for dpdk --config cluster.ron --eal "--no-pci --no-huge --vdev $tap" >said || true
+        grep -q 'shares net_tap0 with the host by flow isolation' said || fail 'doctor disagrees'
+        start '' "$tap"
+        is_isolated 'eth0 has the default route'
+        serves
+        # The host still answers ARP, neighbour discovery and ping.
+        links client 'neighbour flush all'
+        eventually ping_from_client 10.0.0.2
+        eventually ping_from_client fd00::2
+        stop
+    done
+}
+
+for case; do
+    began=$SECONDS
+    : >node.log
+    set_up
+    "case_$case"
+    tear_down
+    printf 'ok  %-22s %d s\n' "$case" $((SECONDS - began))
+done
