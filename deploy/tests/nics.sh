@@ -55,7 +55,7 @@ for suite; do
         ;;
     drivers)
         "$here/../guest.sh" -- "$here/drivers.sh" "$programs" tap_isolation lacp_partner
-        guest -- dpdk:e1000 bond:e1000e
+        guest -- dpdk:virtio-mq bond:virtio
         ;;
     package) guest --systemd -- package:virtio ;;
     *) missing "unknown suite $suite; see --help" ;;
