@@ -10,6 +10,7 @@
 #define ZERO = 0
 #define AGGREGATES
 #define ADMITS
+#define COUNTS
 #include "common/constants.p4"
 #include "common/headers.p4"
 

@@ -46,7 +46,10 @@ control Admission(inout headers_t headers, inout local_t local) {
         size = GROUPS;
     }
 
+    // The frame leaves with the switch's Ethernet address. With the client's, a learning switch on the way would send the
+    // replies here.
     action to_group(mac_t mac, address_t address, port_t port, bit<16> copies) {
+        headers.ethernet.from = headers.ethernet.to;
         headers.ethernet.to = mac;
         headers.ipv4.to = address;
         headers.udp.to = port;
@@ -104,6 +107,7 @@ control Admission(inout headers_t headers, inout local_t local) {
     }
 
     action to_server(mac_t mac, address_t address, port_t port, bit<9> out_of) {
+        headers.ethernet.from = headers.ethernet.to;
         headers.ethernet.to = mac;
         headers.ipv4.to = address;
         headers.udp.to = port;

@@ -27,6 +27,7 @@
 #define HOSTS 1024
 #define LONG 1024
 #define EVERYWHERE 1
+#define UNLISTED 2
 
 #define MESSAGES \
     (VERSION, KIND_IN_SYSTEM, R2P2_NODE_MESSAGE, 0, 0, 0, _, _, _): is(WHAT_IN_SYSTEM); \
@@ -138,7 +139,7 @@
     (VERSION, KIND_APPEND, R2P2_NODE_REQUEST, 0, 9, 0x98 &&& 0xff, _, _, _): is(WHAT_APPEND); \
     (VERSION, KIND_CONFIGURE, R2P2_NODE_REQUEST, 0, 0, _, _, _, _): is(WHAT_ORDER);
 
-#define PACKETS \
+#define PACKET_KINDS \
     (_, _, 0, _, 128 &&& 192, 0 &&& 0xfffe, _): asks(WHAT_NOTHING, 0); \
     (_, _, 0, _, 0 &&& 128, 0, _): asks(WHAT_NOTHING, 0); \
     (_, _, 2, _, _, _, 0x10 &&& 0xfff8): asks(WHAT_NOTHING, 0); \

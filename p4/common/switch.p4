@@ -7,6 +7,9 @@ control Core(inout headers_t headers, inout local_t local) {
 #ifdef ADMITS
     Admission() admission;
 #endif
+#ifdef COUNTS
+    Counted() received;
+#endif
 
     action is_for(bit<8> number, bit<16> members) {
         local.group = number;
@@ -66,7 +69,7 @@ control Core(inout headers_t headers, inout local_t local) {
         actions = { asks; }
         ENTRIES(32)
         const entries = {
-            PACKETS
+            PACKET_KINDS
         }
     }
 
@@ -102,15 +105,22 @@ control Core(inout headers_t headers, inout local_t local) {
         local.way = WAY_COPIES;
     }
 
-    // Everything else: who is not here is looked for everywhere.
+    // Ordinary forwarding.
     table hosts {
         key = { headers.ethernet.to: exact @name("mac"); }
-        actions = {
-            leave_by;
-            @defaultonly leave_as_copies;
-        }
-        const default_action = leave_as_copies(EVERYWHERE);
+        actions = { leave_by; }
         size = HOSTS;
+    }
+
+    // Broadcast and multicast go to all ports. Unknown unicast spares the ports that have only members.
+    table floods {
+        key = { headers.ethernet.to[40:40]: exact @name("is_group"); }
+        actions = { leave_as_copies; }
+        ENTRIES(2)
+        const entries = {
+            1: leave_as_copies(EVERYWHERE);
+            0: leave_as_copies(UNLISTED);
+        }
     }
 
     apply {
@@ -126,9 +136,14 @@ control Core(inout headers_t headers, inout local_t local) {
         }
         if (local.group == 0) {
             if (local.way == WAY_NOWHERE) {
-                hosts.apply();
+                if (!hosts.apply().hit) {
+                    floods.apply();
+                }
             }
         } else {
+#ifdef COUNTS
+            received.apply(local.group, local.what);
+#endif
 #ifdef AGGREGATES
             if (local.what == WHAT_ORDER || local.what == WHAT_APPEND || local.what == WHAT_ACK) {
                 aggregator.apply(headers, local);
@@ -148,6 +163,10 @@ control Core(inout headers_t headers, inout local_t local) {
 control Leaving(
         inout ethernet_t ethernet, inout ipv4_t ipv4, inout udp_t udp,
         in way_t way, in bit<8> group, in bit<32> recipients, in bit<16> id, inout bit<1> leaves) {
+#ifdef COUNTS
+    Counted() sent;
+#endif
+
     // Back to who sent it, from the switch's own address.
     action turn_around() {
         mac_t mac = ethernet.to;
@@ -205,5 +224,10 @@ control Leaving(
         } else if (way == WAY_BACK && group != 0) {
             turn_around();
         }
+#ifdef COUNTS
+        if (group != 0 && leaves == 1) {
+            sent.apply(group, way);
+        }
+#endif
     }
 }

@@ -485,3 +485,14 @@ control Holder(in bit<16> entry, in path_t path, inout bit<32> server) {
         }
     }
 }
+
+// Optional, because Tofino 1 has no stage to spare: compile with -DCOUNTS.
+#ifdef COUNTS
+control Counted(in index_t group, in bit<8> kind) {
+    Counter<bit<64>, bit<16>>(GROUPS * 256, CounterType_t.PACKETS) packets;
+
+    apply {
+        packets.count(group ++ kind);
+    }
+}
+#endif

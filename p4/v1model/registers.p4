@@ -298,3 +298,12 @@ control Holder(in bit<16> entry, in path_t path, inout bit<32> server) {
         }
     }
 }
+
+// Packet counters for the control plane: 256 for each group.
+control Counted(in bit<8> group, in bit<8> kind) {
+    counter(GROUPS * 256, CounterType.packets) packets;
+
+    apply {
+        packets.count((bit<32>)(group ++ kind));
+    }
+}

@@ -71,6 +71,14 @@ impl Check<'_> {
                  hovercraft-switch";
             return Err(self.error("fabric", Problem::NotServed { found, remedy }));
         }
+        let is_tagged =
+            |group: &&Group| !group.switches.is_empty() && group.node.dpdk.vlan.is_some();
+        if let Some(group) = groups.iter().find(is_tagged) {
+            let found = format!("a programmable switch and `dpdk.vlan` in group {}", group.name);
+            let remedy = "the switch does not answer tagged frames. Remove `vlan`, or remove fabric and run \
+                 hovercraft-switch";
+            return Err(self.error("fabric", Problem::NotServed { found, remedy }));
+        }
         let mac = self.interface("fabric.mac", &settings.mac)?;
         let (mut hosts, mut taken, mut macs) = (Vec::new(), Vec::new(), Vec::new());
         for (place, host) in settings.hosts.iter().enumerate() {

@@ -3,17 +3,24 @@
 //! ```text
 //!   read (table_dump, mc_dump) --> what differs from the plan --> write it --> read again: nothing may differ
 //! ```
+//!
+//! Forwarding never pauses. Multicast groups change in place. An entry exists before another one refers to it, and
+//! until none does.
+
+#[cfg(test)]
+mod tests;
 
 use core::fmt;
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read as _, Write as _};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::io::{PipeReader, Read as _, Write as _};
+use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dataplane::net::MacAddress;
 
+use crate::counters::COUNTERS;
 use crate::plan::{Action, NAMES, Plan, TABLES, Table};
 use crate::program::COMPILER;
 
@@ -33,7 +40,10 @@ pub fn present() -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there = |name: &str| std::env::split_paths(&path).any(|at| at.join(name).is_file());
     for name in [COMPILER, "simple_switch", CLI] {
-        ensure!(is_there(name), "{name} is not on PATH: build p4lang's p4c and behavioral-model");
+        ensure!(
+            is_there(name),
+            "{name} is not on PATH. Install p4c and BMv2, as p4/README.md describes"
+        );
     }
     Ok(())
 }
@@ -43,7 +53,7 @@ pub fn present() -> Result<()> {
 pub struct Runtime {
     cli: Child,
     to: ChildStdin,
-    from: ChildStdout,
+    from: PipeReader,
 }
 
 /// The switch's current contents, with the handles needed to change them.
@@ -51,7 +61,13 @@ pub struct Runtime {
 struct Held {
     plan: Plan,
     entries: BTreeMap<(Table, Vec<u64>), u64>,
-    copies: BTreeMap<u16, Vec<u64>>,
+    /// The replication ID and handle of each node of a multicast group.
+    copies: BTreeMap<u16, Vec<(u16, u64)>>,
+}
+
+/// Executes commands of the runtime CLI.
+trait Cli {
+    fn command(&mut self, command: &str) -> Result<String>;
 }
 
 /// A difference between the switch and the plan.
@@ -105,18 +121,24 @@ impl Runtime {
     ///
     /// The CLI cannot be started, or finds no switch.
     pub fn connect(thrift_port: u16) -> Result<Self> {
-        let mut cli = Command::new(CLI)
-            .args(["--thrift-port", &thrift_port.to_string()])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| {
-                format!("cannot run {CLI}, which is part of BMv2. Check that it is on PATH")
-            })?;
-        let (to, from) = cli.stdin.take().zip(cli.stdout.take()).context("no pipes")?;
+        Self::start(Command::new(CLI), thrift_port)
+    }
+
+    fn start(mut command: Command, thrift_port: u16) -> Result<Self> {
+        // One pipe takes both outputs, so that an error of the CLI is part of its answer.
+        let (from, output) = std::io::pipe()?;
+        command.args(["--thrift-port", &thrift_port.to_string()]);
+        command.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output);
+        let mut cli = command.spawn().with_context(|| {
+            format!("cannot run {CLI}, which is part of BMv2. Check that it is on PATH")
+        })?;
+        // The command holds the pipe open.
+        drop(command);
+        let to = cli.stdin.take().context("no pipe")?;
         let mut new = Self { cli, to, from };
-        new.answer().with_context(|| format!("no simple_switch at port {thrift_port}"))?;
+        new.answer().with_context(|| {
+            format!("cannot connect to the Thrift server of a simple_switch at port {thrift_port}")
+        })?;
         Ok(new)
     }
 
@@ -127,7 +149,7 @@ impl Runtime {
             ensure!(
                 self.from.read(&mut byte)? > 0,
                 "{CLI} exited: {}",
-                String::from_utf8_lossy(&text)
+                String::from_utf8_lossy(&text).trim()
             );
             text.push(byte[0]);
         }
@@ -135,6 +157,35 @@ impl Runtime {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// The differences between the switch and the plan.
+    ///
+    /// # Errors
+    ///
+    /// The switch cannot be queried, or runs a different P4 program.
+    pub fn differences(&mut self, plan: &Plan) -> Result<Vec<Change>> {
+        Ok(changes(&read(self)?.plan, plan))
+    }
+
+    /// Applies the plan and reads it back. Returns the changes made.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::differences`], or the switch still differs afterwards.
+    pub fn apply(&mut self, plan: &Plan) -> Result<Vec<Change>> {
+        apply(self, plan)
+    }
+
+    /// The name and value of each of [`COUNTERS`] for a group. Groups are numbered from 1.
+    ///
+    /// # Errors
+    ///
+    /// The switch cannot be queried, or its program has no counters.
+    pub fn counters(&mut self, group: u8) -> Result<Vec<(&'static str, u64)>> {
+        counters(self, group)
+    }
+}
+
+impl Cli for Runtime {
     fn command(&mut self, command: &str) -> Result<String> {
         writeln!(self.to, "{command}")?;
         let answer = self.answer()?;
@@ -145,94 +196,91 @@ impl Runtime {
             None => Ok(answer),
         }
     }
+}
 
-    /// The differences between the switch and the plan.
-    ///
-    /// # Errors
-    ///
-    /// The switch cannot be queried, or runs a different P4 program.
-    pub fn differences(&mut self, plan: &Plan) -> Result<Vec<Change>> {
-        Ok(changes(&self.read()?.plan, plan))
+fn apply(cli: &mut impl Cli, plan: &Plan) -> Result<Vec<Change>> {
+    let held = read(cli)?;
+    let made = changes(&held.plan, plan);
+    for one in &made {
+        change(cli, &held, one)?;
     }
+    let left = changes(&read(cli)?.plan, plan);
+    ensure!(left.is_empty(), "the switch did not apply {left:?}");
+    Ok(made)
+}
 
-    /// Applies the plan and reads it back. Returns the changes made.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Self::differences`], or the switch still differs afterwards.
-    pub fn apply(&mut self, plan: &Plan) -> Result<Vec<Change>> {
-        let held = self.read()?;
-        let changes = changes(&held.plan, plan);
-        for change in &changes {
-            self.change(&held, change)?;
+fn change(cli: &mut impl Cli, held: &Held, change: &Change) -> Result<()> {
+    let handle = |table: &Table, key: &Vec<u64>| held.entries[&(*table, key.clone())];
+    let command = match change {
+        Change::Add(table, key, action) => {
+            format!("table_add {table} {} {} => {}", action.name, words(key), words(&action.data))
         }
-        let left = self.differences(plan)?;
-        ensure!(left.is_empty(), "the switch did not apply {left:?}");
-        Ok(changes)
+        Change::Modify(table, key, action) => {
+            let (handle, data) = (handle(table, key), words(&action.data));
+            format!("table_modify {table} {} {handle} {data}", action.name)
+        }
+        Change::Delete(table, key) => format!("table_delete {table} {}", handle(table, key)),
+        Change::Copies(group, copies) => return change_copies(cli, held, *group, copies),
+    };
+    cli.command(&command).map(drop)
+}
+
+fn change_copies(
+    cli: &mut impl Cli,
+    held: &Held,
+    group: u16,
+    copies: &BTreeMap<u16, BTreeSet<u16>>,
+) -> Result<()> {
+    if !held.copies.contains_key(&group) {
+        cli.command(&format!("mc_mgrp_create {group}"))?;
     }
-
-    fn change(&mut self, held: &Held, change: &Change) -> Result<()> {
-        let handle = |table: &Table, key: &Vec<u64>| held.entries[&(*table, key.clone())];
-        let command = match change {
-            Change::Add(table, key, action) => {
-                format!(
-                    "table_add {table} {} {} => {}",
-                    action.name,
-                    words(key),
-                    words(&action.data)
-                )
-            }
-            Change::Modify(table, key, action) => {
-                let (handle, data) = (handle(table, key), words(&action.data));
-                format!("table_modify {table} {} {handle} {data}", action.name)
-            }
-            Change::Delete(table, key) => format!("table_delete {table} {}", handle(table, key)),
-            Change::Copies(group, copies) => return self.change_copies(held, *group, copies),
-        };
-        self.command(&command).map(drop)
-    }
-
-    fn change_copies(
-        &mut self,
-        held: &Held,
-        group: u16,
-        copies: &BTreeMap<u16, BTreeSet<u16>>,
-    ) -> Result<()> {
-        if let Some(nodes) = held.copies.get(&group) {
-            self.command(&format!("mc_mgrp_destroy {group}"))?;
-            for node in nodes {
-                self.command(&format!("mc_node_destroy {node}"))?;
-            }
-        }
-        if copies.is_empty() {
-            return Ok(());
-        }
-        self.command(&format!("mc_mgrp_create {group}"))?;
-        for (id, ports) in copies {
-            let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-            let said = self.command(&format!("mc_node_create {id} {}", ports.join(" ")))?;
+    let mut unused = held.copies.get(&group).cloned().unwrap_or_default();
+    for (id, ports) in copies {
+        if let Some(place) = unused.iter().position(|node| node.0 == *id) {
+            cli.command(&format!("mc_node_update {} {}", unused.remove(place).1, words(ports)))?;
+        } else {
+            let said = cli.command(&format!("mc_node_create {id} {}", words(ports)))?;
             let handle = said.rsplit("handle ").next().map(str::trim).unwrap_or_default();
-            self.command(&format!("mc_node_associate {group} {handle}"))?;
+            cli.command(&format!("mc_node_associate {group} {handle}"))?;
         }
-        Ok(())
     }
+    // BMv2 cannot destroy a node after its group.
+    for (_, handle) in unused {
+        cli.command(&format!("mc_node_destroy {handle}"))?;
+    }
+    if copies.is_empty() {
+        cli.command(&format!("mc_mgrp_destroy {group}"))?;
+    }
+    Ok(())
+}
 
-    fn read(&mut self) -> Result<Held> {
-        let mut held = Held::default();
-        for table in TABLES {
-            held.plan.entries.insert(table, BTreeMap::new());
-            let dump = self.command(&format!("table_dump {table}"))?;
-            ensure!(
-                dump.contains("TABLE ENTRIES"),
-                "the switch has no table {table}: it runs a different P4 program"
-            );
-            read_table(table, &dump, &mut held)
-                .with_context(|| format!("table_dump {table}: {dump}"))?;
-        }
-        let dump = self.command("mc_dump")?;
-        read_copies(&dump, &mut held).with_context(|| format!("mc_dump: {dump}"))?;
-        Ok(held)
+fn read(cli: &mut impl Cli) -> Result<Held> {
+    let mut held = Held::default();
+    for table in TABLES {
+        held.plan.entries.insert(table, BTreeMap::new());
+        let dump = cli.command(&format!("table_dump {table}"))?;
+        ensure!(
+            dump.contains("TABLE ENTRIES"),
+            "the switch has no table {table}: it runs a different P4 program"
+        );
+        read_table(table, &dump, &mut held)
+            .with_context(|| format!("table_dump {table}: {dump}"))?;
     }
+    let dump = cli.command("mc_dump")?;
+    read_copies(&dump, &mut held).with_context(|| format!("mc_dump: {dump}"))?;
+    Ok(held)
+}
+
+/// Reads answers like `core.received.packets[258]= (1540 bytes, 10 packets)`.
+fn counters(cli: &mut impl Cli, group: u8) -> Result<Vec<(&'static str, u64)>> {
+    let mut values = Vec::new();
+    for counter in COUNTERS {
+        let said = cli.command(&format!("counter_read {} {}", counter.array, counter.index(group)));
+        let said = said.context("cannot read the counters. Load this release's P4 program")?;
+        let packets = said.split_whitespace().rev().nth(1).and_then(|word| word.parse().ok());
+        values.push((counter.name, packets.with_context(|| format!("counter_read: {said}"))?));
+    }
+    Ok(values)
 }
 
 impl Drop for Runtime {
@@ -242,32 +290,33 @@ impl Drop for Runtime {
     }
 }
 
-fn words(numbers: &[u64]) -> String {
-    numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ")
+fn words(numbers: impl IntoIterator<Item: ToString>) -> String {
+    numbers.into_iter().map(|number| number.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// The changes that turn `held` into `planned`.
+/// The changes that turn `held` into `planned`, in an order that is safe under load.
 #[must_use]
 pub fn changes(held: &Plan, planned: &Plan) -> Vec<Change> {
-    let mut changes = Vec::new();
+    let (mut changes, mut modified, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
     let none = BTreeMap::new();
     for (group, copies) in &planned.copies {
         if held.copies.get(group) != Some(copies) {
             changes.push(Change::Copies(*group, copies.clone()));
         }
     }
-    for (&table, wanted) in &planned.entries {
+    for (&table, wanted) in planned.in_write_order() {
         let has = held.entries.get(&table).unwrap_or(&none);
         for (key, action) in wanted {
             match has.get(key) {
                 Some(there) if there == action => {}
-                Some(_) => changes.push(Change::Modify(table, key.clone(), action.clone())),
+                Some(_) => modified.push(Change::Modify(table, key.clone(), action.clone())),
                 None => changes.push(Change::Add(table, key.clone(), action.clone())),
             }
         }
         let extra = has.keys().filter(|key| !wanted.contains_key(*key));
-        changes.extend(extra.map(|key| Change::Delete(table, key.clone())));
+        deleted.extend(extra.map(|key| Change::Delete(table, key.clone())));
     }
+    changes.extend(modified.into_iter().chain(deleted.into_iter().rev()));
     let extra = held.copies.keys().filter(|group| !planned.copies.contains_key(group));
     changes.extend(extra.map(|&group| Change::Copies(group, BTreeMap::new())));
     changes
@@ -317,7 +366,7 @@ fn read_copies(dump: &str, held: &mut Held) -> Result<()> {
             let ports = ports.split(',').filter(|one| !one.trim().is_empty());
             let ports = ports.map(|port| port.trim().parse()).collect::<Result<_, _>>()?;
             held.plan.copies.entry(group).or_default().insert(id.parse()?, ports);
-            held.copies.entry(group).or_default().push(handle.parse()?);
+            held.copies.entry(group).or_default().push((id.parse()?, handle.parse()?));
         }
     }
     Ok(())

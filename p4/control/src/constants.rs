@@ -10,6 +10,8 @@ use r2p2::refusal::PLAIN_DROP;
 pub const GROUPS: u32 = 16;
 /// The multicast group of all ports.
 pub const EVERYWHERE: u16 = 1;
+/// The multicast group for unicast frames to hosts that are not listed.
+pub(crate) const UNLISTED: u16 = 2;
 /// Add a group's number to this to get the multicast group of its members.
 pub const FIRST_OF_MEMBERS: u16 = 16;
 /// Add a group's number to this to get the multicast group for its clients' requests.
@@ -45,9 +47,10 @@ pub fn text() -> String {
     define("HOSTS", 1_024);
     define("LONG", 1_024);
     define("EVERYWHERE", EVERYWHERE.into());
+    define("UNLISTED", UNLISTED.into());
     for (name, rows) in [
         ("MESSAGES", messages()),
-        ("PACKETS", packets()),
+        ("PACKET_KINDS", packets()),
         ("QUORUMS", quorums()),
         ("HOLDERS", holders()),
         ("RECIPIENTS", recipients()),

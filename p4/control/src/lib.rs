@@ -5,6 +5,7 @@
 pub mod bmv2;
 pub mod cluster;
 pub mod constants;
+pub mod counters;
 pub mod plan;
 pub mod program;
 pub mod tofino;

@@ -9,7 +9,7 @@ use dataplane::net::MacAddress;
 use hovercraft::middlebox::Settings;
 use thiserror::Error;
 
-use crate::constants::{EVERYWHERE, FIRST_OF_CLIENTS, FIRST_OF_MEMBERS, GROUPS};
+use crate::constants::{EVERYWHERE, FIRST_OF_CLIENTS, FIRST_OF_MEMBERS, GROUPS, UNLISTED};
 
 /// A host attached to a switch port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -133,7 +133,11 @@ impl Plan {
         for table in TABLES {
             plan.entries.insert(table, BTreeMap::new());
         }
-        let all = fabric.hosts.iter().map(|host| host.port).collect();
+        let all: BTreeSet<u16> = fabric.hosts.iter().map(|host| host.port).collect();
+        let others: BTreeSet<u16> = fabric.non_members().map(|host| host.port).collect();
+        // If only members are listed, the clients must share their ports.
+        let unlisted = if others.is_empty() { all.clone() } else { others };
+        plan.copies.insert(UNLISTED, BTreeMap::from([(0, unlisted)]));
         plan.copies.insert(EVERYWHERE, BTreeMap::from([(0, all)]));
         for host in &fabric.hosts {
             plan.add(HOSTS, &[host.mac.to_bits()], "leave_by", &[host.port.into()]);
@@ -145,6 +149,13 @@ impl Plan {
             }
         }
         Ok(plan)
+    }
+
+    /// The tables and their entries, in the order of [`TABLES`].
+    pub(crate) fn in_write_order(&self) -> Vec<(&Table, &BTreeMap<Vec<u64>, Action>)> {
+        let mut tables = Vec::from_iter(&self.entries);
+        tables.sort_by_key(|(table, _)| TABLES.iter().position(|known| known == *table));
+        tables
     }
 
     fn add(&mut self, table: Table, key: &[u64], name: &'static str, data: &[u64]) {
@@ -216,7 +227,13 @@ impl Plan {
 }
 
 impl Fabric {
-    fn host(&self, address: &SocketAddrV4) -> Result<&Host, PlanError> {
+    /// The hosts that are no group's members: clients, routers and other switches.
+    pub(crate) fn non_members(&self) -> impl Iterator<Item = &Host> {
+        let members = || self.groups.iter().flat_map(|group| &group.members);
+        self.hosts.iter().filter(move |host| members().all(|one| *one.1.ip() != host.address))
+    }
+
+    pub(crate) fn host(&self, address: &SocketAddrV4) -> Result<&Host, PlanError> {
         let host = self.hosts.iter().find(|host| host.address == *address.ip());
         host.ok_or(PlanError::Unknown(*address.ip()))
     }

@@ -10,14 +10,19 @@ use std::time::Duration;
 
 use hovercraft_config::Cluster;
 use p4_control::bmv2::{self, Runtime};
-use p4_control::plan::Plan;
+use p4_control::counters::COUNTERS;
+use p4_control::plan::{Fabric, Plan};
 use p4_control::{cluster, program, tofino};
 
 const FILE: &str = include_str!("cluster.ron");
 
-fn plan(tick: Duration) -> Plan {
+fn fabric() -> Fabric {
     let cluster = Cluster::from_str_at(Path::new("cluster.ron"), FILE).unwrap();
-    Plan::of(&cluster::fabric(&cluster, 0).unwrap(), tick).unwrap()
+    cluster::fabric(&cluster, 0).unwrap()
+}
+
+fn plan(tick: Duration) -> Plan {
+    Plan::of(&fabric(), tick).unwrap()
 }
 
 fn run(command: &mut Command) -> String {
@@ -30,11 +35,12 @@ fn run(command: &mut Command) -> String {
 /// Chip, architecture, its number, program, options, and the stages that the chip has.
 type Target = (&'static str, &'static str, u8, &'static str, &'static [&'static str], usize);
 
-const TARGETS: [Target; 3] = [
+const TARGETS: [Target; 4] = [
     ("tofino", "tna", 1, "hovercraft_tna", &[], 12),
     ("tofino", "tna", 1, "hovercraft_admission_tna", &[], 12),
     // The open assembler does not know what the compiler says of clots.
     ("tofino2", "t2na", 2, "hovercraft_tna", &["--no-clot"], 20),
+    ("tofino2", "t2na", 2, "hovercraft_tna", &["--no-clot", "-DCOUNTS"], 20),
 ];
 
 #[test]
@@ -64,8 +70,11 @@ fn the_programs_fit_tofino_1_and_2() {
         let [ingress, egress] = ["ingress", "egress"].map(stages);
         println!("{chip}, {name}: {ingress} stages of ingress, {egress} of egress, of {most}");
         assert!((1..=most).contains(&ingress.max(egress)));
-        let (kept, _) =
-            tofino::fit(plan(tofino::TICK), &fs::read_to_string(bfrt).unwrap()).unwrap();
+        let bfrt = fs::read_to_string(bfrt).unwrap();
+        assert_eq!(tofino::program_name(&bfrt).unwrap(), name);
+        let has_counters = COUNTERS.iter().all(|counter| bfrt.contains(counter.array));
+        assert_eq!(has_counters, options.contains(&"-DCOUNTS"));
+        let (kept, _) = tofino::fit(plan(tofino::TICK), &bfrt).unwrap();
         assert!(kept.entries.len() >= 4, "{:?}", kept.entries.keys());
         fs::remove_dir_all(directory).unwrap();
     }
@@ -73,7 +82,7 @@ fn the_programs_fit_tofino_1_and_2() {
 
 #[test]
 #[ignore = "needs p4c-bm2-ss, simple_switch and simple_switch_CLI on PATH"]
-fn what_bmv2_was_told_it_is_not_told_again() {
+fn bmv2_takes_its_tables_and_later_changes() {
     const THRIFT: u16 = 9_091;
     bmv2::present().unwrap();
     let directory = std::env::temp_dir().join(format!("hovercraft-told-{}", std::process::id()));
@@ -93,8 +102,18 @@ fn what_bmv2_was_told_it_is_not_told_again() {
     let (mut runtime, plan) = (connected.expect("simple_switch listens"), plan(bmv2::TICK));
     let first = runtime.apply(&plan).unwrap().len();
     let again = runtime.apply(&plan).unwrap();
-    assert_eq!((first, again), (20, Vec::new()));
+    assert_eq!((first, again), (21, Vec::new()));
     assert_eq!(runtime.differences(&plan).unwrap(), []);
+    assert!(runtime.counters(1).unwrap().iter().all(|counter| counter.1 == 0));
+
+    let (mut moved, mut fewer) = (fabric(), fabric());
+    moved.hosts[3].port = 7;
+    fewer.hosts.pop();
+    fewer.groups[0].members.pop();
+    fewer.groups[0].middlebox.as_mut().unwrap().servers.pop();
+    for changed in [moved, fewer, fabric(), Fabric { groups: Vec::new(), ..fabric() }] {
+        assert_ne!(runtime.apply(&Plan::of(&changed, bmv2::TICK).unwrap()).unwrap(), []);
+    }
 }
 
 /// A process that ends with its test.

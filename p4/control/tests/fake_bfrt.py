@@ -1,51 +1,72 @@
-# A `bfrt` as a script for `bfshell` finds it, which remembers what it is told. Runs each script twice, one after the other.
-import json, sys
+"""A `bfrt` as a script for `bfshell` finds it. Runs each script twice, and prints the multicast nodes that are left.
 
-class Entry:
-    def __init__(self, table, action, values):
-        self.table, self.action, self.values = table, action, values
-    def push(self):
-        keys = KEYS[self.table.path]
-        key = {name: self.values[name] for name in keys}
-        data = {name: value for name, value in self.values.items() if name not in keys}
-        self.table.entries[tuple(sorted(key.items()))] = {"key": key, "action": "pipe." + self.action, "data": data}
+With IGNORE=NAME in the environment, writes to that table fail without an exception, as in the real shell.
+"""
+
+import os
+import sys
+from json import dumps
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+KEYS = {"node": ["$MULTICAST_NODE_ID"], "mgid": ["$MGID"]}
+
 
 class Node:
-    def __init__(self, path=()):
-        self.path, self.entries, self.nodes = path, {}, {}
-    def __getattr__(self, name):
-        if name.startswith("entry_with_"):
-            return lambda **values: Entry(self, name[len("entry_with_"):], values)
-        return self.__dict__["nodes"].setdefault(name, Node(self.path + (name,)))
-    def dump(self, json=True):
-        return dumps(list(self.entries.values()))
-    def delete(self, **key):
-        del self.entries[tuple(sorted(key.items()))]
-    def entry(self, **values):
-        return Copies(self.path[-1], values)
+    """A table, or a part of a table's path."""
 
-class Copies:
-    """What the driver bears: a node keeps its number for copies, and its group."""
-    rids, groups = {}, {}
-    def __init__(self, table, values):
-        self.table, self.values = table, values
-    def push(self):
-        if self.table == "node":
-            node, rid = self.values["MULTICAST_NODE_ID"], self.values["MULTICAST_RID"]
-            assert self.rids.setdefault(node, rid) == rid, "node %d has another RID" % node
-        else:
-            for node in self.values["MULTICAST_NODE_ID"]:
-                group = self.groups.setdefault(node, self.values["MGID"])
-                assert group == self.values["MGID"], "node %d is in group %d" % (node, group)
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.entries: dict[Any, Any] = {}
+        self.children: dict[str, Node] = {}
 
-dumps = json.dumps
-KEYS = {}
-bfrt = Node()
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("entry"):
+            action = name.removeprefix("entry_with_")
+            return lambda **values: SimpleNamespace(push=lambda: self.push(action, values))
+        return self.children.setdefault(name, Node(name))
+
+    def split(self, values: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+        data = {("$" + name if name.isupper() else name): value for name, value in values.items()}
+        return {name: data.pop(name) for name in KEYS[self.name]}, data
+
+    def push(self, action: str, values: dict[str, Any]) -> None:
+        key, data = self.split(values)
+        if self.name != os.environ.get("IGNORE"):
+            self.entries[tuple(key.values())] = {"key": key, "action": "pipe." + action, "data": data}
+            check()
+
+    def delete(self, **values: Any) -> None:
+        del self.entries[tuple(self.split(values)[0].values())]
+        check()
+
+    def dump(self, json: bool) -> str | None:
+        assert json
+        return dumps(list(self.entries.values())) if self.entries else None
+
+
+def check() -> None:
+    """Checks the driver's rules, and that packets find what they need after every write."""
+    used = [node for group in bfrt.pre.mgid.entries.values() for node in group["data"]["$MULTICAST_NODE_ID"]]
+    assert len(used) == len(set(used)), "a node is in two groups"
+    assert all((node,) in bfrt.pre.node.entries for node in used), "a group has a node that does not exist"
+    for (node,), entry in bfrt.pre.node.entries.items():
+        assert ids.setdefault(node, entry["data"]["$MULTICAST_RID"]) == entry["data"]["$MULTICAST_RID"]
+    core = bfrt.hovercraft_tna.pipe.Coming.core
+    for entry in core.groups.entries.values():
+        assert (entry["data"]["members"],) in bfrt.pre.mgid.entries, "a group is served without its multicast group"
+        highest = core.admission.limits.entries[(entry["data"]["number"],)]["data"]["highest"]
+        assert highest < len(core.admission.turns.entries), "the rotation has a server without an entry"
+
+
+bfrt = Node("")
+ids: dict[int, int] = {}
 for path in sys.argv[1:]:
-    script, parts = open(path).read(), {}
-    exec(script[:script.index("# For")], parts)
-    for table, wanted in parts["TABLES"]:
-        if wanted:
-            KEYS[(parts["PROGRAM"],) + tuple(table.split("."))] = list(wanted[0][0])
+    script = Path(path).read_text()
+    constants: dict[str, Any] = {}
+    exec(script[: script.index("# For")], constants)
+    KEYS.update({table.split(".")[-1]: list(entries[0][0]) for table, entries in constants["TABLES"] if entries})
     for _ in range(2):
         exec(script, {"bfrt": bfrt})
+    print("nodes:", *sorted(node for (node,) in bfrt.pre.node.entries))

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use hovercraft_config::Cluster;
@@ -44,7 +44,7 @@ fn a_plan_has_every_member_and_only_what_differs_is_changed() {
         ("members", 3),
     ];
     assert_eq!(sizes, wanted);
-    assert_eq!(plan.copies.len(), 3, "everywhere, members, their clients");
+    assert_eq!(plan.copies.len(), 4, "everywhere, unlisted hosts, members, their clients");
     assert_eq!(changes(&plan, &plan), []);
 
     let mut moved = fabric.clone();
@@ -85,35 +85,96 @@ fn a_tofino_is_compiled_for_one_resync() {
 /// A `bfrt` as the script finds it, which remembers what it is told, and runs the script twice.
 const FAKE: &str = include_str!("fake_bfrt.py");
 
-#[test]
-fn a_tofinos_script_writes_everything_once() {
-    testing::needs!("python3");
-    let directory = std::env::temp_dir().join(format!("hovercraft-tofino-{}", std::process::id()));
+/// Runs the scripts for these fabrics on [`FAKE`], which ignores writes to the table `ignored`.
+fn run_scripts(fabrics: &[Fabric], ignored: &str) -> Output {
+    let name = format!("hovercraft-tofino-{}-{ignored}", std::process::id());
+    let directory = std::env::temp_dir().join(name);
     fs::create_dir_all(&directory).unwrap();
-    let [script, changed, fake] =
-        ["script.py", "changed.py", "fake.py"].map(|name| directory.join(name));
-    let mut fabric = fabric();
-    let text = |fabric: &Fabric| {
-        tofino::script(&Plan::of(fabric, tofino::TICK).unwrap(), "hovercraft_tna")
-    };
-    fs::write(&script, text(&fabric)).unwrap();
-    // The second of three members goes.
-    fabric.groups[0].members.remove(1);
-    fs::write(&changed, text(&fabric)).unwrap();
-    fs::write(&fake, FAKE).unwrap();
-    let output = Command::new("python3").args([&fake, &script, &changed]).output().unwrap();
+    let mut command = Command::new("python3");
+    command.args(["-c", FAKE]).env("IGNORE", ignored);
+    for (number, fabric) in fabrics.iter().enumerate() {
+        let (file, plan) = (directory.join(number.to_string()), Plan::of(fabric, tofino::TICK));
+        fs::write(&file, tofino::script(&plan.unwrap(), "hovercraft_tna")).unwrap();
+        command.arg(file);
+    }
+    let output = command.output().unwrap();
     fs::remove_dir_all(directory).unwrap();
-    let (said, complained) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{said}\n{complained}");
-    let sums: Vec<&str> = said.lines().filter(|line| line.contains("changes of tables")).collect();
+    output
+}
+
+#[test]
+fn a_tofinos_script_changes_only_what_differs() {
+    testing::needs!("python3");
+    let (all, mut fewer) = (fabric(), fabric());
+    fewer.groups[0].members.remove(1);
+    fewer.groups[0].middlebox.as_mut().unwrap().servers.remove(1);
+    let none = Fabric { groups: Vec::new(), ..fabric() };
+    let output = run_scripts(&[all.clone(), fewer, all, none], "");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    let is_sum = |line: &&str| line.contains("changes of tables") || line.starts_with("nodes:");
     let wanted = [
-        "17 changes of tables, 3 multicast groups written",
-        "0 changes of tables, 3 multicast groups written",
-        "1 changes of tables, 3 multicast groups written",
-        "0 changes of tables, 3 multicast groups written",
+        "17 changes of tables, 4 multicast groups written",
+        "0 changes of tables, 4 multicast groups written",
+        "nodes: 16 32 273 274 275 1040",
+        "6 changes of tables, 4 multicast groups written",
+        "0 changes of tables, 4 multicast groups written",
+        "nodes: 16 32 273 275 1040",
+        "6 changes of tables, 4 multicast groups written",
+        "0 changes of tables, 4 multicast groups written",
+        "nodes: 16 32 273 274 275 1040",
+        "13 changes of tables, 2 multicast groups written",
+        "0 changes of tables, 2 multicast groups written",
+        "nodes: 16 32",
     ];
-    assert_eq!(sums, wanted, "{said}");
+    assert_eq!(said.lines().filter(is_sum).collect::<Vec<_>>(), wanted, "{said}");
+}
+
+#[test]
+fn a_tofinos_script_notices_a_failed_write() {
+    testing::needs!("python3");
+    let none = [Fabric { groups: Vec::new(), ..fabric() }];
+    for (table, wanted) in [("hosts", "pipe.Coming.core.hosts"), ("mgid", "the multicast groups")] {
+        let Output { stdout, stderr, .. } = run_scripts(&none, table);
+        let complained = String::from_utf8_lossy(&stderr);
+        assert!(
+            complained.contains(&format!("did not apply the changes to {wanted}")),
+            "{complained}"
+        );
+        assert!(!String::from_utf8_lossy(&stdout).contains("multicast groups written"));
+    }
+}
+
+const AGGREGATOR: &str = r#"{"tables": [{"name": "pipe.Coming.core.aggregator.log.indexes"}]}"#;
+const MIDDLEBOX: &str = r#"{"tables": [{"name": "pipe.Coming.core.admission.limits"}]}"#;
+
+#[test]
+fn a_tofinos_program_is_named_after_its_schema() {
+    assert_eq!(tofino::program_name(AGGREGATOR).unwrap(), "hovercraft_tna");
+    assert_eq!(tofino::program_name(MIDDLEBOX).unwrap(), "hovercraft_admission_tna");
+}
+
+#[test]
+fn a_tofino_needs_a_groups_hosts_on_one_pipe() {
+    // The client's port comes first.
+    let refusal = |ports: [u16; 4], bfrt| {
+        let mut fabric = fabric();
+        fabric.hosts.iter_mut().zip(ports).for_each(|(host, port)| host.port = port);
+        tofino::check_ports(&fabric, bfrt).err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert_eq!(refusal([128, 132, 136, 199], MIDDLEBOX), "");
+    assert_eq!(refusal([0, 132, 136, 140], AGGREGATOR), "", "clients do not use an aggregator");
+    assert_eq!(
+        refusal([0, 4, 8, 256], AGGREGATOR),
+        "fabric.hosts: the members of the group at 10.71.0.9:8000 are on several pipes, which share no registers: \
+         pipe 0 has port 4, 8; pipe 2 has port 256. Connect them to ports of one pipe"
+    );
+    let clients = refusal([0, 132, 136, 140], MIDDLEBOX);
+    assert!(
+        clients.contains("the clients of") && clients.contains("pipe 0 has port 0;"),
+        "{clients}"
+    );
+    assert!(refusal([0, 1, 2, 72], AGGREGATOR).contains("port 72, which a Tofino does not have"));
 }
 
 #[test]
@@ -140,4 +201,11 @@ fn a_plan_is_held_to_what_the_compiler_wrote() {
     assert_eq!((kept.entries.len(), others.len()), (1, 7));
     let error = tofino::fit(plan, &with(8)).unwrap_err();
     assert_eq!(error.to_string(), "core.groups: 0x1f40 has more than 8 bits");
+}
+
+#[test]
+fn a_vlan_is_refused_with_a_programmable_switch() {
+    let tagged = FILE.replace("mode:", "dpdk: (vlan: 7), mode:");
+    let error = Cluster::from_str_at(Path::new("cluster.ron"), &tagged).unwrap_err().to_string();
+    assert!(error.contains("does not answer tagged frames. Remove `vlan`"), "{error}");
 }

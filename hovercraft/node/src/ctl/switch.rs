@@ -1,6 +1,7 @@
 //! `hovercraft-ctl switch`: configures the tables and multicast groups of a programmable switch (`p4/`) from
 //! cluster.ron.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use hovercraft_config::Cluster;
 use p4_control::bmv2::{self, Runtime};
-use p4_control::plan::Plan;
+use p4_control::plan::{Fabric, Plan};
 use p4_control::{cluster, tofino};
 use serde_json::json;
 use stdio::eprintln;
@@ -29,7 +30,10 @@ pub(super) enum SwitchCommand {
         /// Only print the changes
         #[arg(long)]
         dry_run: bool,
-        /// Print one JSON object: changes, written
+        /// Print the program's packet counters for each group, and write nothing
+        #[arg(long, conflicts_with = "dry_run")]
+        counters: bool,
+        /// Print one JSON object: changes, written. With --counters, it has the counters by switch address
         #[arg(long)]
         json: bool,
     },
@@ -40,9 +44,9 @@ pub(super) enum SwitchCommand {
         /// The bfrt.json that the compiler wrote for the program. The script writes only entries that fit its tables
         #[arg(long, value_name = "FILE")]
         bfrt: PathBuf,
-        /// The name of the program on the switch
-        #[arg(long, default_value = "hovercraft_tna")]
-        program: String,
+        /// The name of the program on the switch. By default that of the source file that --bfrt belongs to
+        #[arg(long)]
+        program: Option<String>,
     },
 }
 
@@ -70,6 +74,9 @@ fn tell(cluster: &Cluster, command: &SwitchCommand) -> Result<()> {
     let (SwitchCommand::Bmv2 { which, .. } | SwitchCommand::Tofino { which, .. }) = command;
     let fabric = cluster::fabric(cluster, usize::from(which.number - 1))?;
     match command {
+        SwitchCommand::Bmv2 { thrift_port, counters: true, json, .. } => {
+            show_counters(&mut Runtime::connect(*thrift_port)?, &fabric, *json)?;
+        }
         SwitchCommand::Bmv2 { thrift_port, dry_run, json, .. } => {
             let plan = Plan::of(&fabric, bmv2::TICK)?;
             let mut runtime = Runtime::connect(*thrift_port)?;
@@ -91,6 +98,7 @@ fn tell(cluster: &Cluster, command: &SwitchCommand) -> Result<()> {
             let text = fs::read_to_string(bfrt).with_context(|| bfrt.display().to_string())?;
             let fitted = tofino::fit(plan, &text).with_context(|| bfrt.display().to_string())?;
             let (plan, others) = fitted;
+            tofino::check_ports(&fabric, &text)?;
             if !others.is_empty() {
                 let names: Vec<String> = others.iter().map(ToString::to_string).collect();
                 eprintln!(
@@ -98,8 +106,21 @@ fn tell(cluster: &Cluster, command: &SwitchCommand) -> Result<()> {
                     names.join(", ")
                 );
             }
-            say(&tofino::script(&plan, program));
+            say(&tofino::script(&plan, program.as_deref().unwrap_or(tofino::program_name(&text)?)));
         }
     }
+    Ok(())
+}
+
+fn show_counters(runtime: &mut Runtime, fabric: &Fabric, json: bool) -> Result<()> {
+    let (mut all, mut text) = (BTreeMap::new(), String::new());
+    for (number, group) in (1..).zip(&fabric.groups) {
+        let counters = runtime.counters(number)?;
+        text.extend(
+            counters.iter().map(|(name, value)| format!("{} {name} {value}\n", group.switch)),
+        );
+        all.insert(group.switch.to_string(), BTreeMap::from_iter(counters));
+    }
+    say(&if json { format!("{}\n", json!(all)) } else { text });
     Ok(())
 }
