@@ -4,7 +4,6 @@
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use core::time::Duration;
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -13,21 +12,19 @@ use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
 use dataplane::net::MacAddress;
-use etherparse::{NetHeaders, PacketBuilder, PacketHeaders, TransportHeader};
-use hovercraft::middlebox::Routing;
+use etherparse::{NetHeaders, PacketHeaders, TransportHeader};
 use p4_control::bmv2::{Runtime, TICK};
-use p4_control::plan::{Fabric, Group, Host, Plan};
+use p4_control::plan::Plan;
 
 use crate::ffi;
 use crate::run::{Implementation, Refused, Setup};
+use crate::topology::{self, Topology};
 use crate::vector::Datagram;
 
 /// Who asks by ARP.
 const ASKER: MacAddress = MacAddress([2, 0, 0, 0, 0, 1]);
 /// Ethernet's type for it, and the beginning of a question for an IPv4 address.
 const ARP: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
-/// The switch's own.
-const SWITCH: MacAddress = MacAddress([2, 0, 0, 0, 0, 2]);
 /// Its Thrift port, in a namespace of its own.
 const THRIFT: u16 = 9_090;
 /// Where it tells of its start, to nobody; there, too.
@@ -40,8 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub struct Bmv2 {
     program: PathBuf,
     running: Option<Running>,
-    groups: BTreeMap<SocketAddrV4, Group>,
-    hosts: BTreeMap<Ipv4Addr, Host>,
+    topology: Topology,
 }
 
 #[derive(Debug)]
@@ -67,8 +63,7 @@ impl Bmv2 {
             fs::write(format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6"), "1").ok();
             ip(&format!("link set {interface} up"))?;
         }
-        let (groups, hosts) = (BTreeMap::new(), BTreeMap::new());
-        Ok(Self { program: program.to_owned(), running: None, groups, hosts })
+        Ok(Self { program: program.to_owned(), running: None, topology: Topology::default() })
     }
 
     fn power_on(&mut self) -> Result<()> {
@@ -96,55 +91,22 @@ impl Bmv2 {
         self.running = Some(Running { process, runtime, cable });
         Ok(())
     }
-
-    fn knows(&mut self, address: SocketAddr) {
-        if let SocketAddr::V4(address) = address {
-            let (address, mac) = (*address.ip(), mac_of(*address.ip()));
-            self.hosts.insert(address, Host { address, mac, port: 0 });
-        }
-    }
 }
 
 impl Implementation for Bmv2 {
     fn start(&mut self, at: SocketAddr, setup: &Setup) -> Result<()> {
-        let at = v4(at)?;
-        if self.running.is_none() || self.groups.contains_key(&at) {
+        if self.running.is_none() || self.topology.has(at) {
             self.power_on()?;
         }
-        let settings = setup.settings.as_ref();
-        if settings.is_some_and(|settings| settings.routing == Routing::Jbsq) {
-            return Err(
-                Refused("jbsq keeps requests until a server is free: a pipeline cannot").into()
-            );
-        }
-        setup.hosts.iter().for_each(|&host| self.knows(host));
-        let members = setup.members.iter().map(|&(id, one)| Ok((id, v4(one)?)));
-        let group = Group {
-            switch: at,
-            members: members.collect::<Result<_>>()?,
-            middlebox: settings.cloned(),
-        };
-        self.groups.insert(at, group);
-        let (hosts, groups) = (self.hosts.values(), self.groups.values());
-        let fabric = Fabric {
-            mac: SWITCH,
-            hosts: hosts.copied().collect(),
-            groups: groups.cloned().collect(),
-        };
+        let fabric = self.topology.add(at, setup)?;
         let running = self.running.as_mut().context("it was started")?;
         running.runtime.apply(&Plan::of(&fabric, TICK)?).map(drop)
     }
 
     fn take(&mut self, packet: &Datagram) -> Result<Vec<Datagram>> {
         let running = self.running.as_mut().context("no switch was started")?;
-        let (from, to) = (v4(packet.from)?, v4(packet.to)?);
-        let builder = PacketBuilder::ethernet2(mac_of(*from.ip()).0, SWITCH.0)
-            .ipv4(from.ip().octets(), to.ip().octets(), 64)
-            .udp(from.port(), to.port());
-        let mut frame = Vec::with_capacity(builder.size(packet.bytes.len()));
-        builder.write(&mut frame, &packet.bytes)?;
-        running.cable.write_all(&frame)?;
-        let own = self.groups.keys().next().context("no group")?.ip().octets();
+        running.cable.write_all(&topology::frame(packet)?)?;
+        let own = self.topology.address()?.octets();
         let (nobody, padding) = ([0xFF; 6], [0; 18]);
         let question = [&nobody[..], &ASKER.0, &ARP, &ASKER.0, &[0; 4], &nobody, &own, &padding];
         running.cable.write_all(&question.concat())?;
@@ -156,7 +118,7 @@ impl Implementation for Bmv2 {
             if frame[12..14] == ARP[..2] {
                 return Ok(left);
             }
-            left.push(read(&frame[..len])?);
+            left.push(topology::datagram(&frame[..len])?);
         }
     }
 

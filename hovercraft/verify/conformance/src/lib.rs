@@ -18,10 +18,12 @@
 pub mod bmv2;
 pub mod cable;
 mod ffi;
+pub mod interpreter;
 pub mod random;
 pub mod run;
 mod scene;
 pub mod scenes;
+mod topology;
 pub mod vector;
 mod words;
 pub mod xdp;

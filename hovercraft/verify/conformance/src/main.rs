@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use p4_control::program::compile_file;
 use stdio::{eprintln, println};
 use switch_conformance::bmv2::Bmv2;
 use switch_conformance::cable::Cable;
+use switch_conformance::interpreter::{Interpreter, Target};
 use switch_conformance::random::differ;
 use switch_conformance::run::{Implementation, Refused, Software, check};
 use switch_conformance::scenes;
@@ -29,7 +30,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Play vectors to the software switch, to the P4 program on BMv2, or to the switch in XDP
+    /// Play vectors to the software switch, to the P4 program on BMv2 or in the interpreter, or to the switch in XDP
     Run {
         /// To this program on `simple_switch`, as root: hovercraft_v1model.p4, or what p4c-bm2-ss made of it
         #[arg(long, value_name = "FILE")]
@@ -37,6 +38,8 @@ enum Command {
         /// To the switch in XDP, as root, in a network namespace of its own
         #[arg(long, conflicts_with = "bmv2")]
         xdp: bool,
+        #[command(flatten)]
+        interpreted: Interpreted,
         /// Files, or directories of them
         #[arg(required = true)]
         paths: Vec<PathBuf>,
@@ -44,11 +47,13 @@ enum Command {
     /// Give the software switch and another one the same random packets, and compare what leaves
     Differ {
         /// The program, as for `run`
-        #[arg(long, value_name = "FILE", required_unless_present = "xdp")]
+        #[arg(long, value_name = "FILE", required_unless_present_any = ["xdp", "interpret"])]
         bmv2: Option<PathBuf>,
         /// The switch in XDP, as for `run`
         #[arg(long, conflicts_with = "bmv2")]
         xdp: bool,
+        #[command(flatten)]
+        interpreted: Interpreted,
         /// How many
         #[arg(long, default_value_t = 100_000)]
         packets: u64,
@@ -68,12 +73,33 @@ enum Command {
     },
 }
 
+#[derive(Args, Debug)]
+struct Interpreted {
+    /// Interpret the P4 source for this target. It needs only a C compiler
+    #[arg(long, value_name = "TARGET", conflicts_with_all = ["bmv2", "xdp"])]
+    interpret: Option<Target>,
+    /// The directory of the P4 source
+    #[arg(long, value_name = "DIRECTORY", default_value = "p4", requires = "interpret")]
+    sources: PathBuf,
+}
+
 fn main() -> ExitCode {
     stdio::run(Arguments::try_parse(), 2, program)
 }
 
 fn program(arguments: Arguments) -> ExitCode {
     let done = match arguments.command {
+        Command::Run {
+            interpreted: Interpreted { interpret: Some(target), sources },
+            paths,
+            ..
+        } => run(&paths, &mut Interpreter::new(&sources, target)),
+        Command::Differ {
+            interpreted: Interpreted { interpret: Some(target), sources },
+            packets,
+            seed,
+            ..
+        } => compare(seed, packets, &mut Interpreter::new(&sources, target)),
         Command::Run { xdp: true, paths, .. } => with_xdp(|switch| run(&paths, switch)),
         Command::Run { bmv2: None, paths, .. } => run(&paths, &mut Software::default()),
         Command::Run { bmv2: Some(program), paths, .. } => {

@@ -1,6 +1,8 @@
 //! The vectors in `p4/vectors` are those of the scenes, and the software switch passes them; a switch that is wrong does not.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod interpreted;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
