@@ -272,3 +272,21 @@ tests:
           - {labels: '{instance="down"}', value: 1}
           - {labels: '{instance="cut"}', value: 1}
           - {labels: '{instance="stuck"}', value: 1}
+
+  - name: An aggregator fails for two minutes, and later for good
+    interval: 1m
+    input_series:
+      - series: 'hovercraft_aggregator_failing{job="hovercraft", instance="one:9000"}'
+        values: '0 1 1 0 0 0 0 1x10'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: HovercraftAggregatorFailing}
+      - eval_time: 13m
+        alertname: HovercraftAggregatorFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The leader one:9000 of hovercraft replicates without its aggregator.
+              description: >-
+                Check that the switch runs, and that all members reach it. For a P4 switch, write its tables with
+                `hovercraft-ctl switch`.
+              docs: docs/operations/health.md, check aggregator

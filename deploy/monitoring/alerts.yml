@@ -284,6 +284,18 @@ groups:
           description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
           docs: docs/operations/health.md, check disk-speed
 
+      - alert: HovercraftAggregatorFailing
+        expr: hovercraft_aggregator_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader {{ $labels.instance }} of {{ $labels.job }} replicates without its aggregator.
+          description: >-
+            Check that the switch runs, and that all members reach it. For a P4 switch, write its tables with
+            `hovercraft-ctl switch`.
+          docs: docs/operations/health.md, check aggregator
+
       - alert: HovercraftObserverStale
         # Observers have their own job, with a name that begins with `observer`.
         expr: |

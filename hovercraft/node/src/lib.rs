@@ -67,6 +67,7 @@
 mod access;
 pub mod admin;
 mod admin_client;
+mod aggregator;
 mod allocator;
 mod application;
 mod backup;

@@ -6,7 +6,7 @@ use crate::support;
 use std::net::SocketAddr;
 
 use hovercraft_config::Settings;
-use support::processes::{ctl, said, start, switch, switch_of};
+use support::processes::{ctl, log, said, start, switch, switch_of};
 use support::{Files, STEADY_TIMING, increment, wait_for};
 
 /// One of the node's counters.
@@ -60,6 +60,35 @@ fn hc9e_an_aggregator_dies_and_comes_back_under_load() {
     assert_eq!((status.term, status.role.as_str()), (term, "leader"), "it cost an election");
     assert_eq!(support::increment_once(&mut files.client(), b"n"), i64::try_from(all).unwrap() + 1);
     files.equal_states(&[1, 2, 3]);
+}
+
+#[test]
+fn an_aggregator_that_never_worked_is_reported() {
+    let fields =
+        format!("mode: \"hovercraft++\", switches: [\"SWITCH\"], idle: sleep, {STEADY_TIMING}");
+    let files = Files::new(3, &fields);
+    let _nodes = start(&files, &[1, 2, 3]);
+    let leader = files.leader(&[1, 2, 3]);
+    let run = |command| said(&ctl(&files.config, &[command]));
+    let has_gauge = |value| {
+        let line = format!("\nhovercraft_aggregator_failing {value}\n");
+        files.get(leader, "/metrics").contains(&line).then_some(())
+    };
+    let trouble = "the aggregator does not work";
+    wait_for("the gauge", || has_gauge(1));
+    wait_for("the log line", || log(&files, leader).contains(trouble).then_some(()));
+    let (code, health, _) = run("health");
+    assert!(code == Some(1) && health.contains(trouble), "{health}");
+    assert!(run("status").1.contains(&format!("node {leader}: {trouble}")));
+
+    let _aggregator = switch(&files, None);
+    wait_for("the recovery of the idle cluster", || has_gauge(0));
+    wait_for("a healthy cluster", || (run("health").0 == Some(0)).then_some(()));
+    let mut client = files.client();
+    wait_for("an aggregate", || {
+        increment(&mut client, b"n", 1);
+        run("status").1.contains(&format!("node {leader}: uses aggregator 1")).then_some(())
+    });
 }
 
 /// Writes a key file with these keys to each of these places.

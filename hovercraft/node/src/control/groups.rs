@@ -1,4 +1,5 @@
-//! Logs delivery problems: missing client multicast and missing large packets. Also logs the fan-out that clients use.
+//! Logs delivery problems: missing client multicast, missing large packets and a failing aggregator. Also logs the
+//! fan-out that clients use.
 //!
 //! Multicast is missing if the network does not carry it, or if the kernel dropped the group together with its
 //! interface.
@@ -10,6 +11,7 @@ use dataplane::udp::Memberships;
 use hovercraft_config::advice;
 use tracing::{info, warn};
 
+use crate::aggregator;
 use crate::handle::Handle;
 use crate::nic::Watcher;
 
@@ -25,6 +27,7 @@ pub(super) struct Groups {
     has_no_interface: bool,
     is_deaf: bool,
     is_narrow: bool,
+    is_aggregator_failing: bool,
     fan_out: Option<&'static str>,
 }
 
@@ -51,6 +54,14 @@ impl Groups {
                  `hovercraft-ctl health` before you restart a node",
                 advice::MTU
             );
+        }
+        let was_failing =
+            core::mem::replace(&mut self.is_aggregator_failing, handle.is_aggregator_failing());
+        if self.is_aggregator_failing && !was_failing {
+            let switches = handle.plan().group.aggregators();
+            warn!(?switches, "{}. {}", aggregator::TROUBLE, aggregator::REMEDY);
+        } else if was_failing && !self.is_aggregator_failing {
+            info!("the aggregator answers again, or this node is no longer the leader");
         }
         let fan_out = handle.fan_out();
         if fan_out != self.fan_out {

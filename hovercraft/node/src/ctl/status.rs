@@ -70,7 +70,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
                     status.unordered.to_string(),
                     queue.map_or_else(none, |queue| queue.depth.to_string()),
                 ]);
-                trouble.extend(in_kernel(status).chain(paths(status)));
+                trouble.extend(in_kernel(status).chain(paths(status)).chain(aggregator(status)));
                 if status.leaving {
                     let after = status.leaves_after;
                     let after =
@@ -100,6 +100,14 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
         text.push('\n');
     }
     text
+}
+
+/// Says which aggregator a leader uses, or that none works.
+fn aggregator(status: &NodeStatus) -> Option<String> {
+    if status.is_aggregator_failing() {
+        return Some(format!("node {}: {}", status.id, crate::aggregator::TROUBLE));
+    }
+    status.aggregator.map(|number| format!("node {}: uses aggregator {number}", status.id))
 }
 
 /// Lists the configured kernel offloads of a node, and whether each is active.

@@ -43,6 +43,8 @@ mod orders;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The longest pause. After an aggregator has worked for this long, the pause is reset to the shortest.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A failure is reported if the pause after it is this long. That takes four failures, so one stall does not cause it.
+const PAUSE_REPORTED: Duration = Duration::from_millis(400);
 /// The number of attempts before an aggregator counts as failed.
 const QUESTIONS: u32 = 4;
 /// The maximum number of voters in a configuration.
@@ -63,6 +65,15 @@ enum State {
     Used(Instant),
 }
 
+/// Why a leader has repeatedly fallen back to direct appends. No decision depends on it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Failure {
+    /// Orders are not confirmed. A confirmation ends it, so an idle cluster recovers too.
+    NoConfirmation,
+    /// Appends are not aggregated. Only an aggregate ends it.
+    NoAggregate,
+}
+
 /// The state of aggregation.
 #[derive(Clone, Debug)]
 pub(super) struct Aggregation {
@@ -73,6 +84,7 @@ pub(super) struct Aggregation {
     /// The indexes on tickets are relative to this one.
     base: LogIndex,
     pause: Duration,
+    failure: Option<Failure>,
     /// The first index that the aggregator has not answered, and since when the leader has waited for it.
     pub(super) owed: Option<(LogIndex, Instant)>,
     /// The time of the last retry.
@@ -143,6 +155,7 @@ impl Aggregation {
             order: Configured::default(),
             base: LogIndex::ZERO,
             pause: PAUSE_MIN,
+            failure: None,
             owed: None,
             asked_again: now,
             sent: LogIndex::ZERO,
@@ -168,10 +181,22 @@ impl Aggregation {
     }
 
     fn fail(&mut self, now: Instant) {
+        let failure = match self.state {
+            State::Trying => Failure::NoAggregate,
+            _ => Failure::NoConfirmation,
+        };
         self.restart(now);
+        if self.pause >= PAUSE_REPORTED {
+            self.failure = self.failure.max(Some(failure));
+        }
         self.state = State::Direct(now + self.pause);
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         self.which += 1;
+    }
+
+    fn confirm(&mut self) {
+        self.state = State::Trying;
+        self.failure.take_if(|failure| *failure == Failure::NoConfirmation);
     }
 
     /// Notes that an append up to `last` was sent through the aggregator.
@@ -273,6 +298,11 @@ impl Replica {
         used.then(|| self.replication.aggregation.which % self.settings.aggregators.len().max(1))
     }
 
+    /// Whether this leader sends its appends directly because its aggregators keep failing.
+    pub(in crate::replica) fn is_aggregator_failing(&self) -> bool {
+        self.replication.aggregation.failure.is_some()
+    }
+
     /// Serves a follower directly after a rejection. The follower is behind, or the aggregator does not reach it.
     pub(super) fn refused_an_append(&mut self, now: Instant, id: NodeId) {
         if self.settings.aggregators.is_empty() {
@@ -299,6 +329,7 @@ impl Replica {
             self.replication.aggregation.answered(now, index);
             if self.replication.aggregation.state == State::Trying {
                 self.replication.aggregation.state = State::Used(now);
+                self.replication.aggregation.failure = None;
                 self.counters.aggregator_used += 1;
             }
             self.on_voters_applied(said, set);

@@ -146,6 +146,7 @@ impl Replica {
             ("requests_cancelled", intake.cancelled),
             ("snapshot_source_pending", catch_up.pending),
             ("throttled_for_catch_up", catch_up.throttled),
+            ("aggregator_failing", self.is_aggregator_failing().into()),
         ])
     }
 

@@ -1,10 +1,11 @@
-//! Findings about the network: multicast and MTU.
+//! Findings about the network: multicast, MTU and the aggregator.
 
 use std::net::SocketAddr;
 
 use hovercraft_config::advice;
 
 use super::{Finding, Verdict};
+use crate::aggregator;
 
 /// Finds members that miss client multicast, either by their own report or because they use another address than most.
 pub(super) fn find_missing_multicast(members: &mut [Verdict]) {
@@ -55,6 +56,13 @@ pub(super) fn find_small_mtu(members: &mut [Verdict], on_disk: bool) {
             member.well = false;
         }
     }
+}
+
+/// Finds a leader that has fallen back to direct appends.
+pub(super) fn failing_aggregator(members: &[Verdict]) -> Option<Finding> {
+    let mut statuses = members.iter().filter_map(|member| member.status.as_ref());
+    let is_failing = statuses.any(|status| status.is_aggregator_failing());
+    is_failing.then(|| Finding::new("aggregator", aggregator::TROUBLE, aggregator::REMEDY))
 }
 
 /// Unicast fan-out costs a client one packet per node. That deserves a note if a multicast address is configured.

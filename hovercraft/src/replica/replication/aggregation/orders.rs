@@ -34,6 +34,7 @@ impl Replica {
         if !is_leader(core) {
             // A follower that rejected another leader's append may accept this node's.
             self.replication.aggregation.apart.0 = NodeSet::EMPTY;
+            self.replication.aggregation.failure = None;
             return self.replication.aggregation.restart(now);
         }
         let Some(configuration) = aggregated(core) else {
@@ -162,7 +163,7 @@ impl Replica {
         }
         match self.replication.aggregation.state {
             State::Direct(_) => {}
-            State::Asked(_) if order.in_force => self.replication.aggregation.state = State::Trying,
+            State::Asked(_) if order.in_force => self.replication.aggregation.confirm(),
             State::Trying | State::Used(_) if order.in_force => {}
             // The aggregator has restarted, or serves another leader.
             _ => self.give_up_aggregator(now),
