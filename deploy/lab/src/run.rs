@@ -1,5 +1,6 @@
 //! `hovercraft-lab run`: applies load to a cluster and kills its leader, as in the quickstart, or plays a scenario.
 
+mod aggregation;
 pub mod custom;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use hovercraft_config::Mode;
 use serde::Serialize;
 use stdio::{eprint, println};
 
+use self::aggregation::Aggregation;
 use crate::action::{Action, Target};
 use crate::catchup::Watch;
 use crate::cluster::{self, Lab};
@@ -84,6 +86,23 @@ struct Progress {
     /// Nodes that were killed and not restarted.
     killed: BTreeSet<u8>,
     watches: Vec<Watch>,
+    aggregation: Option<Aggregation>,
+}
+
+/// The JSON result of a run.
+#[derive(Serialize)]
+struct Measured {
+    #[serde(flatten)]
+    outcome: Outcome,
+    /// The share of the appends that went through the aggregator, if the cluster has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aggregated_share: Option<f64>,
+}
+
+impl Measured {
+    fn holds(&self) -> bool {
+        self.outcome.holds() && self.aggregated_share.is_none_or(|share| share > 0.0)
+    }
 }
 
 impl Plan {
@@ -242,12 +261,13 @@ fn drive(
     lab: &mut Lab,
     screen: &mut Screen,
     interrupted: &dyn Fn() -> bool,
-) -> anyhow::Result<Outcome> {
+) -> anyhow::Result<Measured> {
     println!("{} requests/s for {:?}", plan.rate, plan.length);
     let mut auditor = Auditor::new(&lab.view.group().service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
-    let (steps, mut progress) = (plan.steps(), Progress::default());
+    let (steps, aggregation) = (plan.steps(), Aggregation::of(&plan.cluster));
+    let mut progress = Progress { aggregation, ..Progress::default() };
     for step in &steps {
         let mut show = |tick: &Tick| screen.show(&live(tick, total));
         running.wait(Some(step.at), &mut show, interrupted)?;
@@ -283,10 +303,14 @@ fn drive(
         _ => outcome.sentences(&verdict),
     };
     println!("\n{}\n{}", outcome.table(), sentences.trim_end());
+    let aggregated_share = progress.aggregation.as_ref().map(Aggregation::share);
+    if let Some(share) = aggregated_share {
+        println!("{}", aggregation::sentence(share));
+    }
     for warning in warnings {
         println!("warning: {warning}");
     }
-    Ok(outcome)
+    Ok(Measured { outcome, aggregated_share })
 }
 
 impl Progress {
@@ -307,6 +331,13 @@ impl Progress {
             ensure!(!interrupted(), "interrupted");
             thread::sleep(Duration::from_millis(20));
         }
+        let ends_nodes = matches!(
+            step.action,
+            Action::Kill { .. } | Action::PowerCut { .. } | Action::Restart { .. }
+        );
+        if ends_nodes && let Some(aggregation) = &mut self.aggregation {
+            aggregation.sample(&lab.view);
+        }
         let began = Instant::now();
         let done = match (&step.action, auditor) {
             (&Action::PowerCut { node }, Some(auditor)) => auditor.power_cut(&lab.view, node)?,
@@ -316,6 +347,9 @@ impl Progress {
             Action::Kill { .. } | Action::PowerCut { .. } => self.killed.extend(&done.nodes),
             Action::Restart { .. } => {
                 self.killed.retain(|node| !done.nodes.contains(node));
+                if let Some(aggregation) = &mut self.aggregation {
+                    aggregation.restarted(&done.nodes);
+                }
                 for &node in &done.nodes {
                     self.watches.push(Watch::start(&lab.view, node, began, CATCH_UP)?);
                 }
@@ -345,6 +379,9 @@ impl Progress {
         lab.check_switches()?;
         if view.state.faults.is_some() {
             view.act(&Action::Heal { links: Vec::new() })?;
+        }
+        if let Some(aggregation) = &mut self.aggregation {
+            aggregation.sample(view);
         }
         let dead: Vec<u8> =
             view.dead().into_iter().filter(|node| !self.killed.contains(node)).collect();

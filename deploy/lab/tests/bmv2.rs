@@ -25,6 +25,7 @@ fn run(test: &str, program: &Path, arguments: &[&str]) -> Value {
         assert_eq!(json[nothing], 0, "{json}");
     }
     assert_eq!(json["linearizable"], true, "{json}");
+    assert!(json["aggregated_share"].as_f64().unwrap() > 0.0, "{json}");
     json
 }
 
