@@ -28,8 +28,10 @@ pub(super) const STEPS: &[Step] = &[
     tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND\""),
     tested("gate", "deploy/tests/gate.sh").only_with(&[DPDK, PYTHON]),
     tested("stored-data", r#"deploy/tests/upgrade-samples.sh "$DEBUG""#).programs("curl jq"),
-    tested("p4-bmv2", "nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'").only_with(&[BMV2, ROOT]),
-    tested("p4-tofino", "nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'").only_with(&[TOFINO]),
+    tested("p4-bmv2", r#"nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'; deploy/p4-record.sh print bmv2 >"$TARGET/gate/$0.txt""#)
+        .only_with(&[BMV2, ROOT]),
+    tested("p4-tofino", r#"nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'; deploy/p4-record.sh print tofino >"$TARGET/gate/$0.txt""#)
+        .only_with(&[TOFINO]),
     tested("nic", r#"deploy/tests/nics.sh "$DEBUG" headline"#).only_with(GUEST),
     tested("drivers", r#"deploy/tests/drivers.sh "$DEBUG""#).only_with(&[ROOT, DPDK]).programs("ping:iputils-ping"),
     tested("benchmark", r#"HOVERCRAFT_PROGRAMS=$DEBUG deploy/benchmark.sh --quick --steps operations,end-to-end --output "$TARGET/gate/$0.tar.gz""#)
@@ -66,6 +68,7 @@ pub(super) const STEPS: &[Step] = &[
     long("full-fuzz", "FUZZ_SCALE=30 FUZZ_SEED=$SEED nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
     long("full-rest", "in_full nextest debug -E 'not package(/^(hovercraft-(node|lab|fuzz)|server-tests)$/)'").after("build"),
     long("full-api", "deploy/api.sh --all").only_with(&[DPDK]).programs("jq"),
+    long("p4-record", "deploy/p4-record.sh check"),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
 
     long("search-tests", "in_full nextest proof -P background").after("build-proofs"),
