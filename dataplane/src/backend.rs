@@ -109,6 +109,17 @@ pub trait Queue: Send {
         self.receive(&mut |arrival| take(arrival, None))
     }
 
+    /// Names the peers whose link-layer addresses other hosts must not displace, such as a cluster's members. Each call
+    /// replaces the earlier ones. It has no effect if the kernel resolves the addresses.
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        let _nothing = peers;
+    }
+
+    /// The queue's new address, if it had to leave the one that it was opened with.
+    fn moved_to(&self) -> Option<SocketAddr> {
+        None
+    }
+
     /// The packet counts. This may make system calls, so do not call it in every loop iteration.
     fn counters(&self) -> BackendCounters;
 
@@ -158,6 +169,14 @@ impl<Q: Queue + ?Sized> Queue for Box<Q> {
         take: &mut dyn FnMut(Arrival<'_>, Option<Timestamp>),
     ) -> usize {
         (**self).receive_timestamped(take)
+    }
+
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        (**self).pin_peers(peers);
+    }
+
+    fn moved_to(&self) -> Option<SocketAddr> {
+        (**self).moved_to()
     }
 
     fn counters(&self) -> BackendCounters {

@@ -363,6 +363,14 @@ impl<Q: Queue> Queue for Coalescing<Q> {
         )
     }
 
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        self.queue.pin_peers(peers);
+    }
+
+    fn moved_to(&self) -> Option<SocketAddr> {
+        self.queue.moved_to()
+    }
+
     /// A lost datagram counts as one dropped packet, however many packets it contained.
     fn counters(&self) -> BackendCounters {
         let mut counters = self.queue.counters();

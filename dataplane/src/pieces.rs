@@ -97,6 +97,17 @@ impl Fragmenter {
         &mut self,
         head: &[u8],
         tail: &[u8],
+        send: impl FnMut(&[u8], &[u8]) -> usize,
+    ) -> usize {
+        self.fragment_within(self.most, head, tail, send)
+    }
+
+    /// Like [`Self::fragment`], with another limit. That must allow a datagram in [`FRAGMENTS_MAX`] fragments.
+    pub(crate) fn fragment_within(
+        &mut self,
+        most: usize,
+        head: &[u8],
+        tail: &[u8],
         mut send: impl FnMut(&[u8], &[u8]) -> usize,
     ) -> usize {
         let len = head.len() + tail.len();
@@ -104,7 +115,7 @@ impl Fragmenter {
         whole[..head.len()].copy_from_slice(head);
         whole[head.len()..].copy_from_slice(tail);
         self.number = self.number.wrapping_add(1);
-        let count = len.div_ceil(self.most - HEAD_LEN).max(1);
+        let count = len.div_ceil(most - HEAD_LEN).max(1);
         let fragments = whole.chunks(len.div_ceil(count)).enumerate();
         let sent = fragments
             .map(|(index, fragment)| send(&head_of(self.number, len, count, index), fragment));

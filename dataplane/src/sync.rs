@@ -7,7 +7,7 @@ pub(crate) use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering, fe
 pub(crate) mod table {
     /// The number of slots in which an address can be stored.
     pub(crate) const BUCKET: usize = 8;
-    /// The base-2 logarithm of the number of buckets.
+    /// The base-2 logarithm of the smallest number of buckets.
     pub(crate) const BUCKETS_BITS: u32 = 7;
     /// The maximum number of resolution requests between two polls of the stack. A sender whose request is refused
     /// tries again.

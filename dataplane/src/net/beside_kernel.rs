@@ -6,6 +6,7 @@
 //!   peer that has been silent for [`FORGOTTEN`] is left to the kernel, which uses ARP.
 //! - K2. An active peer keeps its MAC address. A forged datagram can redirect only a peer that has been silent for
 //!   [`SILENT`].
+//! - K3. Other peers cannot evict a pinned address.
 
 use core::net::{Ipv4Addr, SocketAddrV4, SocketAddrV6};
 use core::time::Duration;
@@ -18,20 +19,25 @@ use super::config::{StackConfig, is_one_host};
 use super::ipv6;
 use super::mac::MacAddress;
 use super::receive::Checksum;
-use super::table::{Address, BUCKET, SLOTS, TableReader, TableWriter, bucket};
+use super::table::{Address, Pinned, TableReader, TableWriter};
 use super::wire::{ETHERNET_LEN, Ethernet, IPV4_LEN, Ipv4, UDP_LEN, Udp};
 use crate::backend::Instant;
 
 const SILENT: Duration = Duration::from_secs(1);
 const FORGOTTEN: Duration = Duration::from_secs(10);
 
+/// The search for silent peers covers the table in this many steps, which are this far apart.
+const STEPS: usize = 128;
+const STEP_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The MAC addresses that were learned from received datagrams.
 #[derive(Debug)]
 pub(crate) struct LearnedMacs<A: Address> {
     table: TableWriter<A>,
     slots: Box<[(A, MacAddress, Instant)]>,
-    /// The slot that was last checked for expiry.
-    next: usize,
+    pinned: Pinned<A>,
+    /// The next slot to check for expiry, and the time for that.
+    next: (usize, Instant),
 }
 
 /// A received datagram.
@@ -52,9 +58,16 @@ pub(crate) struct Headers {
 }
 
 impl<A: Address> LearnedMacs<A> {
-    pub(crate) fn new() -> Self {
-        let nobody = (A::NONE, MacAddress::NOBODY, Instant::ZERO);
-        Self { table: TableWriter::new(), slots: vec![nobody; SLOTS].into_boxed_slice(), next: 0 }
+    /// For a subnet with this prefix length.
+    pub(crate) fn new(prefix: u8) -> Self {
+        let table = TableWriter::new(prefix);
+        let slots = vec![(A::NONE, MacAddress::NOBODY, Instant::ZERO); table.slots()].into();
+        Self { table, slots, pinned: Pinned::new(), next: (0, Instant::ZERO) }
+    }
+
+    /// Replaces the addresses that are never evicted.
+    pub(crate) fn pin(&mut self, addresses: impl Iterator<Item = A>) {
+        self.pinned.set(addresses);
     }
 
     pub(crate) fn reader(&self) -> TableReader<A> {
@@ -64,8 +77,7 @@ impl<A: Address> LearnedMacs<A> {
     /// Learns the source of a received datagram.
     #[inline]
     pub(crate) fn learn(&mut self, now: Instant, ip: A, mac: MacAddress) {
-        let first = bucket(ip);
-        let places = first..first + BUCKET;
+        let places = self.table.bucket(ip);
         let known = places.clone().find(|&place| self.slots[place].0 == ip);
         if let Some(place) = known {
             let (_, known, heard) = &mut self.slots[place];
@@ -81,21 +93,33 @@ impl<A: Address> LearnedMacs<A> {
             return;
         }
         // A full bucket evicts its least recently seen address.
-        let place = known.or_else(|| places.min_by_key(|&place| self.slots[place].2));
+        let unpinned = places.filter(|&place| !self.pinned.all().contains(&self.slots[place].0));
+        let place = known.or_else(|| unpinned.min_by_key(|&place| self.slots[place].2));
         if let Some(place) = place {
             self.slots[place] = (ip, mac, now);
             self.table.set(place, ip, mac);
         }
     }
 
-    /// Checks one slot for expiry. A full pass takes [`SLOTS`] calls.
+    /// Checks some slots for expiry, if that is due.
+    #[inline]
     pub(crate) fn forget(&mut self, now: Instant) {
-        self.next = (self.next + 1) % SLOTS;
-        let (ip, _, heard) = self.slots[self.next];
-        if ip != A::NONE && now.saturating_sub(heard) >= FORGOTTEN {
-            self.slots[self.next].0 = A::NONE;
-            self.table.clear(self.next);
+        if now >= self.next.1 {
+            self.forget_silent(now);
         }
+    }
+
+    #[cold]
+    fn forget_silent(&mut self, now: Instant) {
+        let end = self.next.0 + self.slots.len() / STEPS;
+        for place in self.next.0..end {
+            let (ip, _, heard) = self.slots[place];
+            if ip != A::NONE && now.saturating_sub(heard) >= FORGOTTEN {
+                self.slots[place].0 = A::NONE;
+                self.table.clear(place);
+            }
+        }
+        self.next = (end % self.slots.len(), now + STEP_INTERVAL);
     }
 }
 
@@ -202,6 +226,7 @@ const _: () = assert!(ETHERNET_LEN + IPV4_LEN + UDP_LEN <= HEADERS_MAX);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::table::BUCKET;
 
     const FIRST: MacAddress = MacAddress([2, 0, 0, 0, 0, 1]);
     const SECOND: MacAddress = MacAddress([2, 0, 0, 0, 0, 2]);
@@ -250,30 +275,33 @@ mod tests {
     #[test]
     fn k1_k2_who_is_heard_keeps_the_address_and_who_is_not_is_forgotten() {
         let ip = Ipv4Addr::new(10, 0, 0, 7);
-        let mut heard = LearnedMacs::new();
+        let mut heard = LearnedMacs::new(16);
+        let pass = |heard: &mut LearnedMacs<_>, from| {
+            (0..128).for_each(|step| heard.forget(at(from) + STEP_INTERVAL * step));
+        };
         let reader = heard.reader();
         heard.learn(at(1), ip, FIRST);
         heard.learn(at(1), ip, SECOND);
         assert_eq!(reader.find(ip), Some(FIRST), "K2");
         heard.learn(at(3), ip, SECOND);
         assert_eq!(reader.find(ip), Some(SECOND));
-        (0..SLOTS).for_each(|_| heard.forget(at(12)));
+        pass(&mut heard, 11);
         assert_eq!(reader.find(ip), Some(SECOND));
-        (0..SLOTS).for_each(|_| heard.forget(at(13)));
+        pass(&mut heard, 13);
         assert_eq!(reader.find(ip), None, "K1");
     }
 
     #[test]
-    fn a_full_bucket_gives_up_who_was_not_heard_for_longest() {
-        let first = Ipv4Addr::new(10, 0, 0, 1);
+    fn k3_a_full_bucket_gives_up_the_longest_silent_address_that_is_not_pinned() {
+        let (mut heard, first) = (LearnedMacs::new(24), Ipv4Addr::new(10, 0, 0, 1));
         let rivals = (0..).map(|n| Ipv4Addr::from_bits(0x0a00_0000 + n));
-        let rivals = rivals.filter(|&ip| bucket(ip) == bucket(first)).take(BUCKET + 1);
-        let mut heard = LearnedMacs::new();
-        let rivals: Vec<Ipv4Addr> = rivals.collect();
+        let rivals = rivals.filter(|&ip| heard.table.bucket(ip) == heard.table.bucket(first));
+        let mut rivals: Vec<Ipv4Addr> = rivals.take(BUCKET + 1).collect();
+        heard.pin([rivals[0]].into_iter());
         for (second, &ip) in (1..).zip(&rivals) {
             heard.learn(at(second), ip, FIRST);
         }
-        let known = rivals.iter().filter(|&&ip| heard.reader().find(ip).is_some());
-        assert!(known.eq(&rivals[1..]));
+        assert_eq!(heard.reader().find(rivals.remove(1)), None);
+        assert!(rivals.iter().all(|&ip| heard.reader().find(ip).is_some()));
     }
 }

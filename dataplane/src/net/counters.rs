@@ -110,7 +110,7 @@ events! {
         EchoRefused = "echoes_refused",
         /// An ICMP message reported an unreachable host or port.
         Unreachable = "unreachable",
-        /// An ICMP message reported that fragmentation is needed. The configured MTU exceeds the path MTU.
+        /// An ICMP message reported that fragmentation is needed. The MTU exceeds that of a path.
         TooLongOnWay = "too_long_on_way",
         /// Another ICMP message.
         OtherIcmp = "other_icmp",
@@ -136,7 +136,7 @@ events! {
         NeighbourMissing = "neighbours_missing",
         /// A known neighbour stopped answering ARP requests.
         NeighbourLost = "neighbours_lost",
-        /// The neighbour table had no slot for a new entry.
+        /// The neighbour table is full. A new neighbour evicted an active one, or got no slot.
         NeighboursFull = "neighbours_full",
     }
 }

@@ -48,8 +48,9 @@
 //!
 //! The module `ipv6` is the counterpart for IPv6.
 //!
-//! The stack does not support IP fragments or routes other than the gateway, and sends no ICMP errors. All hosts must
-//! use the same MTU. [`StackEvent::Fragment`] counts the fragments of senders that exceed it.
+//! The stack does not support IP fragments or routes other than the gateway, and sends no ICMP errors. All hosts of
+//! the link must use the same MTU. [`StackEvent::Fragment`] counts the fragments of senders that exceed it.
+//! [`NarrowPaths`] tells a back end which routed destinations need shorter packets.
 //!
 //! Invariants:
 //! - E1. No input causes a panic, an endless loop or an allocation. Each frame is counted once, by its outcome.
@@ -77,12 +78,14 @@ mod mac;
 mod membership;
 mod neighbours;
 mod outbox;
+mod paths;
 mod receive;
 mod stack;
 mod table;
 mod wire;
 
 pub use addressing::{Addressing, HEADERS_MAX, IPV4_HEADER_LEN, Offload, Payload, Refused};
+pub use announce::Duplicate;
 pub use bridge::{AGE_MAX, Bridge, LEARNED_MAX, Way, Why};
 pub use checksum::Sum;
 pub use config::{ConfigError, HOLD_FOR, StackConfig};
@@ -91,8 +94,21 @@ pub use faults::{Counts, Cut, Faults, Rule, WayCounts};
 pub use igmp::macs_of_groups;
 pub use mac::{MacAddress, NoMacAddress};
 pub use membership::IgmpVersion;
+pub use paths::NarrowPaths;
 pub use receive::{Checksum, DeviceSays};
 pub use stack::{Datagram, Stack};
 pub use table::NeighbourReader;
 #[cfg(feature = "xdp")]
 pub(crate) use table::TableReader;
+
+/// The IPv4 and the IPv6 addresses among `peers`.
+#[cfg(any(feature = "dpdk", feature = "xdp"))]
+pub(crate) fn families(
+    peers: &[core::net::SocketAddr],
+) -> (impl Iterator<Item = core::net::Ipv4Addr>, impl Iterator<Item = core::net::Ipv6Addr>) {
+    use core::net::SocketAddr::{V4, V6};
+    (
+        peers.iter().filter_map(|peer| if let V4(peer) = peer { Some(*peer.ip()) } else { None }),
+        peers.iter().filter_map(|peer| if let V6(peer) = peer { Some(*peer.ip()) } else { None }),
+    )
+}

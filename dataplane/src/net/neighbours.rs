@@ -23,20 +23,22 @@
 //!
 //! Invariants:
 //! - B1. A datagram never changes an entry that is `Told` or `Confirmed`.
-//! - B2. A full bucket evicts the oldest entry of the first of these classes that has one. First: `Heard` entries.
-//!   Second: unused `Told` entries, but not for a new `Heard` entry. Third: old and unused `Confirmed` entries, but
-//!   only for an address that a sender needs. The gateway is never evicted.
-//! - B3. A scan sends at most [`REQUESTS_MAX`] requests, and scans are [`SCAN_INTERVAL`] apart. Addresses that senders
-//!   need are requested at once, at most sixteen per poll (see [`super::table`]).
+//! - B2. A new neighbour gets a slot unless its bucket is busy with unanswered requests. Unconfirmed neighbours take
+//!   at most half of a bucket from confirmed ones. The gateway and pinned addresses are never evicted, and evict any
+//!   other entry. See `neighbours/eviction.rs`.
+//! - B3. Scans send at most [`REQUESTS_MAX`] requests per [`SCAN_INTERVAL`], and serve pinned addresses first.
+//!   Addresses that senders need are requested at once, at most sixteen per poll (see [`super::table`]).
 //! - B4. Each entry of `agreed` is another host in the subnet that is `Told` or `Confirmed` at that MAC address.
 //!   Changing or removing any entry's address clears `agreed`.
+
+mod eviction;
 
 use core::time::Duration;
 
 use super::counters::{StackCounters, StackEvent};
 use super::mac::MacAddress;
 use super::outbox::{Outbox, Resolvable};
-use super::table::{Address, BUCKET, SLOTS, TableReader, TableWriter, bucket};
+use super::table::{Address, Pinned, TableReader, TableWriter};
 use crate::backend::Instant;
 
 /// The time between ARP requests for one neighbour.
@@ -55,8 +57,11 @@ const DOUBT: Duration = Duration::from_secs(5);
 const USE_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum time between two scans of the table.
 const SCAN_INTERVAL: Duration = Duration::from_millis(50);
-/// The maximum number of requests per scan.
-const REQUESTS_MAX: usize = 16;
+/// The maximum number of requests in that time.
+const REQUESTS_MAX: u32 = 16;
+/// A scan pauses after this many entries, for at least this long.
+const STEP_ENTRIES: usize = 256;
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of senders whose datagrams skip validation. It covers a cluster's members and a few clients.
 const AGREED: usize = 16;
 
@@ -65,14 +70,21 @@ const AGREED: usize = 16;
 pub(super) struct Neighbours<A: Address> {
     table: TableWriter<A>,
     own: A,
-    /// Never evicted.
     gateway: Option<A>,
+    /// Includes the gateway.
+    pinned: Pinned<A>,
+    /// A bit for each occupied slot, so that a scan skips the others, and their number.
+    occupied: Box<[u64]>,
+    len: usize,
     /// The IP address of each slot. A free slot has the unspecified address.
     ips: Box<[A]>,
     entries: Box<[Entry]>,
     /// No entry needs attention before this time.
     next_due: Option<Instant>,
-    last_scan: Option<Instant>,
+    /// The earliest time for the next step of a scan.
+    next_step: Instant,
+    /// The slot at which an unfinished scan continues.
+    cursor: Option<usize>,
     /// A cache of senders that match the table, indexed by address (B4).
     agreed: [(A, MacAddress); AGREED],
 }
@@ -114,7 +126,8 @@ impl<A: Resolvable> Neighbours<A> {
     /// Matches no datagram.
     const NONE_AGREED: [(A, MacAddress); AGREED] = [(A::NONE, MacAddress::NOBODY); AGREED];
 
-    pub(super) fn new(own: A, gateway: Option<A>) -> Self {
+    pub(super) fn new(own: A, prefix: u8, gateway: Option<A>) -> Self {
+        let table = TableWriter::new(prefix);
         let nothing = Entry {
             mac: MacAddress::NOBODY,
             state: State::Resolving,
@@ -123,24 +136,34 @@ impl<A: Resolvable> Neighbours<A> {
             due: Instant::ZERO,
         };
         let mut neighbours = Self {
-            table: TableWriter::new(),
             own,
             gateway,
-            ips: vec![A::NONE; SLOTS].into_boxed_slice(),
-            entries: vec![nothing; SLOTS].into_boxed_slice(),
+            pinned: Pinned::new(),
+            occupied: vec![0; table.slots() / 64].into_boxed_slice(),
+            len: 0,
+            ips: vec![A::NONE; table.slots()].into_boxed_slice(),
+            entries: vec![nothing; table.slots()].into_boxed_slice(),
+            table,
             next_due: None,
-            last_scan: None,
+            next_step: Instant::ZERO,
+            cursor: None,
             agreed: Self::NONE_AGREED,
         };
+        neighbours.pin(core::iter::empty());
         if let Some(gateway) = gateway {
             // The first poll resolves the gateway, before any sender needs it.
-            neighbours.claim(Instant::ZERO, gateway, State::Resolving);
+            neighbours.claim(Instant::ZERO, gateway, &mut StackCounters::default());
         }
         neighbours
     }
 
     pub(super) fn reader(&self) -> TableReader<A> {
         self.table.reader()
+    }
+
+    /// Replaces the addresses that are never evicted, besides the gateway.
+    pub(super) fn pin(&mut self, addresses: impl Iterator<Item = A>) {
+        self.pinned.set(self.gateway.into_iter().chain(addresses));
     }
 
     /// Learns from a neighbour's datagram.
@@ -165,10 +188,8 @@ impl<A: Resolvable> Neighbours<A> {
     fn heard_another(&mut self, now: Instant, from: (A, MacAddress), counters: &mut StackCounters) {
         let (ip, mac) = from;
         let Some(place) = self.place_of(ip) else {
-            if let Some(place) = self.claim(now, ip, State::Heard) {
+            if let Some(place) = self.claim(now, ip, counters) {
                 self.publish(now, place, mac, State::Heard);
-            } else {
-                counters.count(StackEvent::NeighboursFull);
             }
             return;
         };
@@ -213,9 +234,8 @@ impl<A: Resolvable> Neighbours<A> {
             if !for_us || answer {
                 return false;
             }
-            match self.claim(now, ip, State::Told) {
-                Some(place) => self.publish(now, place, mac, State::Told),
-                None => counters.count(StackEvent::NeighboursFull),
+            if let Some(place) = self.claim(now, ip, counters) {
+                self.publish(now, place, mac, State::Told);
             }
             return true;
         };
@@ -259,8 +279,10 @@ impl<A: Resolvable> Neighbours<A> {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let earliest = self.last_scan.map_or(Instant::ZERO, |scan| scan + SCAN_INTERVAL);
-        Some(self.next_due?.max(earliest))
+        if self.cursor.is_some() {
+            return Some(self.next_step);
+        }
+        Some(self.next_due?.max(self.next_step))
     }
 
     /// Starts resolving an address, unless it already has an entry.
@@ -275,39 +297,74 @@ impl<A: Resolvable> Neighbours<A> {
         if self.place_of(ip).is_some() {
             return;
         }
-        match self.claim(now, ip, State::Resolving) {
-            Some(place) => self.ask(now, place, MacAddress::BROADCAST, outbox, counters),
-            None => counters.count(StackEvent::NeighboursFull),
+        if let Some(place) = self.claim(now, ip, counters) {
+            self.ask(now, place, MacAddress::BROADCAST, outbox, counters);
         }
     }
 
-    /// Scans the whole table, which takes about a microsecond.
+    /// Takes one step of a scan, which lasts a few microseconds.
+    #[cold]
     fn scan(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
-        self.last_scan = Some(now);
-        self.next_due = None;
+        if self.cursor.is_none() {
+            self.next_due = None;
+        }
         let mut requests = 0;
-        for place in 0..SLOTS {
-            if self.ips[place] == A::NONE {
-                continue;
+        let mut visit = |this: &mut Self, place| {
+            let may_ask = requests < REQUESTS_MAX && !outbox.is_full();
+            if may_ask {
+                requests += u32::from(this.attend(now, place, outbox, counters));
             }
-            if self.entries[place].due > now || requests == REQUESTS_MAX || outbox.is_full() {
-                self.wake(place, self.entries[place].due);
-                continue;
-            }
-            match self.next(now, place) {
-                Next::Wait(until) => self.wake(place, until),
-                Next::Ask(to) => {
-                    requests += 1;
-                    self.ask(now, place, to, outbox, counters);
-                }
-                Next::Forget(why) => {
-                    if let Some(why) = why {
-                        counters.count(why);
-                    }
-                    self.forget(now, place);
-                }
+            may_ask
+        };
+        for index in 0..self.pinned.all().len() {
+            if let Some(place) = self.place_of(self.pinned.all()[index]) {
+                visit(self, place);
             }
         }
+        let mut next = self.occupied_from(self.cursor.unwrap_or(0));
+        for _ in 0..STEP_ENTRIES {
+            let Some(place) = next.filter(|&place| visit(self, place)) else { break };
+            next = self.occupied_from(place + 1);
+        }
+        self.cursor = next;
+        let pause = if next.is_some() { STEP_INTERVAL } else { SCAN_INTERVAL };
+        self.next_step = now + pause.max(SCAN_INTERVAL * requests / REQUESTS_MAX);
+    }
+
+    /// The first occupied slot at or after `place`.
+    fn occupied_from(&self, place: usize) -> Option<usize> {
+        let (&first, rest) = self.occupied.get(place / 64..)?.split_first()?;
+        let (start, word) = match first >> (place % 64) {
+            0 => {
+                let index = rest.iter().position(|&word| word != 0)?;
+                ((place / 64 + 1 + index) * 64, rest[index])
+            }
+            word => (place, word),
+        };
+        Some(start + word.trailing_zeros() as usize)
+    }
+
+    /// Performs an entry's next action if that is due. Returns whether it was a request.
+    fn attend(
+        &mut self,
+        now: Instant,
+        place: usize,
+        outbox: &mut Outbox,
+        counters: &mut StackCounters,
+    ) -> bool {
+        let due = self.entries[place].due;
+        match if due > now { Next::Wait(due) } else { self.next(now, place) } {
+            Next::Wait(until) => self.wake(place, until),
+            Next::Ask(to) => {
+                self.ask(now, place, to, outbox, counters);
+                return true;
+            }
+            Next::Forget(why) => {
+                why.into_iter().for_each(|why| counters.count(why));
+                self.forget(now, place);
+            }
+        }
+        false
     }
 
     fn next(&mut self, now: Instant, place: usize) -> Next {
@@ -398,41 +455,13 @@ impl<A: Resolvable> Neighbours<A> {
             self.wake(place, now + REQUEST_INTERVAL);
         } else {
             self.ips[place] = A::NONE;
+            self.occupied[place / 64] &= !(1 << (place % 64));
+            self.len -= 1;
         }
     }
 
-    /// Allocates a slot for a new neighbour, due at once (B2).
-    fn claim(&mut self, now: Instant, ip: A, state: State) -> Option<usize> {
-        let first = bucket(ip);
-        let places = first..first + BUCKET;
-        let free = places.clone().find(|&place| self.ips[place] == A::NONE);
-        let oldest = |given_up: State, may_be: &dyn Fn(usize) -> bool| {
-            let entries = places.clone().filter(|&place| {
-                let is_gateway = self.gateway == Some(self.ips[place]);
-                self.entries[place].state == given_up && !is_gateway && may_be(place)
-            });
-            entries.min_by_key(|&place| self.entries[place].since)
-        };
-        let is_unused = |place: usize| !self.table.is_used(place);
-        let is_old = |place: usize| {
-            is_unused(place) && now.saturating_sub(self.entries[place].since) >= REACHABLE
-        };
-        let place = free
-            .or_else(|| oldest(State::Heard, &|_| true))
-            .or_else(|| oldest(State::Told, &is_unused).filter(|_| state != State::Heard))
-            .or_else(|| oldest(State::Confirmed, &is_old).filter(|_| state == State::Resolving))?;
-        self.table.clear(place);
-        self.agreed = Self::NONE_AGREED;
-        self.ips[place] = ip;
-        self.entries[place] =
-            Entry { mac: MacAddress::NOBODY, state, tries: 0, since: now, due: now };
-        self.wake(place, now);
-        Some(place)
-    }
-
     fn place_of(&self, ip: A) -> Option<usize> {
-        let first = bucket(ip);
-        (first..first + BUCKET).find(|&place| self.ips[place] == ip)
+        self.table.bucket(ip).find(|&place| self.ips[place] == ip)
     }
 
     fn wake(&mut self, place: usize, at: Instant) {

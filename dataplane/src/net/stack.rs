@@ -3,7 +3,7 @@
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use super::addressing::{Addressing, Offload};
-use super::announce::Announcements;
+use super::announce::{Announcements, Due, Duplicate};
 use super::checksum::Sum;
 use super::config::{ConfigError, StackConfig, Subnet};
 use super::counters::{StackCounters, StackEvent};
@@ -13,6 +13,7 @@ use super::mac::MacAddress;
 use super::membership::{Membership, Query};
 use super::neighbours::Neighbours;
 use super::outbox::{ArpOperation, Outbox};
+use super::paths::NarrowPaths;
 use super::receive::{ArpPacket, DeviceSays, Frame, Kind, Packet, Protocol, UdpPacket};
 use super::table::NeighbourReader;
 use crate::backend::{ArrivedAt, Instant};
@@ -39,7 +40,7 @@ pub struct Stack {
     echoes: Echoes,
     outbox: Outbox,
     counters: StackCounters,
-    duplicate: Option<MacAddress>,
+    paths: Option<NarrowPaths>,
 }
 
 impl Stack {
@@ -53,13 +54,13 @@ impl Stack {
         let own = *config.own.ip();
         let groups = config.groups.iter().map(|group| *group.ip()).filter(Ipv4Addr::is_multicast);
         Ok(Self {
-            neighbours: Neighbours::new(own, config.gateway),
+            neighbours: Neighbours::new(own, config.prefix, config.gateway),
             announcements: Announcements::new(now),
             membership: Membership::new(own, groups, config.igmp, now),
             echoes: Echoes::new(own, now),
             outbox: Outbox::new(config.mac, config.mtu, config.vlan),
             counters: StackCounters::default(),
-            duplicate: None,
+            paths: None,
             subnet: config.subnet(),
             config,
         })
@@ -103,9 +104,11 @@ impl Stack {
     /// is due, this costs one load and two comparisons.
     #[inline]
     pub fn poll(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
-        self.neighbours.poll(now, &mut self.outbox, &mut self.counters);
-        if let Some(probes) = self.announcements.take_due(now) {
-            self.announce(probes);
+        if !self.is_tentative() {
+            self.neighbours.poll(now, &mut self.outbox, &mut self.counters);
+        }
+        if let Some(due) = self.announcements.take_due(now) {
+            self.announce(due);
         }
         if self.membership.deadline().is_some_and(|due| due <= now) {
             let reports = self.membership.poll(now, &mut self.outbox);
@@ -121,9 +124,31 @@ impl Stack {
         if !self.outbox.is_empty() {
             return Instant::ZERO;
         }
-        let due =
-            [self.neighbours.deadline(), self.announcements.deadline(), self.membership.deadline()];
+        let neighbours = self.neighbours.deadline().filter(|_| !self.is_tentative());
+        let due = [neighbours, self.announcements.deadline(), self.membership.deadline()];
         due.into_iter().flatten().min().unwrap_or(Instant::MAX)
+    }
+
+    /// Makes the address tentative: the stack only probes for another owner, until none objects. The probes start at
+    /// `at`, and again at each [`Self::link_up`]. Call this before the first [`Self::poll`].
+    pub fn probe_address(&mut self, at: Instant) {
+        self.announcements.probe(at);
+    }
+
+    /// Whether the address is not in use yet. See [`Self::probe_address`].
+    #[must_use]
+    pub fn is_tentative(&self) -> bool {
+        self.announcements.is_tentative()
+    }
+
+    /// Replaces the addresses that other hosts cannot evict from the neighbour table. At most 63 count.
+    pub fn pin(&mut self, addresses: impl Iterator<Item = Ipv4Addr>) {
+        self.neighbours.pin(addresses);
+    }
+
+    /// Records the destinations of too long packets in `paths`, from now on.
+    pub fn discover_paths(&mut self, paths: NarrowPaths) {
+        self.paths = Some(paths);
     }
 
     /// Announces the address and the group memberships again. Call this when the link comes up.
@@ -143,7 +168,13 @@ impl Stack {
     /// The MAC address of the last host that claimed this node's IP address. Report it to the operator.
     #[must_use]
     pub fn duplicate(&self) -> Option<MacAddress> {
-        self.duplicate
+        self.announcements.duplicate.get()
+    }
+
+    /// [`Self::duplicate`] for another thread.
+    #[must_use]
+    pub fn watch_duplicate(&self) -> Duplicate {
+        self.announcements.duplicate.clone()
     }
 
     /// The validated configuration.
@@ -217,7 +248,8 @@ impl Stack {
         packet: &Packet<'a>,
         device: DeviceSays,
     ) -> Result<Datagram<'a>, StackEvent> {
-        if !self.is_our_address(packet.to) {
+        // No sender is cached while the address is tentative.
+        if !self.is_our_address(packet.to) || (!agreed && self.is_tentative()) {
             return Err(StackEvent::OtherAddress);
         }
         let udp = UdpPacket::parse(packet, device.udp)?;
@@ -237,13 +269,20 @@ impl Stack {
     }
 
     fn on_icmp(&mut self, now: Instant, from_mac: MacAddress, packet: &Packet<'_>) -> StackEvent {
-        if packet.to != *self.config.own.ip() {
+        if packet.to != *self.config.own.ip() || self.is_tentative() {
             return StackEvent::OtherAddress;
         }
         if !Sum::of(packet.payload).is_intact() {
             return StackEvent::BadChecksum;
         }
-        self.echoes.take(now, (packet.from, from_mac), packet.payload, &mut self.outbox)
+        let from = (packet.from, from_mac);
+        let event = self.echoes.take(now, from, packet.payload, &mut self.outbox);
+        if let (StackEvent::TooLongOnWay, Some(paths), [_, _, _, _, body @ ..]) =
+            (event, &self.paths, packet.payload)
+        {
+            paths.report(now, self.config.own.into(), body);
+        }
+        event
     }
 
     /// Queries go to all hosts, or to the group that they are about (RFC 3376, 4.1.12).
@@ -271,12 +310,15 @@ impl Stack {
         if arp.sender_mac == self.config.mac {
             return StackEvent::Echoed;
         }
-        if arp.sender == own {
-            self.duplicate = Some(arp.sender_mac);
-            self.announcements.defend(now);
+        let for_us = arp.target == own;
+        // Another host's probe is a conflict only while this one probes too (RFC 5227, 2.1.1).
+        if arp.sender == own || (self.is_tentative() && for_us && arp.sender.is_unspecified()) {
+            self.announcements.conflict(now, arp.sender_mac);
             return StackEvent::DuplicateAddress;
         }
-        let for_us = arp.target == own;
+        if self.is_tentative() {
+            return StackEvent::ArpIgnored;
+        }
         let told = self.subnet.is_neighbour(arp.sender)
             && self.neighbours.told(
                 now,
@@ -309,12 +351,14 @@ impl Stack {
     }
 
     /// If the outbox is full, the next round still announces the address.
-    fn announce(&mut self, probes: bool) {
+    fn announce(&mut self, due: Due) {
         let (request, own) = (ArpOperation::Request, *self.config.own.ip());
         let ours = (MacAddress::NOBODY, own);
-        if probes {
+        if due.probe {
             self.outbox.arp(request, Ipv4Addr::UNSPECIFIED, ours, MacAddress::BROADCAST);
         }
-        self.outbox.arp(request, own, ours, MacAddress::BROADCAST);
+        if due.announcement {
+            self.outbox.arp(request, own, ours, MacAddress::BROADCAST);
+        }
     }
 }

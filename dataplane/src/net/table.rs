@@ -1,8 +1,9 @@
 //! The neighbour table, which maps IP addresses to MAC addresses. One thread writes it, and the sending threads read
 //! it.
 //!
-//! Each slot is a seqlock: it has an IP address, a MAC address, and a version that is odd during a write. The 1,024
-//! slots form buckets of eight, which fill two cache lines on IPv4. Each address family has its own table.
+//! Each slot is a seqlock: it has an IP address, a MAC address, and a version that is odd during a write. The
+//! slots form buckets of eight, which fill two cache lines on IPv4. Each address family has its own table, whose size
+//! follows from the subnet's.
 //!
 //! Invariants:
 //! - A1. A reader gets the MAC address that was written together with the requested IP address, or nothing. Reads are
@@ -12,6 +13,7 @@
 
 use core::fmt::Debug;
 use core::net::{Ipv4Addr, Ipv6Addr};
+use core::ops::Range;
 use std::sync::Arc;
 
 use super::mac::MacAddress;
@@ -19,8 +21,14 @@ pub(super) use crate::sync::table::BUCKET;
 use crate::sync::table::{ASKED, BUCKETS_BITS};
 use crate::sync::{AtomicU32, AtomicU64, Ordering, fence};
 
-/// The maximum number of neighbours.
-pub(super) const SLOTS: usize = BUCKET << BUCKETS_BITS;
+/// The number of slots in the smallest table.
+const SLOTS_MIN: usize = BUCKET << BUCKETS_BITS;
+
+/// The host bits of the largest subnet that fits in a table.
+const HOST_BITS_MAX: u32 = 16;
+
+/// The maximum number of addresses that are exempt from eviction.
+const PINNED_MAX: usize = 64;
 
 /// The maximum number of attempts to read a changing slot.
 const READ_ATTEMPTS: usize = 4;
@@ -36,6 +44,10 @@ const READY: u32 = 2;
 pub(crate) trait Address: Copy + Debug + Eq {
     /// The unspecified address, which marks a free slot.
     const NONE: Self;
+    /// The length of an address.
+    const BITS: u32;
+    /// The host bits that are assumed for a subnet that is too large for a table.
+    const SPARSE_HOST_BITS: u32;
     /// Stores an address for several threads. The default is [`Self::NONE`]. Accesses are relaxed and may be torn.
     type Cell: Debug + Default;
 
@@ -47,6 +59,8 @@ pub(crate) trait Address: Copy + Debug + Eq {
 
 impl Address for Ipv4Addr {
     const NONE: Self = Self::UNSPECIFIED;
+    const BITS: u32 = 32;
+    const SPARSE_HOST_BITS: u32 = HOST_BITS_MAX;
     type Cell = AtomicU32;
 
     #[inline]
@@ -67,6 +81,9 @@ impl Address for Ipv4Addr {
 #[expect(clippy::cast_possible_truncation, reason = "the casts select a part of the address")]
 impl Address for Ipv6Addr {
     const NONE: Self = Self::UNSPECIFIED;
+    const BITS: u32 = 128;
+    /// Even the smallest network is a /64, so its prefix does not indicate many hosts.
+    const SPARSE_HOST_BITS: u32 = 12;
     type Cell = [AtomicU64; 2];
 
     #[inline]
@@ -87,17 +104,11 @@ impl Address for Ipv6Addr {
     }
 }
 
-/// The first slot of an address's bucket.
-#[inline]
-pub(super) fn bucket(ip: impl Address) -> usize {
-    // Fibonacci hashing: neighbouring addresses spread evenly.
-    let hash = ip.folded().wrapping_mul(0x9e37_79b1) >> (32 - BUCKETS_BITS);
-    usize::try_from(hash).unwrap_or(0) * BUCKET
-}
-
 #[derive(Debug)]
 struct Table<A: Address> {
     slots: Box<[Slot<A>]>,
+    /// The number of low bits of a hash that do not select the bucket.
+    shift: u32,
     /// Addresses that senders want resolved.
     asked: [Request<A>; ASKED],
     /// Whether any entry of `asked` is set, so that the writer need not scan them.
@@ -130,13 +141,52 @@ pub(crate) struct TableReader<A: Address>(Arc<Table<A>>);
 #[derive(Clone, Debug)]
 pub struct NeighbourReader(pub(super) TableReader<Ipv4Addr>);
 
-impl<A: Address> TableWriter<A> {
+/// The addresses whose entries are never evicted.
+#[derive(Debug)]
+pub(super) struct Pinned<A>(Vec<A>);
+
+impl<A: Address> Pinned<A> {
     pub(super) fn new() -> Self {
+        Self(Vec::with_capacity(PINNED_MAX))
+    }
+
+    /// Replaces the addresses. Those beyond the capacity are ignored.
+    pub(super) fn set(&mut self, addresses: impl Iterator<Item = A>) {
+        self.0.clear();
+        for address in addresses {
+            if self.0.len() < PINNED_MAX && !self.0.contains(&address) {
+                self.0.push(address);
+            }
+        }
+    }
+
+    pub(super) fn all(&self) -> &[A] {
+        &self.0
+    }
+}
+
+impl<A: Address> Table<A> {
+    #[inline]
+    fn bucket(&self, ip: A) -> Range<usize> {
+        // Fibonacci hashing: neighbouring addresses spread evenly.
+        let hash = ip.folded().wrapping_mul(0x9e37_79b1).wrapping_shr(self.shift);
+        let first = usize::try_from(hash).unwrap_or(0) * BUCKET;
+        first..first + BUCKET
+    }
+}
+
+impl<A: Address> TableWriter<A> {
+    /// A table for a subnet with this prefix length. It has two slots per host, so that no bucket overflows.
+    pub(super) fn new(prefix: u8) -> Self {
+        let host_bits = A::BITS.saturating_sub(prefix.into());
+        let host_bits = if host_bits > HOST_BITS_MAX { A::SPARSE_HOST_BITS } else { host_bits };
+        let slots = SLOTS_MIN.max(2 << host_bits);
         let slot =
             |_| Slot { version: AtomicU32::new(0), ip: A::Cell::default(), mac: AtomicU64::new(0) };
         let request = |_| Request { state: AtomicU32::new(FREE), ip: A::Cell::default() };
         Self(Arc::new(Table {
-            slots: (0..SLOTS).map(slot).collect(),
+            slots: (0..slots).map(slot).collect(),
+            shift: u32::BITS - (slots / BUCKET).ilog2(),
             asked: core::array::from_fn(request),
             any_asked: AtomicU32::new(0),
         }))
@@ -144,6 +194,16 @@ impl<A: Address> TableWriter<A> {
 
     pub(super) fn reader(&self) -> TableReader<A> {
         TableReader(Arc::clone(&self.0))
+    }
+
+    pub(super) fn slots(&self) -> usize {
+        self.0.slots.len()
+    }
+
+    /// The slots in which an address can be stored.
+    #[inline]
+    pub(super) fn bucket(&self, ip: A) -> Range<usize> {
+        self.0.bucket(ip)
     }
 
     /// Sets a slot, and clears its used flag.
@@ -207,9 +267,7 @@ impl NeighbourReader {
 impl<A: Address> TableReader<A> {
     #[inline]
     pub(crate) fn find(&self, ip: A) -> Option<MacAddress> {
-        let first = bucket(ip);
-        let slots = &self.0.slots[first..first + BUCKET];
-        slots.iter().find_map(|slot| slot.read(ip))
+        self.0.slots[self.0.bucket(ip)].iter().find_map(|slot| slot.read(ip))
     }
 
     /// Requests the resolution of an address. Returns false if too many requests are pending.
@@ -284,9 +342,9 @@ mod tests {
 
     #[test]
     fn what_is_set_is_found_until_it_is_cleared() {
-        let mut writer = TableWriter::new();
+        let mut writer = TableWriter::new(24);
         let reader = writer.reader();
-        let place = bucket(address(1)) + 3;
+        let place = writer.bucket(address(1)).start + 3;
         assert_eq!(reader.find(address(1)), None);
         writer.set(place, address(1), mac(1));
         assert!(!writer.is_used(place));
@@ -300,17 +358,25 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_of_254_hosts_spreads_evenly() {
-        let mut counts = vec![0; SLOTS / BUCKET];
-        for n in 1..255 {
-            counts[bucket(address(n)) / BUCKET] += 1;
+    fn no_bucket_overflows_in_a_subnet_of_up_to_65536_hosts() {
+        for prefix in 16..=24 {
+            let writer = TableWriter::new(prefix);
+            let hosts = 1 << (32 - prefix);
+            assert_eq!(writer.slots(), (2 * hosts as usize).max(1_024));
+            for network in [0, 9 << 16, 0xb6a8_0000] {
+                let mut counts = vec![0; writer.slots()];
+                (0..hosts).for_each(|n| counts[writer.bucket(address(network + n)).start] += 1);
+                assert!(counts.iter().all(|&count| count < BUCKET), "/{prefix}");
+            }
         }
-        assert!(counts.iter().all(|&count| count <= 4), "{counts:?}");
+        assert_eq!(TableWriter::<Ipv4Addr>::new(1).slots(), 131_072);
+        assert_eq!(TableWriter::<Ipv6Addr>::new(64).slots(), 8_192);
+        assert_eq!(TableWriter::<Ipv6Addr>::new(112).slots(), 131_072);
     }
 
     #[test]
     fn what_is_asked_comes_once_and_too_much_is_refused() {
-        let mut writer = TableWriter::new();
+        let mut writer = TableWriter::new(24);
         let reader = writer.reader();
         assert!(!writer.is_asked());
         for _ in 0..3 {
@@ -331,9 +397,10 @@ mod tests {
     #[test]
     fn a_reader_beside_the_writer_never_gets_half_of_two() {
         let first = address(1);
+        let mut writer = TableWriter::new(24);
+        let bucket = writer.bucket(first);
         let rivals: Vec<Ipv4Addr> =
-            (1..).map(address).filter(|&ip| bucket(ip) == bucket(first)).take(4).collect();
-        let mut writer = TableWriter::new();
+            (1..).map(address).filter(|&ip| writer.bucket(ip) == bucket).take(4).collect();
         let reader = writer.reader();
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
@@ -358,7 +425,7 @@ mod tests {
                 for _ in 0..1_000 {
                     turn = turn.wrapping_add(1);
                     let n = turn % 4;
-                    writer.set(bucket(first), rivals[usize::from(n)], mac((n << 4) | (turn % 16)));
+                    writer.set(bucket.start, rivals[usize::from(n)], mac((n << 4) | (turn % 16)));
                 }
             }
             stop.store(true, Ordering::Relaxed);

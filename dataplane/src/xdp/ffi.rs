@@ -6,6 +6,7 @@
 //! - Addresses that the kernel writes into a ring are checked against the UMEM's bounds.
 
 use core::mem::{size_of, zeroed};
+use core::net::Ipv4Addr;
 use core::ptr::{null, null_mut};
 use core::time::Duration;
 use std::io;
@@ -404,4 +405,24 @@ const FAMILY: u16 = libc::AF_XDP as u16;
 #[allow(clippy::cast_possible_truncation, reason = "tens of bytes")]
 const fn length_of<T>() -> libc::socklen_t {
     size_of::<T>() as libc::socklen_t
+}
+
+/// The prefix length of an IPv4 address of the named interface. `socket` can be any socket.
+pub(super) fn prefix_of(socket: BorrowedFd<'_>, name: &str, own: Ipv4Addr) -> Option<u8> {
+    /// `struct ifreq` with a `sockaddr_in`.
+    #[repr(C, align(8))]
+    struct Request {
+        name: [u8; libc::IFNAMSIZ],
+        family_and_port: [u16; 2],
+        address: [u8; 4],
+        rest: [u8; 16],
+    }
+    const _: () = assert!(size_of::<Request>() >= size_of::<libc::ifreq>());
+    // The address selects among those of the interface.
+    let (family_and_port, address) = ([libc::AF_INET.try_into().ok()?, 0], own.octets());
+    let mut request = Request { name: [0; _], family_and_port, address, rest: [0; _] };
+    request.name.get_mut(..name.len())?.copy_from_slice(name.as_bytes());
+    // SAFETY: the kernel reads and writes one `ifreq`, which fits in `request`.
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFNETMASK, &raw mut request) };
+    u32::from_be_bytes(request.address).leading_ones().try_into().ok().filter(|_| result == 0)
 }

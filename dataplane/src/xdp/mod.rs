@@ -6,7 +6,8 @@
 //!
 //! The node also has its [`Udp`] sockets. They reserve the port, join the groups, and receive the packets that the
 //! program does not redirect, such as IP fragments and local traffic. They also send to peers from which the rings have
-//! received nothing yet. So a packet that cannot use the rings is slower, but is not lost.
+//! received nothing yet, and the datagrams that are too long for their path. So a packet that cannot use the rings is
+//! slower, but is not lost.
 //! [`Xdp::details`](Queue::details) counts the packets on each path.
 //!
 //! ```no_run
@@ -37,6 +38,7 @@ mod memory;
 mod open;
 mod outlet;
 mod program;
+mod too_big;
 
 use core::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use core::time::Duration;
@@ -50,11 +52,13 @@ pub use open::{MTU_MAX, XdpConfig, XdpError, XdpOptions};
 use self::ffi::{Done, Frame, Receiver};
 use self::outlet::Outlet;
 use self::program::Program;
+use self::too_big::TooBig;
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
 use crate::clock::Clock;
 pub use crate::interface::interface_number;
 use crate::net::beside_kernel::{LearnedMacs, parse, parse_ipv6};
 use crate::net::ipv6::is_ipv6;
+use crate::net::{NarrowPaths, families};
 use crate::not_before::{BURST, NotBefore, Read};
 use crate::pieces::{Probe, Reassembler};
 use crate::udp::{Memberships, Udp, Waker};
@@ -76,6 +80,7 @@ pub struct Xdp {
     sockets_need_flush: bool,
     clock: Clock,
     outlet: Outlet,
+    paths: NarrowPaths,
     /// `None` in a transmit-only queue.
     network: Option<Box<Network>>,
 }
@@ -87,6 +92,7 @@ struct Network {
     listens: Listens,
     heard: Heard,
     learns_from: Option<Vec<SocketAddr>>,
+    too_big: TooBig,
     reassembler: Reassembler,
     answers: Vec<(SocketAddr, Probe)>,
     /// The frames for the other thread. `back` returns the frames at or above its offset to that thread.
@@ -153,7 +159,8 @@ impl Xdp {
         let sender = ffi::sibling(&self.outlet.sender, (network.interface, 0), spare)?;
         let outlet = self.outlet.sibling(sender, back);
         let kernel = self.kernel.transmit_queue()?;
-        Ok(Self { kernel, sockets_need_flush: false, clock: self.clock, outlet, network: None })
+        let (clock, paths) = (self.clock, self.paths.clone());
+        Ok(Self { kernel, sockets_need_flush: false, clock, outlet, paths, network: None })
     }
 
     /// See [`Udp::memberships`].
@@ -259,8 +266,13 @@ impl Queue for Xdp {
         let Some(network) = network else { return 0 };
         let now = self.clock.now();
         network.reclaim(outlet);
+        let is_due = now >= network.look_at;
+        if is_due {
+            // Before the rings, which may hold the retry for a reply that was too big.
+            network.too_big.poll(now, &self.paths);
+        }
         let mut received = network.receive(now, take);
-        if now >= network.look_at {
+        if is_due {
             network.look_at = now + POLL_SOCKETS_EVERY;
             received += kernel.receive(take);
         }
@@ -276,15 +288,17 @@ impl Queue for Xdp {
     }
 
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
-        let Self { outlet, kernel, .. } = self;
+        let Self { outlet, kernel, paths, clock, .. } = self;
         let payload = outlet.payload(head, tail).filter(|_| !kernel.is_long(head, tail));
         let Some(payload) = payload else {
             self.sockets_need_flush = true;
             return kernel.send_all(to, head, tail);
         };
-        let mut taken = 0;
+        let (mut taken, len) = (0, head.len() + tail.len());
         for &to in to {
-            let by_ring = outlet.take(to, payload, head, tail);
+            let is_too_big = paths.may_limit(len)
+                && paths.payload_max(clock.now(), to.ip()).is_some_and(|max| len > max);
+            let by_ring = !is_too_big && outlet.take(to, payload, head, tail);
             if !by_ring {
                 self.sockets_need_flush = true;
             }
@@ -338,6 +352,15 @@ impl Queue for Xdp {
         }
     }
 
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        let Some(network) = &mut self.network else { return };
+        let (ipv4, ipv6) = families(peers);
+        network.heard.0.pin(ipv4);
+        if let Some(heard) = &mut network.heard.1 {
+            heard.pin(ipv6);
+        }
+    }
+
     fn counters(&self) -> BackendCounters {
         let mut counters = self.kernel.counters();
         counters.sent += self.outlet.sent;
@@ -359,6 +382,7 @@ impl Queue for Xdp {
         if let Some(network) = &self.network {
             report("rings_received", network.received);
             report("sockets_received", by_kernel.received);
+            report("too_long_on_way", network.too_big.received);
         }
     }
 }

@@ -9,6 +9,7 @@ use thiserror::Error;
 use super::ffi::{self, Frame, Sender, Sizes};
 use super::outlet::{Outlet, Routes};
 use super::program::Program;
+use super::too_big::TooBig;
 use super::{Heard, Listens, Network, Port, Xdp};
 use crate::backend::{ArrivedAt, Instant};
 use crate::error::BackendError;
@@ -16,8 +17,8 @@ use crate::interface::{
     Interface, interface, interface_number, interface_of, sends_through_others,
 };
 use crate::memlock;
-use crate::net::MacAddress;
 use crate::net::beside_kernel::{Headers, Ipv6Headers, LearnedMacs};
+use crate::net::{MacAddress, NarrowPaths};
 use crate::not_before::{BURST, NotBefore, Short};
 use crate::pieces::Reassembler;
 use crate::udp::{Udp, UdpConfig, UdpOptions};
@@ -167,7 +168,9 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     let Some(frame) = frame else {
         return Err(XdpError::Mtu { interface: name, mtu: known.mtu });
     };
-    let own = [kernel.own()].into_iter().chain(kernel.secondary()).map(|own| (own, ArrivedAt::Own));
+    let own = [kernel.own()].into_iter().chain(kernel.secondary());
+    let too_big = TooBig::open(own.clone()).map_err(nic.of("open an ICMP socket", CAPABILITIES))?;
+    let own = own.map(|own| (own, ArrivedAt::Own));
     let addresses: Vec<_> =
         own.chain(groups.into_iter().zip((0..).map(ArrivedAt::Group))).collect();
     let mut program = Program::attach(number).map_err(|cause| {
@@ -197,7 +200,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
         let given = program.listen(address);
         given.map_err(nic.of("redirect its packets to AF_XDP", CAPABILITIES))?;
     }
-    let (listens, heard, routes) = by_family(addresses, (mac, known.mtu), ttl);
+    let (listens, heard, routes) = by_family(&kernel, addresses, (mac, known.mtu), ttl);
     let outlet = Outlet::new(sender, routes, clock, !zero_copy);
     let description = format!(
         "AF_XDP on {name}: packets are {}, the program runs {}, {queues} of {} receive queues, rings of {ring} frames",
@@ -210,6 +213,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
         listens,
         heard,
         learns_from,
+        too_big,
         reassembler: Reassembler::new(kernel.peers()),
         answers: Vec::with_capacity(BURST),
         spare,
@@ -222,17 +226,25 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
         description,
         _program: program,
     };
-    Ok(Xdp { kernel, sockets_need_flush: false, clock, outlet, network: Some(Box::new(network)) })
+    let (paths, network) = (NarrowPaths::default(), Some(Box::new(network)));
+    Ok(Xdp { kernel, sockets_need_flush: false, clock, outlet, paths, network })
 }
 
 /// Prepares receiving and sending for each family among the addresses.
 fn by_family(
+    kernel: &Udp,
     addresses: Vec<(SocketAddr, ArrivedAt)>,
     (mac, mtu): (MacAddress, usize),
     ttl: u8,
 ) -> (Listens, Heard, Routes) {
     let (mut listens, mut routes) = ((Vec::new(), Vec::new()), Routes::default());
-    let mut heard = (LearnedMacs::new(), None);
+    let prefix = kernel.secondary().into_iter().chain([kernel.own()]).find_map(|own| match own {
+        SocketAddr::V4(own) => {
+            ffi::prefix_of(kernel.as_fd(), &interface_of((*own.ip()).into())?, *own.ip())
+        }
+        SocketAddr::V6(_) => None,
+    });
+    let mut heard = (LearnedMacs::new(prefix.unwrap_or(32)), None);
     // The node's own addresses come first.
     for (address, at) in addresses {
         match address {
@@ -244,7 +256,7 @@ fn by_family(
             }
             SocketAddr::V6(own) => {
                 listens.1.push((own, at));
-                let heard = heard.1.get_or_insert_with(LearnedMacs::new).reader();
+                let heard = heard.1.get_or_insert_with(|| LearnedMacs::new(64)).reader();
                 routes.ipv6.get_or_insert_with(|| (Ipv6Headers::new(mac, own, mtu, ttl), heard));
             }
         }

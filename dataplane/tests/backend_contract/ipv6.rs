@@ -257,6 +257,27 @@ fn xdp_serves_both_families() {
 
 #[cfg(feature = "dpdk")]
 #[test]
+fn dpdk_refuses_the_address_of_a_live_host_and_takes_a_free_one() {
+    use dataplane::dpdk::port::Device;
+    use dataplane::dpdk::{Dpdk, DpdkConfig};
+    let bridged = match Hosts::new(udp, true) {
+        Ok(hosts) => hosts.bridged,
+        Err(why) => return skipped("dpdk_refuses_the_address_of_a_live_host", &why),
+    };
+    bridged.host(1).ip("link set net address 02:00:00:00:00:22").unwrap();
+    let eal = super::dpdk_support::eal();
+    let claim = |own| {
+        let device = Device::Added("net_af_packet601,iface=net".to_owned());
+        let open = || Dpdk::open(eal, DpdkConfig::new(own, 24, device))?.claim_addresses();
+        bridged.host(0).inside(open).map_err(|error| error.to_string())
+    };
+    let refusal = claim(host(2)).unwrap_err();
+    assert!(refusal.contains("fd00:77::2") && refusal.contains("02:00:00:00:00:22"), "{refusal}");
+    assert_eq!(claim(host(200)), Ok(()));
+}
+
+#[cfg(feature = "dpdk")]
+#[test]
 fn dpdk_serves_both_families() {
     serves_both_families("dpdk_serves_both_families", dpdk, false);
 }

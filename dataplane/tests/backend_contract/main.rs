@@ -26,6 +26,8 @@ mod namespaces;
 mod no_alloc;
 mod promises;
 mod rdma;
+#[cfg(any(feature = "dpdk", feature = "xdp"))]
+mod routed;
 #[cfg(feature = "xdp")]
 mod tc;
 mod udp;

@@ -6,14 +6,14 @@ use dataplane::net::{DeviceSays, MacAddress, Offload, Stack, StackConfig, StackE
 use etherparse::ArpOperation;
 
 use super::frames::{
-    BROADCAST, IpFrame, What, arp, arp_reply, arp_request, config, event, host, ip, mac, polled,
-    read, seconds, settled, stack,
+    BROADCAST, IpFrame, What, arp, arp_reply, arp_request, config, event, ip, mac, polled, read,
+    seconds, settled, stack,
 };
 
 const NOBODY: MacAddress = MacAddress::NOBODY;
 
 /// The ARP requests among the frames, as (target, destination MAC address).
-fn questions(frames: &[Vec<u8>]) -> Vec<(std::net::Ipv4Addr, MacAddress)> {
+pub(crate) fn questions(frames: &[Vec<u8>]) -> Vec<(std::net::Ipv4Addr, MacAddress)> {
     let frames = frames.iter().map(|frame| read(frame));
     frames
         .filter_map(|frame| match frame.what {
@@ -275,52 +275,6 @@ fn a_neighbour_that_announces_another_interface_is_followed_and_asked() {
     assert_eq!(pass(&mut stack, seconds(13), seconds(42), true), []);
 }
 
-/// B2: a flood of made-up senders displaces neither a confirmed neighbour nor the gateway.
-#[test]
-fn a_flood_of_unknown_senders_displaces_nobody_that_is_confirmed() {
-    let own = "10.0.0.1:8000".parse().unwrap();
-    let config = StackConfig { gateway: Some(ip(254)), ..StackConfig::new(mac(1), own, 8) };
-    let mut stack = settled(Stack::new(config, Duration::ZERO).unwrap());
-    event(&mut stack, seconds(10), &arp_reply((mac(254), ip(254)), 1));
-    ask_for(&mut stack, 2, seconds(10));
-    event(&mut stack, seconds(10), &arp_reply((mac(2), ip(2)), 1));
-    for n in 0..200_000_u32 {
-        let from = std::net::Ipv4Addr::from_bits(0x0a10_0000 + n);
-        let from = std::net::SocketAddrV4::new(from, 1);
-        let frame = IpFrame::udp_between((mac(66), from), (mac(1), host(1)), b"").bytes();
-        let now = seconds(11) + Duration::from_micros(n.into());
-        assert!(stack.take(now, &frame, DeviceSays::default()).is_some());
-    }
-    let reader = stack.neighbours();
-    assert_eq!(reader.find(ip(2)), Some(mac(2)));
-    assert_eq!(reader.find(ip(254)), Some(mac(254)));
-    // None of them is used, so none is validated, and needed neighbours still fit.
-    assert!(questions(&polled(&mut stack, seconds(12))).iter().all(|ask| ask.0 == ip(2)));
-    assert_eq!(questions(&ask_for(&mut stack, 77, seconds(12))), [(ip(77), BROADCAST)]);
-}
-
-/// B2: a flood of forged ARP requests does not keep needed neighbours out either.
-#[test]
-fn a_flood_of_requests_keeps_nobody_out() {
-    let own = "10.0.0.1:8000".parse().unwrap();
-    let mut stack = settled(Stack::new(StackConfig::new(mac(1), own, 8), Duration::ZERO).unwrap());
-    let address = |n: u32| std::net::Ipv4Addr::from_bits(0x0a10_0000 + n);
-    ask_for(&mut stack, 2, seconds(10));
-    event(&mut stack, seconds(10), &arp_reply((mac(2), ip(2)), 1));
-    for n in 0..20_000 {
-        let sender = (mac(66), address(n));
-        let forged = arp(ArpOperation::REQUEST, sender, (NOBODY, ip(1)), BROADCAST);
-        assert_eq!(event(&mut stack, seconds(11), &forged), StackEvent::ArpRequest);
-        polled(&mut stack, seconds(11));
-    }
-    // Needed and known neighbours get entries. One that only sent a datagram has to wait.
-    assert_eq!(questions(&ask_for(&mut stack, 77, seconds(12))), [(ip(77), BROADCAST)]);
-    assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
-    let before = stack.counters().of(StackEvent::NeighboursFull);
-    event(&mut stack, seconds(12), &IpFrame::udp(88, 1, b"").bytes());
-    assert_eq!(stack.counters().of(StackEvent::NeighboursFull), before + 1);
-}
-
 /// Like a stale entry in the kernel, it is usable at once, and is validated by unicast when it is used.
 #[test]
 fn whoever_asked_for_us_is_asked_when_it_is_used() {
@@ -339,40 +293,6 @@ fn whoever_asked_for_us_is_asked_when_it_is_used() {
     event(&mut unused, seconds(10), &arp_request(2, 1));
     assert_eq!(pass(&mut unused, seconds(10), seconds(75), false), []);
     assert_eq!(unused.neighbours().find(ip(2)), None);
-}
-
-/// B2: needed neighbours fill the table. The gateway stays although it is the oldest entry. A confirmed entry stays
-/// while it is fresh. When it is old and unused, a needed neighbour can evict it, but a `Heard` one cannot.
-#[test]
-fn a_full_table_gives_up_what_is_old_and_unused_for_what_is_needed() {
-    let own = "10.0.0.1:8000".parse().unwrap();
-    let config = StackConfig { gateway: Some(ip(254)), ..StackConfig::new(mac(1), own, 8) };
-    let mut stack = settled(Stack::new(config, Duration::ZERO).unwrap());
-    event(&mut stack, seconds(10), &arp_reply((mac(254), ip(254)), 1));
-    let (now, reader) = (seconds(45), stack.neighbours());
-    let address = |n: u32| std::net::Ipv4Addr::from_bits(0x0a10_0000 + n);
-    for n in 0..4_000 {
-        assert!(reader.ask(address(n)));
-        polled(&mut stack, now);
-        event(&mut stack, now, &arp_reply((mac(9), address(n)), 1));
-    }
-    let full = 4_000 - 1_023;
-    assert_eq!(stack.counters().of(StackEvent::NeighboursFull), full);
-    let later = seconds(80);
-    let new = std::net::SocketAddrV4::new(address(5_000), 1);
-    let frame = IpFrame::udp_between((mac(66), new), (mac(1), host(1)), b"").bytes();
-    assert_eq!(event(&mut stack, later, &frame), StackEvent::Datagram);
-    assert_eq!(stack.counters().of(StackEvent::NeighboursFull), full + 1);
-    assert_eq!(reader.find(*new.ip()), None);
-    assert!(reader.ask(*new.ip()));
-    assert!(questions(&polled(&mut stack, later)).contains(&(*new.ip(), BROADCAST)));
-    let known = (0..4_000).filter(|&n| reader.find(address(n)).is_some()).count();
-    assert_eq!(known, 1_022);
-    assert_eq!(reader.find(ip(254)), Some(mac(254)));
-    // All are used now.
-    assert!(reader.ask(address(6_000)));
-    polled(&mut stack, later);
-    assert_eq!(stack.counters().of(StackEvent::NeighboursFull), full + 2);
 }
 
 #[test]
@@ -442,6 +362,38 @@ fn another_host_with_our_address_is_counted_named_and_told_once_in_ten_seconds()
     let probe = arp(ArpOperation::REQUEST, (mac(8), [0; 4].into()), (NOBODY, ip(1)), BROADCAST);
     assert_eq!(event(&mut stack, seconds(31), &probe), StackEvent::ArpRequest);
     assert_eq!(read(&polled(&mut stack, seconds(31))[0]).to, mac(8));
+}
+
+/// RFC 5227, 2.1.1. Until its probes stay unanswered, no frame of the stack changes a neighbour's cache.
+#[test]
+fn a_tentative_address_is_only_probed() {
+    let reply = arp(ArpOperation::REPLY, (mac(9), ip(1)), (mac(1), [0; 4].into()), mac(1));
+    let probe = |n| arp(ArpOperation::REQUEST, (mac(n), [0; 4].into()), (NOBODY, ip(1)), BROADCAST);
+    for objection in [reply, probe(9)] {
+        let config = StackConfig { gateway: Some(ip(254)), ..config(1) };
+        let mut stack = Stack::new(config, Duration::ZERO).unwrap();
+        stack.probe_address(Duration::ZERO);
+        let (mut probes, mut now) = (Vec::new(), Duration::ZERO);
+        while stack.is_tentative() {
+            for other in [IpFrame::udp(2, 1, b"early").bytes(), arp_request(2, 1), probe(1)] {
+                assert_eq!(stack.take(now, &other, DeviceSays::default()), None);
+            }
+            if now.as_millis() == 150 {
+                assert_eq!(event(&mut stack, now, &objection), StackEvent::DuplicateAddress);
+                assert_eq!(stack.duplicate(), Some(mac(9)));
+            }
+            for frame in polled(&mut stack, now) {
+                if let What::Arp { sender, .. } = read(&frame).what {
+                    assert_eq!(sender.1.is_unspecified(), stack.is_tentative());
+                    probes.push(now.as_millis());
+                }
+            }
+            now += Duration::from_millis(50);
+        }
+        assert_eq!(probes, [0, 100, 1_150, 1_250, 1_350, 1_450], "the last is the announcement");
+        assert_eq!(stack.duplicate(), None, "the other host has gone");
+        assert_eq!(event(&mut stack, now, &IpFrame::udp(2, 1, b"").bytes()), StackEvent::Datagram);
+    }
 }
 
 /// The deadline is neither late nor at once when there is nothing to do.

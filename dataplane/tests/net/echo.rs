@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dataplane::net::{MacAddress, StackEvent};
+use dataplane::net::{MacAddress, NarrowPaths, StackEvent};
 use etherparse::icmpv4::{DestUnreachableHeader, TimeExceededCode};
 use etherparse::{IcmpEchoHeader, Icmpv4Header, Icmpv4Type, IpNumber};
 
@@ -113,4 +113,29 @@ fn what_did_not_arrive_is_counted_by_its_reason() {
         assert_eq!(event(&mut stack, seconds(20), &frame), expected);
     }
     assert!(polled(&mut stack, seconds(20)).is_empty());
+}
+
+/// M1 and M2.
+#[test]
+fn fragmentation_needed_narrows_one_path_for_ten_minutes() {
+    let (mut stack, paths) = (settled(stack(1)), NarrowPaths::default());
+    stack.discover_paths(paths.clone());
+    let mut report = |second, next_hop_mtu, quoted: &[u8]| {
+        let header = DestUnreachableHeader::FragmentationNeeded { next_hop_mtu };
+        let frame = icmp(Icmpv4Type::DestinationUnreachable(header), quoted).bytes();
+        assert_eq!(event(&mut stack, seconds(second), &frame), StackEvent::TooLongOnWay);
+    };
+    let quote = |from, len| IpFrame::udp(from, 7, &vec![0; len]).bytes()[14..42].to_vec();
+    let limit = |second, to| paths.payload_max(seconds(second), ip(to).into());
+    let (sent, mut other_port) = (quote(1, 1_472), quote(1, 1_472));
+    other_port[21] ^= 1;
+    for quoted in [&quote(3, 1_472), &other_port, &quote(1, 1_372), &sent[..21], &[]] {
+        report(20, 1_400, quoted);
+    }
+    assert!(!paths.may_limit(1_472));
+    report(20, 1_400, &sent);
+    assert_eq!((limit(20, 7), limit(20, 8), paths.may_limit(1_472)), (Some(1_252), None, true));
+    report(30, 68, &sent);
+    report(40, 1_400, &sent);
+    assert_eq!((limit(629, 7), limit(630, 7), paths.may_limit(1_472)), (Some(548), None, false));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dataplane::backend::ArrivedAt;
 use dataplane::net::ipv6::{Config, HEADERS_MAX, Stack};
-use dataplane::net::{DeviceSays, MacAddress, Refused};
+use dataplane::net::{DeviceSays, MacAddress, NarrowPaths, Refused, StackEvent};
 use etherparse::{
     Icmpv6Type, LinkSlice, NetSlice, PacketBuilder, SlicedPacket, TransportSlice, UdpHeader,
 };
@@ -187,6 +187,68 @@ fn a_second_owner_of_the_address_is_reported() {
     let from = (mac(9), host(1).1);
     take(&mut stack, &icmp(from, group("ff02::1"), 255, (ADVERTISEMENT, [0x20, 0, 0, 0]), &body));
     assert_eq!(stack.duplicate(), Some(mac(9)));
+}
+
+/// RFC 4862, 5.4.
+#[test]
+fn a_tentative_address_is_only_probed() {
+    let (own, body) = (group("ff02::1:ff00:1"), discovery(host(1).1, 2, mac(9)));
+    let owner = (mac(9), host(1).1);
+    let objections = [
+        icmp(owner, group("ff02::1"), 255, (ADVERTISEMENT, [0x20, 0, 0, 0]), &body),
+        icmp((mac(9), ip("::")), own, 255, (SOLICITATION, [0; 4]), &body[..16]),
+    ];
+    let question = icmp(host(2), own, 255, (SOLICITATION, [0; 4]), &discovery(owner.1, 1, mac(2)));
+    for objection in objections {
+        let mut stack = new_stack();
+        stack.probe_address(seconds(10));
+        let kinds = |stack: &mut Stack, millis| {
+            let sent = polled(stack, seconds(10) + Duration::from_millis(millis));
+            sent.iter().map(|one| one.kind).filter(|&kind| kind != REPORT_V2).collect::<Vec<_>>()
+        };
+        assert_eq!(kinds(&mut stack, 0), [SOLICITATION]);
+        for frame in [&question, &udp(host(2), host(1), b"early"), &objection] {
+            assert_eq!(take(&mut stack, frame), None);
+        }
+        assert_eq!((stack.duplicate(), kinds(&mut stack, 900)), (Some(mac(9)), vec![]));
+        let sent = [1_000, 1_100, 1_200, 1_300].map(|millis| kinds(&mut stack, millis));
+        assert_eq!(sent, [[SOLICITATION], [SOLICITATION], [SOLICITATION], [ADVERTISEMENT]]);
+        assert_eq!((stack.is_tentative(), stack.duplicate()), (false, None));
+    }
+}
+
+/// M1.
+#[test]
+fn packet_too_big_narrows_the_path_of_a_packet_that_this_node_can_have_sent() {
+    let (mut stack, paths) = (settled(), NarrowPaths::default());
+    stack.discover_paths(paths.clone());
+    let mut limit_after = |mtu: u32, from| {
+        let quoted = &udp(from, host(7), &[0; 1_452])[14..1_246];
+        take(&mut stack, &icmp(host(9), host(1), 64, (2, mtu.to_be_bytes()), quoted));
+        paths.payload_max(seconds(10), host(7).1.into())
+    };
+    for (mtu, from) in [(1_279, 1), (1_500, 1), (u32::MAX, 1), (1_400, 2)] {
+        assert_eq!(limit_after(mtu, host(from)), None, "{mtu}");
+    }
+    assert_eq!(limit_after(1_400, host(1)), Some(1_232));
+}
+
+#[test]
+fn more_hosts_than_the_table_holds_are_served_and_displace_no_member() {
+    let mut stack = settled();
+    let mut addressing = stack.addressing();
+    let payload = addressing.payload(b"", b"", 1).unwrap();
+    stack.pin([host(2).1].into_iter());
+    take(&mut stack, &udp(host(2), host(1), b""));
+    for n in 1..12_000_u64 {
+        let id = u128::from(n.wrapping_mul(0x2545_f491_4f6c_dd1d));
+        let client = (mac(9), Ipv6Addr::from_bits(0xfd00 << 112 | id));
+        stack.take(seconds(11), &udp(client, host(1), b""), DeviceSays::default());
+        for to in [client, host(2)].into_iter().take(if n == 11_999 { 2 } else { 1 }) {
+            assert!(addressing.write(port(to), payload, &mut [0; HEADERS_MAX]).is_ok());
+        }
+    }
+    assert!(stack.counters().of(StackEvent::NeighboursFull) > 3_000);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod any_bytes;
 mod arp;
 mod config;
+mod crowds;
 mod echo;
 mod exchange;
 #[allow(dead_code, reason = "some namespaces serve other tests")]

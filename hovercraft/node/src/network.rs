@@ -82,7 +82,7 @@ impl<Q: Queue> Network<Q> {
     )]
     /// Wraps a replica. `commands` must have capacity for all commands that the replica can have in flight (L2).
     pub(crate) fn new(
-        queue: Q,
+        mut queue: Q,
         replica: Replica,
         members: impl Iterator<Item = (NodeId, SocketAddr)>,
         commands: Producer<Command>,
@@ -95,6 +95,7 @@ impl<Q: Queue> Network<Q> {
         for (id, address) in members {
             addresses[id.place()] = Some(address);
         }
+        pin_members(&mut queue, &addresses);
         let names = replica.gauges().iter().chain(replica.totals()).map(|(name, _)| name);
         let peers = (0..NODES).flat_map(|_| PEER);
         let publisher = Publisher::new(Board::new(&queue, names.chain(peers)));
@@ -227,6 +228,7 @@ impl<Q: Queue> Network<Q> {
             for id in NodeId::all() {
                 self.addresses[id.place()] = self.replica.address_of(id);
             }
+            pin_members(&mut self.queue, &self.addresses);
         }
     }
 
@@ -301,6 +303,12 @@ fn destinations(
         count += 1;
     }
     (to, count)
+}
+
+/// Keeps clients from displacing the members in the back end's neighbour table.
+fn pin_members(queue: &mut impl Queue, addresses: &[Option<SocketAddr>; NODES]) {
+    let Some(&first) = addresses.iter().flatten().next() else { return };
+    queue.pin_peers(&addresses.map(|address| address.unwrap_or(first)));
 }
 
 /// Answers a query. A requester that has gone away is ignored (L3).

@@ -60,6 +60,18 @@ pub enum Wire {
     Dpdk(String),
 }
 
+/// Refuses an address that another host has. The variable is for networks whose switches answer for absent hosts.
+#[cfg(feature = "dpdk")]
+fn claim_addresses(queue: &mut dataplane::dpdk::Dpdk) -> Result<(), crate::dpdk::DpdkStartError> {
+    if std::env::var_os("HOVERCRAFT_TAKE_ADDRESS").is_some_and(|value| value == "1") {
+        warn!(
+            "HOVERCRAFT_TAKE_ADDRESS is set, so the node uses its addresses even if another host has them"
+        );
+        return Ok(());
+    }
+    Ok(queue.claim_addresses()?)
+}
+
 impl Node {
     /// Opens the back end and the admin port, allocates memory, and starts the threads.
     ///
@@ -104,8 +116,10 @@ impl Node {
             },
             #[cfg(feature = "dpdk")]
             Some(options) => {
-                let opened = crate::dpdk::open(&plan, &options)?;
+                let mut opened = crate::dpdk::open(&plan, &options)?;
+                claim_addresses(&mut opened.ends.network)?;
                 let mut plan = plan;
+                plan.duplicates = opened.ends.network.duplicates();
                 if !plan.group.node.threads_chosen && opened.cores.len() > 1 {
                     plan.group.node.threads = hovercraft_config::Threads::Split;
                 }

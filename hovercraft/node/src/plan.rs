@@ -37,6 +37,8 @@ pub struct Plan {
     /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
     pub(crate) dpdk: Option<DpdkOptions>,
+    /// On DPDK, once the port is open: the node's addresses, and other hosts that claim them.
+    pub(crate) duplicates: Vec<(IpAddr, dataplane::net::Duplicate)>,
     /// The NIC to use through AF_XDP, in addition to kernel UDP.
     pub(crate) card: Option<String>,
     /// The RDMA device to use in addition to kernel UDP.
@@ -155,6 +157,7 @@ impl Plan {
             access: cluster.load_access()?.0,
             dpdk: None,
             card: None,
+            duplicates: Vec::new(),
             rdma: None,
             restore: None,
             restore_open: false,

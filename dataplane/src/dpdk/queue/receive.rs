@@ -1,16 +1,70 @@
 //! The receive path of the network thread.
 
+use core::net::IpAddr;
+use core::time::Duration;
+use std::{io, thread};
+
 use rtrb::Consumer;
 
 use super::stacks::Stacks;
 use super::transmit::Sender;
-use crate::backend::{Arrival, Instant};
+use super::{Dpdk, DpdkError, Network};
+use crate::backend::{Arrival, Instant, Queue as _};
 use crate::capture::Direction;
 use crate::dpdk::packet::{Burst, DeviceChecksums, Mbuf, Pool, REFILL_MAX, Verdict};
-use crate::dpdk::port::{Port, PortWatch, RxQueue};
-use crate::net::{Checksum, Datagram, DeviceSays};
+use crate::dpdk::port::{Port, PortError, PortWatch, RxQueue};
+use crate::net::{Checksum, Datagram, DeviceSays, Duplicate};
 use crate::not_before::{NotBefore, Read};
 use crate::pieces::{Peers, Reassembler};
+
+/// How long a start waits for the link, and for another host to release the address.
+const CLAIM_PATIENCE: Duration = Duration::from_secs(2);
+
+impl Dpdk {
+    /// Checks that no other host has this queue's addresses, which takes 0.3 s. Call it before the first receive.
+    /// Datagrams that arrive in the meantime are dropped.
+    ///
+    /// If the link stays down for two seconds, this succeeds, and the check is repeated when the link comes up. The
+    /// queue then leaves an address unused for as long as another host has it. See [`Self::duplicates`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if another host still has an address after two seconds. The error names its MAC address.
+    pub fn claim_addresses(&mut self) -> Result<(), DpdkError> {
+        let now = self.now();
+        let end = now + CLAIM_PATIENCE;
+        let Some(Network { receiver, .. }) = self.network.as_deref_mut() else { return Ok(()) };
+        // The probes run at the end in any case, because a driver may report a working link as down.
+        receiver.must_probe = !receiver.port.link().is_up;
+        receiver.stacks.probe_addresses(if receiver.must_probe { end } else { now });
+        while self.now() < end {
+            if self.receive(&mut |_| ()) == 0 {
+                thread::sleep(Duration::from_millis(1));
+            }
+            if !self.network.iter().any(|network| network.receiver.stacks.is_tentative()) {
+                return Ok(());
+            }
+        }
+        let mut duplicates = self.duplicates().into_iter();
+        let Some((address, other)) = duplicates.find_map(|(own, it)| Some((own, it.get()?))) else {
+            return Ok(());
+        };
+        let cause = format!("the host with the MAC address {other} has it");
+        Err(DpdkError::Port(PortError {
+            device: address.to_string(),
+            operation: "use this address",
+            cause: io::Error::new(io::ErrorKind::AddrInUse, cause),
+            remedy: "choose an unused address, or stop an earlier instance that still runs on that host",
+        }))
+    }
+
+    /// Each address of the queue, with a handle that names another host that has claimed it. Empty for a transmit-only
+    /// queue.
+    #[must_use]
+    pub fn duplicates(&self) -> Vec<(IpAddr, Duplicate)> {
+        self.network.iter().flat_map(|network| network.receiver.stacks.duplicates()).collect()
+    }
+}
 
 /// The state of the receiving thread.
 #[derive(Debug)]
@@ -31,6 +85,8 @@ pub(super) struct Receiver {
     handed: Vec<Handed>,
     watch: PortWatch,
     link_changes: u64,
+    /// The addresses must be probed when the link comes up.
+    must_probe: bool,
     pub(super) received: u64,
     /// Frames that exceeded the maximum frame size.
     pub(super) too_long: u64,
@@ -66,6 +122,7 @@ impl Receiver {
             space: vec![0; frame_max].into_boxed_slice(),
             handed: Vec::new(),
             link_changes: 0,
+            must_probe: false,
             watch,
             received: 0,
             too_long: 0,
@@ -148,6 +205,9 @@ impl Receiver {
         if changes != self.link_changes {
             self.link_changes = changes;
             if self.watch.is_up() {
+                if core::mem::take(&mut self.must_probe) {
+                    self.stacks.probe_addresses(now);
+                }
                 self.stacks.link_up(now);
             }
         }

@@ -7,8 +7,8 @@ use super::config::{Addresses, DpdkConfig, DpdkError};
 use crate::backend::Instant;
 use crate::dpdk::port::PortError;
 use crate::net::{
-    Addressing, AddressingCounters, Datagram, DeviceSays, MacAddress, Offload, Stack, StackConfig,
-    StackCounters, ipv6, macs_of_groups,
+    Addressing, AddressingCounters, Datagram, DeviceSays, Duplicate, MacAddress, Offload, Stack,
+    StackConfig, StackCounters, ipv6, macs_of_groups,
 };
 
 /// At least one of the two is set.
@@ -174,6 +174,22 @@ impl Stacks {
     pub(super) fn leave(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         self.ipv4.iter_mut().for_each(|stack| stack.leave(now, emit));
         self.ipv6.iter_mut().for_each(|stack| stack.leave(now, emit));
+    }
+
+    pub(super) fn probe_addresses(&mut self, at: Instant) {
+        self.ipv4.iter_mut().for_each(|stack| stack.probe_address(at));
+        self.ipv6.iter_mut().for_each(|stack| stack.probe_address(at));
+    }
+
+    pub(super) fn is_tentative(&self) -> bool {
+        self.ipv4.as_ref().is_some_and(Stack::is_tentative)
+            || self.ipv6.as_ref().is_some_and(|stack| stack.is_tentative())
+    }
+
+    pub(super) fn duplicates(&self) -> Vec<(IpAddr, Duplicate)> {
+        let ipv4 =
+            self.ipv4.iter().map(|it| ((*it.config().own.ip()).into(), it.watch_duplicate()));
+        ipv4.chain(self.ipv6.iter().map(|it| (it.own().into(), it.watch_duplicate()))).collect()
     }
 
     pub(super) fn duplicate(&self) -> Option<MacAddress> {

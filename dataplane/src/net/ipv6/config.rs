@@ -136,7 +136,8 @@ impl Config {
                 "must be a multicast address such as ff15::1:1, with a port above 0",
             )?;
         }
-        require((MTU_MIN..=MTU_MAX).contains(&self.mtu), "mtu", &self.mtu, "must be 1280 to 9216")?;
+        let rule = "must be 1280 to 9216 on IPv6. A link with a smaller MTU carries only IPv4";
+        require((MTU_MIN..=MTU_MAX).contains(&self.mtu), "mtu", &self.mtu, rule)?;
         require(self.multicast_hops > 0, "multicast_ttl", &0, "must be 1 to 255")
     }
 }

@@ -16,6 +16,7 @@ mod stack;
 
 pub use addressing::{Addressing, HEADERS_MAX};
 pub use config::{Config, ConfigError};
+pub(super) use packet::Header;
 pub use stack::{Stack, is_ipv6};
 
 #[cfg(feature = "xdp")]

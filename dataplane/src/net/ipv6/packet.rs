@@ -19,14 +19,14 @@ const ROUTER_ALERT: [u8; 8] = [ICMP, 0, 5, 2, 0, 0, 1, 0];
 
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
-pub(super) struct Header {
+pub(in crate::net) struct Header {
     /// The version in the high nibble, the traffic class and the flow label.
-    pub(super) version: U32,
-    pub(super) payload_len: U16,
-    pub(super) next: u8,
-    pub(super) hops: u8,
-    pub(super) from: [u8; 16],
-    pub(super) to: [u8; 16],
+    pub(in crate::net) version: U32,
+    pub(in crate::net) payload_len: U16,
+    pub(in crate::net) next: u8,
+    pub(in crate::net) hops: u8,
+    pub(in crate::net) from: [u8; 16],
+    pub(in crate::net) to: [u8; 16],
 }
 
 pub(super) const HEADER_LEN: usize = size_of::<Header>();

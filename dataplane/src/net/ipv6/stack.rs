@@ -9,14 +9,14 @@ use super::mld;
 use super::packet::{ICMP, Message, Packet};
 use crate::backend::{ArrivedAt, Instant};
 use crate::net::addressing::TTL;
-use crate::net::announce::Announcements;
+use crate::net::announce::{Announcements, Duplicate};
 use crate::net::echo::EchoLimit;
 use crate::net::membership::Membership;
 use crate::net::neighbours::Neighbours;
 use crate::net::outbox::{Outbox, Resolvable as _};
 use crate::net::receive::untag;
 use crate::net::wire::{TYPE_IPV6, TYPE_VLAN};
-use crate::net::{Datagram, DeviceSays, MacAddress, StackCounters, StackEvent};
+use crate::net::{Datagram, DeviceSays, MacAddress, NarrowPaths, StackCounters, StackEvent};
 
 const UNREACHABLE: u8 = 1;
 const TOO_BIG: u8 = 2;
@@ -35,7 +35,7 @@ pub struct Stack {
     echoes: EchoLimit,
     outbox: Outbox,
     counters: StackCounters,
-    duplicate: Option<MacAddress>,
+    paths: Option<NarrowPaths>,
 }
 
 /// Whether a frame, with or without a VLAN tag, carries IPv6.
@@ -58,13 +58,13 @@ impl Stack {
         Ok(Self {
             link: config.link(),
             link_local,
-            neighbours: Neighbours::new(*config.own.ip(), config.gateway),
+            neighbours: Neighbours::new(*config.own.ip(), config.prefix, config.gateway),
             announcements: Announcements::new(now),
             membership: Membership::new(link_local, config.joined(), None, now),
             echoes: EchoLimit::new(now),
             outbox: Outbox::new(config.mac, config.mtu, config.vlan),
             counters: StackCounters::default(),
-            duplicate: None,
+            paths: None,
             config,
         })
     }
@@ -95,18 +95,44 @@ impl Stack {
         if self.membership.deadline().is_some_and(|due| due <= now) {
             self.counters.count_reports(self.membership.poll(now, &mut self.outbox));
         }
-        if let Some(probes) = self.announcements.take_due(now) {
-            if probes {
+        if let Some(due) = self.announcements.take_due(now) {
+            if due.probe {
                 Ipv6Addr::UNSPECIFIED.solicit(
                     self.link.own,
                     MacAddress::BROADCAST,
                     &mut self.outbox,
                 );
             }
-            advertise(self.link.own, None, &mut self.outbox);
+            if due.announcement {
+                advertise(self.link.own, None, &mut self.outbox);
+            }
         }
-        self.neighbours.poll(now, &mut self.outbox, &mut self.counters);
+        if !self.is_tentative() {
+            self.neighbours.poll(now, &mut self.outbox, &mut self.counters);
+        }
         self.outbox.drain(emit);
+    }
+
+    /// Makes the address tentative: the stack only probes for another owner, until none objects. The probes start at
+    /// `at`, and again at each [`Self::link_up`]. Call this before the first [`Self::poll`].
+    pub fn probe_address(&mut self, at: Instant) {
+        self.announcements.probe(at);
+    }
+
+    /// Whether the address is not in use yet. See [`Self::probe_address`].
+    #[must_use]
+    pub fn is_tentative(&self) -> bool {
+        self.announcements.is_tentative()
+    }
+
+    /// Replaces the addresses that other hosts cannot evict from the neighbour table. At most 63 count.
+    pub fn pin(&mut self, addresses: impl Iterator<Item = Ipv6Addr>) {
+        self.neighbours.pin(addresses);
+    }
+
+    /// Records the destinations of too long packets in `paths`, from now on.
+    pub fn discover_paths(&mut self, paths: NarrowPaths) {
+        self.paths = Some(paths);
     }
 
     /// Announces the address and the group memberships again. Call this when the link comes up.
@@ -125,7 +151,19 @@ impl Stack {
     /// The MAC address of the last host that claimed this node's IP address.
     #[must_use]
     pub fn duplicate(&self) -> Option<MacAddress> {
-        self.duplicate
+        self.announcements.duplicate.get()
+    }
+
+    /// [`Self::duplicate`] for another thread.
+    #[must_use]
+    pub fn watch_duplicate(&self) -> Duplicate {
+        self.announcements.duplicate.clone()
+    }
+
+    /// The configured address.
+    #[must_use]
+    pub fn own(&self) -> Ipv6Addr {
+        self.link.own
     }
 
     /// The event counters.
@@ -164,9 +202,9 @@ impl Stack {
         if packet.from == self.link.own {
             return Err(StackEvent::BadSource);
         }
-        if packet.to != self.link.own
-            && !self.config.groups.iter().any(|(_, group)| *group.ip() == packet.to)
-        {
+        let is_for_us = packet.to == self.link.own
+            || self.config.groups.iter().any(|(_, group)| *group.ip() == packet.to);
+        if !is_for_us || self.is_tentative() {
             return Err(StackEvent::OtherAddress);
         }
         let udp = packet.udp(device.udp)?;
@@ -188,7 +226,7 @@ impl Stack {
     }
 
     fn is_own(&self, address: Ipv6Addr) -> bool {
-        address == self.link.own || address == self.link_local
+        !self.is_tentative() && (address == self.link.own || address == self.link_local)
     }
 
     #[cold]
@@ -238,7 +276,12 @@ impl Stack {
                 }
             }
             UNREACHABLE => StackEvent::Unreachable,
-            TOO_BIG => StackEvent::TooLongOnWay,
+            TOO_BIG => {
+                if let Some(paths) = self.paths.as_ref().filter(|_| is_unicast) {
+                    paths.report(now, self.config.own.into(), body);
+                }
+                StackEvent::TooLongOnWay
+            }
             _ => StackEvent::OtherIcmp,
         }
     }
@@ -250,7 +293,10 @@ impl Stack {
         message: Discovery,
     ) -> StackEvent {
         let mac = message.mac.unwrap_or(from_mac);
-        if from == self.link.own {
+        // Another host's probe is a conflict only while this one probes too (RFC 4862, 5.4.3).
+        let is_rival =
+            self.is_tentative() && from.is_unspecified() && message.target == self.link.own;
+        if from == self.link.own || is_rival {
             return self.on_duplicate(now, mac);
         }
         if !self.is_own(message.target) {
@@ -289,8 +335,7 @@ impl Stack {
     }
 
     fn on_duplicate(&mut self, now: Instant, mac: MacAddress) -> StackEvent {
-        self.duplicate = Some(mac);
-        self.announcements.defend(now);
+        self.announcements.conflict(now, mac);
         StackEvent::DuplicateAddress
     }
 }

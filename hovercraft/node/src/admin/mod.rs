@@ -75,6 +75,7 @@ mod log;
 mod members;
 mod metric_names;
 pub(crate) mod metrics;
+mod neighbours;
 mod noticed;
 pub(crate) mod observer;
 mod overview;

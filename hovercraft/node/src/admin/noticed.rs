@@ -20,10 +20,12 @@ use tracing::warn;
 use super::checker;
 use super::dns::Resolver;
 use super::joining::JoinDiagnosis;
+use super::neighbours::Neighbours;
 use super::upkeep::Upkeep;
 use crate::admin_client::compare::{Comparison, Verdict, compare};
 use crate::admin_client::responses::{Bootstrap, Compared, LogEnd, Noticed};
 use crate::handle::Handle;
+use crate::nic::Problem;
 use crate::questions::View;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,6 +44,7 @@ const HASHING_MAX: Duration = Duration::from_secs(120);
 struct Notes {
     born: Option<(Instant, Bootstrap)>,
     states: Option<(Instant, Comparison)>,
+    neighbours: Vec<Problem>,
 }
 
 /// The endpoint's handle to the background thread. Dropping it stops the thread.
@@ -65,6 +68,7 @@ impl Notices {
             births: 0,
             compared: None,
             names: Resolver::default(),
+            neighbours: Neighbours::default(),
             upkeep: Upkeep::default(),
             waiting: JoinDiagnosis::default(),
         };
@@ -99,7 +103,7 @@ impl Notices {
             wrong_address: suspicions.wrong_address.map(|(id, from)| (id.number(), from)),
             namesake: view.and_then(|view| view.namesake),
             disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
-            nic: handle.boards().nic.all().clone(),
+            nic: handle.boards().nic.all().iter().chain(&notes.neighbours).cloned().collect(),
             service_versions: handle.boards().service_versions,
             machine: service.as_ref().and_then(|service| service.machine.clone()),
             memory: service.as_ref().and_then(|service| service.memory()),
@@ -131,6 +135,7 @@ struct Monitor {
     compared: Option<(Instant, Duration)>,
     waiting: JoinDiagnosis,
     names: Resolver,
+    neighbours: Neighbours,
     upkeep: Upkeep,
 }
 
@@ -147,6 +152,8 @@ impl Monitor {
             } else {
                 self.waiting = JoinDiagnosis::default();
             }
+            let problems = self.neighbours.poll(&self.handle);
+            self.note().neighbours = problems;
             self.upkeep.poll(&self.handle);
             self.names.poll(&self.handle, board.get("role"));
             if board.get("role") != Role::Leader as u64 {

@@ -164,3 +164,30 @@ fn unused_xdp_rings_are_replaced_by_udp(on_disk: bool) {
     site.restart(3);
     site.assert_whole();
 }
+
+#[cfg(feature = "dpdk")]
+#[test]
+fn a_dpdk_node_stops_for_a_taken_address_and_reports_a_later_conflict() {
+    let Some(mut site) = Site::in_namespaces(false, "threads: inline") else { return };
+    let admin = site.network().add_admin_link(3);
+    site.edit("10.77.0.3:9200", &format!("{admin}:9200"));
+    site.network().on_node(3, "ip address flush dev eth0");
+    let take = "ip address add 10.77.0.3/24 dev eth0";
+    site.network().on_node(2, &format!("ip link set eth0 address 02:00:00:00:00:22; {take}"));
+    let on_dpdk = "hovercraft-node --dpdk --lcores 0@0 --no-huge -m 128 --no-pci --no-shconf --no-telemetry \
+                   --vdev net_af_packet0,iface=eth0 -- --id 3";
+    let mut refused = site.spawn_by(on_dpdk, 3, &site.files.config);
+    assert_eq!(crate::support::wait_for("exit", || refused.0.try_wait().unwrap()).code(), Some(1));
+    site.logs(
+        3,
+        "10.77.0.3: cannot use this address: the host with the MAC address 02:00:00:00:00:22",
+    );
+
+    site.network().on_node(2, "ip address delete 10.77.0.3/24 dev eth0");
+    site.nodes.insert(3, site.spawn_by(on_dpdk, 3, &site.files.config));
+    crate::support::wait_for("node 3", || site.files.status(3));
+    let announce = "echo 1 >/proc/sys/net/ipv4/conf/eth0/arp_notify; ip link set eth0 address 02:00:00:00:00:23";
+    site.network().on_node(2, &format!("{take}; {announce}"));
+    let trouble = site.advises(3, "duplicate-address", "Give that host another address");
+    assert!(trouble.contains("02:00:00:00:00:23"), "{trouble}");
+}

@@ -12,15 +12,14 @@ mod mac;
 mod table;
 
 use mac::MacAddress;
-use table::{TableWriter, bucket};
+use table::TableWriter;
 
 /// Two addresses take turns in one slot: a reader of one gets an Ethernet address of its own, or none.
 pub(crate) fn neighbours() -> u64 {
     model(Some(2), || {
-        let (first, second) = (Ipv4Addr::new(10, 0, 0, 1), rival(Ipv4Addr::new(10, 0, 0, 1)));
+        let (mut writer, first) = (TableWriter::new(32), Ipv4Addr::new(10, 0, 0, 1));
+        let (place, second) = (writer.bucket(first).start, rival(&writer, first));
         let of = |n| MacAddress([n; 6]);
-        let mut writer = TableWriter::new();
-        let place = bucket(first);
         writer.set(place, first, of(1));
         let reader = writer.reader();
         let reading = thread::spawn(move || {
@@ -33,16 +32,16 @@ pub(crate) fn neighbours() -> u64 {
 }
 
 /// Another address of the same bucket.
-fn rival(of: Ipv4Addr) -> Ipv4Addr {
+fn rival(table: &TableWriter<Ipv4Addr>, of: Ipv4Addr) -> Ipv4Addr {
     let others = (1..).map(|n| Ipv4Addr::from_bits(of.to_bits() + n));
-    others.into_iter().find(|&other| bucket(other) == bucket(of)).unwrap_or(of)
+    others.into_iter().find(|&other| table.bucket(other) == table.bucket(of)).unwrap_or(of)
 }
 
 /// What a sender asks for is told to the writer, at this look or at the next.
 pub(crate) fn asked() -> u64 {
     model(Some(2), || {
         let wanted = Some(Ipv4Addr::new(10, 0, 0, 7));
-        let mut writer = TableWriter::new();
+        let mut writer = TableWriter::new(32);
         let reader = writer.reader();
         let looking = thread::spawn(move || {
             let told = writer.is_asked() && writer.take_asked().contains(&wanted);
