@@ -85,6 +85,8 @@ pub struct Door {
     listener: Listeners,
     epoll: OwnedFd,
     link: Link,
+    /// The address of the socket that `epoll` watches.
+    watched: std::net::SocketAddr,
     house: House,
     control: Control,
     /// When [`Self::every_second`] is due.
@@ -163,6 +165,7 @@ impl Door {
             },
             listener,
             epoll,
+            watched: link.client.address(),
             link,
             control: Control::new(),
             second_at: now,
@@ -230,6 +233,15 @@ impl Door {
             return Err(io::Error::other(
                 "the cluster now runs an older version of the service. Start the proxy again",
             ));
+        }
+        let address = self.link.client.address();
+        if core::mem::replace(&mut self.watched, address) != address {
+            epoll::add(
+                &self.epoll,
+                &self.link.client,
+                EventData::new_u64(CLUSTER),
+                EventFlags::IN,
+            )?;
         }
         let due = self.link.deadline(now).unwrap_or(now + SLEEP_MAX);
         let sleep = due.min(own).saturating_duration_since(now).min(SLEEP_MAX);

@@ -241,6 +241,27 @@ pub(super) fn set_gro(socket: BorrowedFd<'_>, takes: bool) -> io::Result<()> {
     set(socket, (libc::SOL_UDP, UDP_GRO), takes.into())
 }
 
+/// Makes an IPv6 socket prefer a public source address to a temporary one (RFC 5014).
+pub(super) fn prefer_public_source(socket: BorrowedFd<'_>) -> io::Result<()> {
+    set(socket, (libc::IPPROTO_IPV6, libc::IPV6_ADDR_PREFERENCES), libc::IPV6_PREFER_SRC_PUBLIC)
+}
+
+/// Releases a socket from its interface. It keeps an address and a port that it was bound to explicitly.
+pub(super) fn disconnect(socket: BorrowedFd<'_>) -> io::Result<()> {
+    let unspecified = libc::sockaddr { sa_family: 0, sa_data: [0; 14] };
+    let length = length_of::<libc::sockaddr>();
+    // SAFETY: the address lives until the return, and its size is given.
+    let result = unsafe { libc::connect(socket.as_raw_fd(), &raw const unspecified, length) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Makes the descriptor `old` refer to the socket `new`.
+pub(super) fn replace(old: &mut socket2::Socket, new: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: both descriptors are open, and `old` is borrowed exclusively. It stays open in any case.
+    let result = unsafe { libc::dup3(new.as_raw_fd(), old.as_raw_fd(), libc::O_CLOEXEC) };
+    if result >= 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Sets an option whose value is an integer.
 fn set(
     socket: BorrowedFd<'_>,

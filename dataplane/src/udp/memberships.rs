@@ -6,10 +6,13 @@
 //! effects.
 
 use core::net::IpAddr;
+use core::num::NonZeroU32;
 use std::io;
+use std::os::fd::AsFd as _;
 
 use socket2::{InterfaceIndexOrAddress, Socket};
 
+use super::ffi;
 use crate::interface::index_of;
 
 /// A handle with which another thread can renew a queue's multicast memberships.
@@ -39,6 +42,24 @@ pub(super) fn join(socket: &Socket, group: IpAddr, own: IpAddr) -> io::Result<()
 }
 
 impl Membership {
+    /// The socket of a link-local IPv6 group is bound to its interface's index, which a recreated interface lacks.
+    fn follow_interface(&self) -> io::Result<()> {
+        if self.own.is_ipv4() {
+            return Ok(());
+        }
+        let Some(bound) = self.socket.device_index_v6()? else { return Ok(()) };
+        let index = NonZeroU32::new(index_of(self.own)?);
+        if index != Some(bound) && self.socket.bind_device_by_index_v6(index).is_err() {
+            // Changing the interface needs CAP_NET_RAW, but setting one does not. Before Linux 5.7 that fails too, and
+            // the socket receives its group on any interface.
+            ffi::disconnect(self.socket.as_fd())?;
+            if let Err(error) = self.socket.bind_device_by_index_v6(index) {
+                return self.socket.device_index_v6()?.map_or(Ok(()), |_| Err(error));
+            }
+        }
+        Ok(())
+    }
+
     fn leave(&self) -> io::Result<()> {
         match (self.group, self.own) {
             (IpAddr::V4(group), IpAddr::V4(own)) => {
@@ -64,7 +85,8 @@ impl Memberships {
     pub fn renew(&self) -> io::Result<usize> {
         let mut renewed = 0;
         for membership in &self.memberships {
-            match join(&membership.socket, membership.group, membership.own) {
+            let Membership { socket, group, own } = membership;
+            match membership.follow_interface().and_then(|()| join(socket, *group, *own)) {
                 Ok(()) => renewed += 1,
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 Err(error) => {

@@ -46,6 +46,7 @@ mod open;
 mod outlet;
 mod passing;
 mod receive;
+mod roaming;
 mod stamps;
 mod timestamping;
 mod transmit;
@@ -62,11 +63,13 @@ pub use ffi::PACKET_MAX;
 pub use memberships::Memberships;
 pub use open::{BufferSizes, UdpConfig, UdpOptions};
 pub use passing::Passing;
+pub use roaming::stable_source_towards;
 pub use waker::Waker;
 
 use self::ffi::{Readiness, Received};
 use self::outlet::Outlet;
 use self::receive::{Inbox, Receiver};
+use self::roaming::Roaming;
 use self::stamps::Times;
 use self::timestamping::Timestamping;
 use crate::backend::{Arrival, BackendCounters, Instant, Queue};
@@ -94,6 +97,7 @@ pub struct Udp {
     buffers: BufferSizes,
     stamped: bool,
     timestamping: Option<Box<Timestamping>>,
+    roaming: Option<Box<Roaming>>,
 }
 
 impl Udp {
@@ -315,6 +319,13 @@ impl Queue for Udp {
         if let Some(secondary) = &mut self.secondary {
             secondary.flush();
         }
+        if self.roaming.is_some() {
+            self.roam();
+        }
+    }
+
+    fn moved_to(&self) -> Option<SocketAddr> {
+        self.roaming.as_ref().is_some_and(|it| it.has_moved).then_some(self.primary.own)
     }
 
     fn wait(&mut self, for_at_most: Duration) {

@@ -126,7 +126,20 @@ pub(super) fn open(config: &UdpConfig, options: UdpOptions) -> Result<Udp, Backe
         buffers,
         stamped: false,
         timestamping: None,
+        roaming: None,
     })
+}
+
+/// Binds a socket to a free port. Returns it with its address and the size of its receive buffer.
+pub(super) fn bind_client(
+    own: IpAddr,
+    config: &UdpConfig,
+) -> Result<(Socket, SocketAddr, usize), BackendError> {
+    let own = SocketAddr::new(own, 0);
+    let (socket, receives) = bind_own(own, config)?;
+    sized(&socket, Forced::Send, config.send_buffer, own)?;
+    let own = local_address(&socket, own)?;
+    Ok((socket, own, receives))
 }
 
 pub(super) fn transmit_queue(udp: &Udp) -> Result<Udp, BackendError> {
@@ -143,6 +156,7 @@ pub(super) fn transmit_queue(udp: &Udp) -> Result<Udp, BackendError> {
         buffers: udp.buffers,
         stamped: false,
         timestamping: None,
+        roaming: None,
     })
 }
 

@@ -76,6 +76,12 @@ impl Receiver {
         }
     }
 
+    /// Continues with another socket, and keeps the count of drops.
+    pub(super) fn replace(&mut self, socket: Socket, arrival_bound: NotBefore) {
+        let drops = Cell::new(Drops { last_seen: 0, total: self.kernel_drops() });
+        *self = Self { drops, ..Self::new(socket, self.address, arrival_bound) };
+    }
+
     /// The same socket, for another thread.
     pub(super) fn copy(&self) -> io::Result<Socket> {
         self.socket.try_clone()

@@ -170,7 +170,9 @@ impl Outbox {
                         continue;
                     }
                     // The error (no route, forbidden or refused) concerns this batch. The others may still succeed.
-                    self.lost_interface |= code == Some(libc::ENODEV);
+                    // Without its interface, IPv4 multicast fails with the first error, and IPv6 with the second.
+                    self.lost_interface |= matches!(code, Some(libc::ENODEV | libc::ENETUNREACH))
+                        && taken[usize::from(rest[0].packet)].to.ip().is_multicast();
                     self.dropped += first as u64;
                     rest = &mut rest[first..];
                 }

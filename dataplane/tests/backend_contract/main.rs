@@ -7,6 +7,7 @@
 
 #[cfg(feature = "dpdk")]
 mod ages;
+mod changes;
 #[cfg(feature = "xdp")]
 mod copies;
 #[cfg(feature = "dpdk")]

@@ -39,6 +39,9 @@ use timestamps::Timestamped;
 /// The longest single wait. It bounds the delay if a deadline was miscalculated.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
+/// The interval of turns while a reply is due at a new socket, which the caller's epoll instance may not know.
+const POLL_AFTER_MOVE: Duration = Duration::from_millis(1);
+
 /// The maximum number of bursts that one turn reads, so that a flood of replies does not block sending.
 const BURSTS: usize = 4;
 
@@ -329,7 +332,9 @@ impl<Q: Queue> Client<Q> {
             return Some(self.now());
         }
         let keep_alive = self.keep_alive.as_ref().and_then(|it| it.deadline());
-        self.endpoint.deadline().into_iter().chain(keep_alive).min()
+        let is_unwatched = self.queue.moved_to().is_some() && self.endpoint.open() > 0;
+        let poll = is_unwatched.then(|| self.now() + POLL_AFTER_MOVE);
+        self.endpoint.deadline().into_iter().chain(keep_alive).chain(poll).min()
     }
 
     /// The current time, from [`Options::clock`].
@@ -353,10 +358,11 @@ impl<Q: Queue> Client<Q> {
         self.endpoint.is_order_denied()
     }
 
-    /// The source address of requests.
+    /// The source address of requests. It changes if the host loses that address. The file descriptor then keeps its
+    /// number, but drops out of epoll instances. Add it again, or replies wait for up to a millisecond.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.queue.moved_to().unwrap_or(self.address)
     }
 
     /// The number of requests in flight.

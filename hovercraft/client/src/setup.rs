@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::io;
 
 use dataplane::error::BackendError;
-use dataplane::udp::{Udp, UdpConfig};
+use dataplane::udp::{Udp, UdpConfig, stable_source_towards};
 use hovercraft_config::{Cluster, Family, FanOut, Group, Mode, share_prefix};
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as Numbering};
 use r2p2::signed::ClientKey;
@@ -78,13 +78,21 @@ pub(crate) fn open_socket(group: &Group, options: &Options) -> Result<Udp, Conne
             .source_address(options.plain)
             .map_err(|cause| ConnectError::NoRoute { to: first_member(group), cause })?,
     };
-    let socket = Udp::open(UdpConfig {
+    let config = UdpConfig {
         receive_buffer: options.socket_buffer,
         send_buffer: options.socket_buffer,
         datagram_max: group.datagram_max(),
         clock: options.clock,
         ..UdpConfig::new(SocketAddr::new(from, 0))
-    })?;
+    };
+    // Without a session, nodes identify a request by its source address, and would execute a retry from another again.
+    let has_session = !options.plain && group.mode != Mode::Unreplicated;
+    let seen = group.in_family(Family::of(from)).filter(|_| has_session && options.from.is_none());
+    let mut members = seen.iter().flat_map(|seen| &seen.members).map(|member| member.data);
+    let socket = match members.find(|&to| stable_source_towards(to).is_ok_and(|own| own == from)) {
+        Some(towards) => Udp::open_roaming(config, towards)?,
+        None => Udp::open(config)?,
+    };
     #[cfg(feature = "tc")]
     let socket = with_tc(socket, group);
     Ok(socket)

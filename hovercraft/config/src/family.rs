@@ -7,7 +7,7 @@
 use core::net::{IpAddr, SocketAddr};
 use std::io;
 
-use dataplane::udp::source_towards;
+use dataplane::udp::stable_source_towards;
 use raft_core::ids::NodeId;
 
 use crate::bounds::Check;
@@ -96,7 +96,8 @@ impl Group {
     }
 
     /// The local address from which this host reaches the members. It is in the family of `data` if there is a route,
-    /// and otherwise in that of `secondary`. With `prefers_ipv4`, IPv4 is tried first.
+    /// and otherwise in that of `secondary`. With `prefers_ipv4`, IPv4 is tried first. A temporary IPv6 address is
+    /// used only if there is no other.
     ///
     /// # Errors
     ///
@@ -115,7 +116,7 @@ impl Group {
         let nothing = Err(io::ErrorKind::NetworkUnreachable.into());
         addresses
             .into_iter()
-            .fold(nothing, |found, address| found.or_else(|_| source_towards(address)))
+            .fold(nothing, |found, address| found.or_else(|_| stable_source_towards(address)))
     }
 
     /// The IPv6 data addresses of the members.

@@ -123,6 +123,8 @@ impl Proxy {
 #[derive(Debug)]
 struct Session {
     epoll: OwnedFd,
+    /// The address of the socket that `epoll` watches.
+    watched: std::net::SocketAddr,
     link: Link,
     events: Events,
     /// `None` with `check: before`, whose votes include the stamps.
@@ -187,6 +189,7 @@ impl Session {
         match prepare() {
             Ok((epoll, events, confirmations, changes, port)) => Ok(Self {
                 epoll,
+                watched: link.client.address(),
                 link,
                 events,
                 confirmations,
@@ -211,6 +214,15 @@ impl Session {
     /// Sleeps until something is ready. Returns when the link needs its next turn.
     fn wait(&mut self, ready: &mut Vec<Event>) -> io::Result<Instant> {
         let now = Instant::now();
+        let address = self.link.client.address();
+        if core::mem::replace(&mut self.watched, address) != address {
+            epoll::add(
+                &self.epoll,
+                &self.link.client,
+                EventData::new_u64(CLUSTER),
+                EventFlags::IN,
+            )?;
+        }
         let due = self.link.deadline(now);
         let has_input = self.link.room() > 0 && self.clients.has_input();
         let until = if has_input { now } else { due.min(self.events.deadline()) };

@@ -165,6 +165,19 @@ fn unused_xdp_rings_are_replaced_by_udp(on_disk: bool) {
     site.assert_whole();
 }
 
+#[test]
+fn a_session_survives_the_loss_of_the_clients_address() {
+    let Some(mut site) = Site::in_namespaces(false, "") else { return };
+    site.serve();
+    let mut client = site.files.client();
+    increment(&mut client, b"n", 1);
+    let session = client.session();
+    site.network()
+        .on_node(4, "ip -4 address flush dev eth0; ip address add 10.77.0.44/24 dev eth0");
+    increment(&mut client, b"n", 1);
+    assert_eq!((client.address().ip(), client.session()), ([10, 77, 0, 44].into(), session));
+}
+
 #[cfg(feature = "dpdk")]
 #[test]
 fn a_dpdk_node_stops_for_a_taken_address_and_reports_a_later_conflict() {
