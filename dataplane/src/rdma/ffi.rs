@@ -31,9 +31,6 @@ type Destroy = unsafe extern "C" fn(Object) -> c_int;
 type PollCq = unsafe extern "C" fn(Object, c_int, *mut WorkCompletion) -> c_int;
 type PostSend = unsafe extern "C" fn(Object, *mut Request, *mut *mut Request) -> c_int;
 
-/// The inline sizes to request, in bytes. A device refuses a size above its limit, and cannot be asked for that.
-const INLINE: [u32; 4] = [256, 96, 32, 0];
-
 /// The maximum number of retransmissions.
 const RETRIES: u8 = 7;
 
@@ -144,18 +141,23 @@ fn checked(result: c_int, operation: &str) -> io::Result<()> {
     }
 }
 
+/// The arguments of [`Port::find`]. Each connection looks the port up and opens its device anew, because a context
+/// fails for good when its driver is reloaded, and a GID's index can change with its interface.
+#[derive(Debug)]
+pub(super) struct Verbs {
+    pub(super) choice: String,
+    pub(super) own: IpAddr,
+}
+
 /// An open device.
 #[derive(Debug)]
 pub(super) struct Context {
     library: &'static Library,
-    context: Arc<Owned>,
-    /// The arguments of [`Port::find`]. A GID's index can change when its interface is reconfigured.
-    choice: String,
-    own: IpAddr,
+    context: Owned,
 }
 
 impl Context {
-    pub(super) fn open(name: &str, choice: &str, own: IpAddr) -> Result<Self, RdmaError> {
+    pub(super) fn open(name: &str) -> Result<Self, RdmaError> {
         let install = "install the Debian packages libibverbs1 and ibverbs-providers, or rdma-core";
         let library =
             library().ok_or_else(|| RdmaError::new("cannot load libibverbs.so.1", install))?;
@@ -186,7 +188,7 @@ impl Context {
         let context = opened
             .ok_or_else(unknown)?
             .map_err(|error| RdmaError::new(format!("{name}: {error}"), access))?;
-        Ok(Self { library, context: Arc::new(context), choice: choice.to_owned(), own })
+        Ok(Self { library, context })
     }
 
     fn register(&self, domain: &Owned, region: &Region, access: c_int) -> io::Result<Owned> {
@@ -210,32 +212,26 @@ impl Context {
             )
         };
         let completions = Owned::new(queue, library.destroy_cq, "create a completion queue")?;
-        let create = |inline| {
-            let mut wanted = InitAttributes::new_zeroed();
+        let (pair, inline) = InitAttributes::with_inline_data(|wanted| {
             (wanted.send_cq, wanted.recv_cq, wanted.qp_type) =
                 (completions.get(), completions.get(), layout::QPT_RC);
-            (wanted.max_send_wr, wanted.max_send_sge, wanted.max_inline_data) =
-                (WRITES_MAX, 1, inline);
+            (wanted.max_send_wr, wanted.max_send_sge) = (WRITES_MAX, 1);
             (wanted.max_recv_wr, wanted.max_recv_sge) = (1, 1);
             // SAFETY: the domain and the completion queue are alive, and `wanted` outlives the call.
-            let pair = unsafe { (library.create_qp)(domain.get(), &raw mut wanted) };
-            Owned::new(pair, library.destroy_qp, "create a queue pair").map(|pair| (pair, inline))
-        };
-        let (pair, inline) = INLINE[1..]
-            .iter()
-            .fold(create(INLINE[0]), |made, &less| made.or_else(|_| create(less)))?;
+            let pair = unsafe { (library.create_qp)(domain.get(), wanted) };
+            Owned::new(pair, library.destroy_qp, "create a queue pair")
+        })?;
         Ok(Lane { pair, completions, inline })
     }
 }
 
-impl Provider for Context {
+impl Provider for Verbs {
     fn create(
         &self,
         inbound: Arc<Region>,
         outbound: Arc<Region>,
         offer: &mut Offer,
     ) -> io::Result<Box<dyn Channel>> {
-        let (library, context) = (self.library, self.context.get());
         let port =
             Port::find(Path::new("/"), &self.choice, Some(self.own)).map_err(io::Error::other)?;
         let Some((gid_index, gid)) = port.gid.filter(|_| port.is_active()) else {
@@ -245,6 +241,8 @@ impl Provider for Context {
                 port.number, port.device
             )));
         };
+        let device = Context::open(&port.device).map_err(io::Error::other)?;
+        let (library, context) = (device.library, device.context.get());
         let mut attributes = PortAttributes::new_zeroed();
         // SAFETY: the context is alive, and the structure is larger than the library's.
         let queried = unsafe { (library.query_port)(context, port.number, &raw mut attributes) };
@@ -252,13 +250,13 @@ impl Provider for Context {
         // SAFETY: the context is alive.
         let domain = unsafe { (library.alloc_pd)(context) };
         let domain = Owned::new(domain, library.dealloc_pd, "allocate a protection domain")?;
-        let target = self.register(
+        let target = device.register(
             &domain,
             &inbound,
             layout::ACCESS_LOCAL_WRITE | layout::ACCESS_REMOTE_WRITE,
         )?;
-        let source = self.register(&domain, &outbound, 0)?;
-        let lanes = [self.lane(&domain)?, self.lane(&domain)?];
+        let source = device.register(&domain, &outbound, 0)?;
+        let lanes = [device.lane(&domain)?, device.lane(&domain)?];
         // SAFETY: each object is alive, and starts with the fields of its structure. Every provider sets both operations.
         let (lkey, poll_cq, post_send) = unsafe {
             offer.key = (*target.get().cast::<MemoryRegion>()).rkey.into();
@@ -285,7 +283,7 @@ impl Provider for Context {
             lanes,
             _registrations: [target, source],
             _domain: domain,
-            _context: Arc::clone(&self.context),
+            _context: device.context,
             _inbound: inbound,
             outbound,
         }))
@@ -336,7 +334,7 @@ struct End {
     lanes: [Lane; LANES],
     _registrations: [Owned; 2],
     _domain: Owned,
-    _context: Arc<Owned>,
+    _context: Owned,
     _inbound: Arc<Region>,
     outbound: Arc<Region>,
 }

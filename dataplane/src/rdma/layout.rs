@@ -75,9 +75,23 @@ pub(super) struct InitAttributes {
     pub(super) max_recv_wr: u32,
     pub(super) max_send_sge: u32,
     pub(super) max_recv_sge: u32,
-    pub(super) max_inline_data: u32,
+    max_inline_data: u32,
     pub(super) qp_type: c_uint,
     sq_sig_all: c_int,
+}
+
+impl InitAttributes {
+    /// Calls `create` with ever smaller inline sizes, because a device cannot be asked for its limit. Returns the
+    /// granted size in bytes: most providers refuse a size above the limit, but some lower it in the attributes.
+    pub(super) fn with_inline_data<T, E>(
+        create: impl Fn(&mut Self) -> Result<T, E>,
+    ) -> Result<(T, u32), E> {
+        let attempt = |size: u32| {
+            let mut wanted = Self { max_inline_data: size, ..Self::new_zeroed() };
+            create(&mut wanted).map(|created| (created, size.min(wanted.max_inline_data)))
+        };
+        [96, 32, 0].into_iter().fold(attempt(256), |made, less| made.or_else(|_| attempt(less)))
+    }
 }
 
 /// `ibv_ah_attr`, starting with its `ibv_global_route`.
@@ -157,6 +171,18 @@ mod tests {
     use core::mem::offset_of;
 
     use super::*;
+
+    #[test]
+    fn the_inline_size_is_the_one_that_the_provider_grants() {
+        let granted = |limit: u32, returned: u32| {
+            let create = |wanted: &mut InitAttributes| {
+                let asked = core::mem::replace(&mut wanted.max_inline_data, returned);
+                if asked <= limit { Ok(()) } else { Err(()) }
+            };
+            InitAttributes::with_inline_data(create).unwrap().1
+        };
+        assert_eq!([granted(1_024, 316), granted(101, 101), granted(u32::MAX, 32)], [256, 96, 32]);
+    }
 
     /// The numbers are those of `sizeof` and `offsetof` in C, with rdma-core 44.
     #[test]

@@ -85,7 +85,8 @@ impl Device {
     /// [`RdmaError`] names the cause and a remedy.
     pub fn open(choice: &str, own: IpAddr) -> Result<Self, RdmaError> {
         let port = Port::find(Path::new("/"), choice, Some(own))?;
-        Ok(Self(Arc::new(ffi::Context::open(&port.device, choice, own)?)))
+        ffi::Context::open(&port.device)?;
+        Ok(Self(Arc::new(ffi::Verbs { choice: choice.to_owned(), own })))
     }
 }
 
@@ -271,6 +272,10 @@ impl<Q: Queue> Queue for Rdma<Q> {
 
     fn stamp_arrivals(&mut self) {
         self.kernel.stamp_arrivals();
+    }
+
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        self.kernel.pin_peers(peers);
     }
 
     fn counters(&self) -> BackendCounters {

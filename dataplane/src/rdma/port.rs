@@ -6,6 +6,8 @@ use std::path::Path;
 
 use thiserror::Error;
 
+use crate::interface::interface_of;
+
 const DEVICES: &str = "sys/class/infiniband";
 
 /// An RDMA device cannot be used.
@@ -56,12 +58,13 @@ fn names(directory: &Path) -> Vec<String> {
 impl Port {
     /// Finds `DEVICE`, `DEVICE:PORT` or `DEVICE:PORT:GID_INDEX` in the sysfs below `root`.
     ///
-    /// An empty name selects the first device. The default port is the first active one. On RoCE, the default GID is a
-    /// RoCE v2 GID: that of the address `own`, or else the first that is not link-local.
+    /// Among the matching ports, this prefers the one that has the address `own`, and then an active one with a usable
+    /// GID. An empty name matches all supported devices. On RoCE, the default GID is a RoCE v2 GID: that of `own`, or
+    /// else the first that is not link-local.
     ///
     /// # Errors
     ///
-    /// Fails if the device or port does not exist, or if the device uses iWARP.
+    /// Fails if the device or port does not exist, or if the device is neither InfiniBand nor RoCE.
     pub fn find(root: &Path, choice: &str, own: Option<IpAddr>) -> Result<Self, RdmaError> {
         let mut parts = choice.splitn(3, ':');
         let name = parts.next().unwrap_or_default();
@@ -81,50 +84,74 @@ impl Port {
                 "load the NIC's RDMA driver, such as with `modprobe mlx5_ib`, or use kernel UDP";
             return Err(RdmaError::new("this machine has no RDMA device", remedy));
         }
-        let device =
-            devices.iter().find(|device| name.is_empty() || *device == name).ok_or_else(|| {
+        let interface = own.and_then(interface_of);
+        let rank = |port: &Self| {
+            // An IPoIB address is in no GID.
+            let interfaces = root.join(DEVICES).join(&port.device).join("device/net");
+            let has_own = port.gid.is_some_and(|(_, gid)| Some(gid.to_canonical()) == own)
+                || interface.as_ref().is_some_and(|name| interfaces.join(name).exists());
+            (!has_own, !port.is_active(), port.gid.is_none())
+        };
+        let best_of = |device: &String| {
+            let directory = root.join(DEVICES).join(device);
+            check_kind(&directory, device)?;
+            let numbers = names(&directory.join("ports"));
+            let ports = numbers
+                .iter()
+                .filter_map(|number| Self::read(&directory, (device, number), wanted_gid, own))
+                .filter(|port| wanted_port.is_none_or(|it| it == port.number));
+            ports.min_by_key(rank).ok_or_else(|| {
                 RdmaError::new(
-                    format!("there is no RDMA device {name}"),
-                    format!("choose one of these: {}", devices.join(", ")),
+                    format!("{device} has no such port"),
+                    format!("choose one of these: {}", numbers.join(", ")),
                 )
-            })?;
-        let directory = root.join(DEVICES).join(device);
-        if text(&directory.join("node_type")).is_some_and(|kind| kind.ends_with("RNIC")) {
-            return Err(RdmaError::new(
-                format!("{device} uses iWARP, which is not supported"),
-                "switch the NIC to RoCE, or use kernel UDP",
-            ));
-        }
-        let numbers = names(&directory.join("ports"));
-        let read = |number: &String| {
-            let port = directory.join("ports").join(number);
-            let is_ethernet = text(&port.join("link_layer"))? == "Ethernet";
-            let state = text(&port.join("state"))?.rsplit(' ').next()?.to_owned();
-            let gid = gid(&port, is_ethernet, wanted_gid, own);
-            Some(Self {
-                device: device.clone(),
-                number: number.parse().ok()?,
-                state,
-                is_ethernet,
-                gid,
             })
         };
-        let ports = numbers
-            .iter()
-            .filter_map(read)
-            .filter(|port| wanted_port.is_none_or(|it| it == port.number));
-        ports.min_by_key(|port| !port.is_active()).ok_or_else(|| {
-            RdmaError::new(
-                format!("{device} has no such port"),
-                format!("choose one of these: {}", numbers.join(", ")),
-            )
+        let found = devices.iter().filter(|device| name.is_empty() || *device == name).map(best_of);
+        found.min_by_key(|port| port.as_ref().map(rank).map_err(drop)).unwrap_or_else(|| {
+            Err(RdmaError::new(
+                format!("there is no RDMA device {name}"),
+                format!("choose one of these: {}", devices.join(", ")),
+            ))
         })
+    }
+
+    fn read(
+        directory: &Path,
+        (device, number): (&str, &str),
+        wanted_gid: Option<u8>,
+        own: Option<IpAddr>,
+    ) -> Option<Self> {
+        let port = directory.join("ports").join(number);
+        let is_ethernet = text(&port.join("link_layer"))? == "Ethernet";
+        let state = text(&port.join("state"))?.rsplit(' ').next()?.to_owned();
+        let (number, gid) = (number.parse().ok()?, gid(&port, is_ethernet, wanted_gid, own));
+        Some(Self { device: device.to_owned(), number, state, is_ethernet, gid })
     }
 
     /// Whether the port can carry packets.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.state == "ACTIVE"
+    }
+}
+
+/// Refuses a device whose reliable connections need a connection manager, or that has none. `node_type` reads like
+/// `1: CA`.
+fn check_kind(directory: &Path, device: &str) -> Result<(), RdmaError> {
+    let kind = text(&directory.join("node_type")).unwrap_or_default();
+    match kind.split_once(": ").map(|(_, name)| name) {
+        Some("RNIC") => Err(RdmaError::new(
+            format!("{device} uses iWARP, which is not supported"),
+            "switch the NIC to RoCE, or use kernel UDP",
+        )),
+        Some("unspecified" | "usNIC" | "usNIC UDP") => Err(RdmaError::new(
+            format!(
+                "{device} is neither InfiniBand nor RoCE, and devices such as EFA are not supported"
+            ),
+            "use kernel UDP, AF_XDP or DPDK",
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -167,3 +167,33 @@ fn the_active_port_and_the_roce_v2_gid_of_the_own_address_are_selected() {
     }
     fs::remove_dir_all(&root).unwrap();
 }
+
+#[test]
+fn without_a_name_the_device_with_the_own_address_or_else_an_active_one_is_selected() {
+    let root = std::env::temp_dir().join(format!("hovercraft-rdma-choice-{}", std::process::id()));
+    let write = |file: String, text: &str| {
+        let path = root.join("sys/class/infiniband").join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, format!("{text}\n")).unwrap();
+    };
+    for (device, kind, state, layer, gid) in [
+        ("efa_0", "7: unspecified", "4: ACTIVE", "Unknown", "fe80::1"),
+        ("mlx5_0", "1: CA", "1: DOWN", "Ethernet", "::ffff:a00:1"),
+        ("mlx5_1", "1: CA", "4: ACTIVE", "Ethernet", "::ffff:a01:1"),
+        ("mlx5_2", "1: CA", "4: ACTIVE", "Ethernet", "::ffff:a02:1"),
+        ("mlx5_3", "1: CA", "4: ACTIVE", "InfiniBand", "fe80::2"),
+    ] {
+        write(format!("{device}/node_type"), kind);
+        let files = ["state", "link_layer", "gids/0", "gid_attrs/types/0"];
+        for (file, text) in files.into_iter().zip([state, layer, gid, "RoCE v2"]) {
+            write(format!("{device}/ports/1/{file}"), text);
+        }
+    }
+    // Loopback stands in for an IPoIB interface.
+    write("mlx5_3/device/net/lo/mtu".to_owned(), "2044");
+    let device = |own: [u8; 4]| Port::find(&root, "", Some(own.into())).unwrap().device;
+    let addresses = [[10, 2, 0, 1], [192, 0, 2, 1], [127, 0, 0, 1]];
+    assert_eq!(addresses.map(device), ["mlx5_2", "mlx5_1", "mlx5_3"]);
+    assert!(Port::find(&root, "efa_0", None).unwrap_err().cause.contains("EFA"));
+    fs::remove_dir_all(&root).unwrap();
+}

@@ -55,6 +55,19 @@ ip link set cable2 up
 eventually shows 'node 2: RDMA to 1, 3'
 writes
 
+echo 'the device of node 2 is removed, and returns'
+# Unlike a NIC's driver, Soft-RoCE cannot take a device from its users. So the connections must end first.
+ip link set cable2 down
+eventually shows 'node 2: UDP to 1, 3'
+rdma link delete rxe2 &
+eventually test ! -e /sys/class/infiniband/rxe2
+wait $!
+writes
+rdma link add rxe2 type rxe netdev roce2
+ip link set cable2 up
+eventually shows 'node 2: RDMA to 1, 3'
+writes
+
 echo 'lancet uses RDMA'
 before=$(count sockets_received)
 lancet --rdma rxe4 -- --workload kv --rate 40 --duration 10s --timeout 10s --idle sleep

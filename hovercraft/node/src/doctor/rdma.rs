@@ -24,7 +24,7 @@ fn of_port(machine: &Machine, check: impl FnOnce(&Port, String) -> Verdict) -> V
 pub(super) fn device(machine: &Machine) -> Verdict {
     let opened = find(machine).and_then(|port| {
         if machine.root.is_live() {
-            Device::open(&machine.subject.rdma_device, [0; 4].into())?;
+            Device::open(&port.device, [0; 4].into())?;
         }
         Ok(port)
     });

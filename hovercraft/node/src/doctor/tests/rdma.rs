@@ -51,6 +51,14 @@ fn each_problem_has_its_remedy() {
 }
 
 #[test]
+fn efa_is_refused() {
+    let made = Made::well("efa");
+    made.put("sys/class/infiniband/mlx5_0/node_type", b"7: unspecified\n");
+    made.put(&format!("{PORT}/link_layer"), b"Unknown\n");
+    assert!(advice(&made).contains("use kernel UDP"));
+}
+
+#[test]
 fn the_advised_limit_on_locked_memory_is_enough() {
     let made = Made::well("locked");
     made.put("proc/self/status", b"Uid:\t999999\nCapEff:\t0\n");
