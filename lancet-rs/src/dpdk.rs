@@ -42,8 +42,9 @@ pub(crate) fn connect(
     config.port.tx_queues = 1;
     let port_options = PortOptions::new(None, group.node.nic.offloads);
     let addresses = Addresses::new(None, group.node.nic.ipv6_prefix, group.node.nic.ipv6_gateway);
-    let queue =
+    let mut queue =
         Dpdk::open_on(&eal, config, port_options, addresses).map_err(|error| told(&error))?;
+    queue.claim_addresses().map_err(|error| told(&error))?;
     // Pin after opening the port, so that the port's background thread does not inherit this core.
     if let [core] = eal.lcores()[0].cpus[..] {
         let mut cores = rustix::thread::CpuSet::new();

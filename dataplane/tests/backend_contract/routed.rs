@@ -95,3 +95,27 @@ fn xdp_follows_the_path_mtu() {
         assert!(by_ring >= 2, "the first reply in each family uses the ring");
     });
 }
+
+#[cfg(feature = "dpdk")]
+#[test]
+fn dpdk_follows_the_path_mtu() {
+    use dataplane::dpdk::port::{Device, PortOptions};
+    use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig};
+    let (lab, far) = match network() {
+        Ok(network) => network,
+        Err(why) => return skipped("dpdk_follows_the_path_mtu", &why),
+    };
+    lab.host(0).ip("address flush dev net").unwrap();
+    let device = Device::Added("net_af_packet610,iface=net".to_owned());
+    let config = DpdkConfig {
+        gateway: "10.77.0.2".parse().ok(),
+        ..DpdkConfig::new(at(NODE[0]), 24, device)
+    };
+    let addresses = Addresses::new(Some(at(NODE[1])), 64, "fd00::2".parse().ok());
+    let eal = super::dpdk_support::eal();
+    lab.host(0).inside(|| {
+        let mut node = Dpdk::open_on(eal, config, PortOptions::default(), addresses).unwrap();
+        let mut transmit = node.transmit_queue().unwrap();
+        long_replies_arrive(&far, &mut node, &mut transmit);
+    });
+}

@@ -11,6 +11,7 @@
 mod config;
 #[allow(unsafe_code, reason = "one call to libc; see its header")]
 mod ffi;
+mod narrow;
 mod open;
 mod receive;
 mod stacks;
@@ -25,6 +26,7 @@ use rtrb::RingBuffer;
 pub use config::{Addresses, DpdkConfig, DpdkError, Pools};
 pub use open::{choose_port, choose_port_for, pools_for};
 
+use self::narrow::Narrow;
 use self::receive::Receiver;
 use self::transmit::{Outlet, Sender};
 use super::cable::Plug;
@@ -61,6 +63,7 @@ pub struct Dpdk {
     fragmenter: Fragmenter,
     /// Set if the node has an IPv6 address.
     ipv6_fragmenter: Option<Fragmenter>,
+    narrow: Narrow,
     waker: Waker,
     /// `None` in a transmit-only queue.
     network: Option<Box<Network>>,
@@ -148,6 +151,7 @@ impl Dpdk {
             sender: self.sender.sibling(outlet, writers),
             fragmenter: self.fragmenter.sibling(),
             ipv6_fragmenter: self.ipv6_fragmenter.as_ref().map(Fragmenter::sibling),
+            narrow: network.receiver.narrow(),
             waker,
             network: None,
         })
@@ -306,6 +310,9 @@ impl Queue for Dpdk {
 
     #[inline]
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
+        if self.narrow.paths.may_limit(head.len() + tail.len()) {
+            return self.take_narrow(to, head, tail);
+        }
         if self.ipv6_fragmenter.is_some() {
             return self.take_each(to, head, tail);
         }
@@ -318,6 +325,10 @@ impl Queue for Dpdk {
         if self.sender.holds_any() {
             self.sender.release(self.clock.now());
         }
+    }
+
+    fn pin_peers(&mut self, peers: &[SocketAddr]) {
+        self.network.iter_mut().for_each(|network| network.receiver.stacks.pin(peers));
     }
 
     /// Polls the device every 20 microseconds. A waker ends the wait at once.

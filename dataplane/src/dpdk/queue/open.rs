@@ -155,6 +155,7 @@ pub(super) fn open(
         sender,
         fragmenter: Fragmenter::new(most),
         ipv6_fragmenter,
+        narrow: network.receiver.narrow(),
         waker: Waker::new()?,
         network: Some(Box::new(network)),
     })

@@ -6,6 +6,7 @@ use std::{io, thread};
 
 use rtrb::Consumer;
 
+use super::narrow::Narrow;
 use super::stacks::Stacks;
 use super::transmit::Sender;
 use super::{Dpdk, DpdkError, Network};
@@ -129,6 +130,11 @@ impl Receiver {
             own_lost: 0,
             port,
         }
+    }
+
+    /// Creates a sending thread's view of the paths and peers that this thread learns about.
+    pub(super) fn narrow(&self) -> Narrow {
+        Narrow { paths: self.stacks.paths.clone(), peers: self.reassembler.peers.clone() }
     }
 
     /// Adds a ring whose frames this thread transmits.

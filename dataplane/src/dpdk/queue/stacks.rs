@@ -7,8 +7,8 @@ use super::config::{Addresses, DpdkConfig, DpdkError};
 use crate::backend::Instant;
 use crate::dpdk::port::PortError;
 use crate::net::{
-    Addressing, AddressingCounters, Datagram, DeviceSays, Duplicate, MacAddress, Offload, Stack,
-    StackConfig, StackCounters, ipv6, macs_of_groups,
+    Addressing, AddressingCounters, Datagram, DeviceSays, Duplicate, MacAddress, NarrowPaths,
+    Offload, Stack, StackConfig, StackCounters, families, ipv6, macs_of_groups,
 };
 
 /// At least one of the two is set.
@@ -16,6 +16,7 @@ use crate::net::{
 pub(super) struct Stacks {
     ipv4: Option<Stack>,
     ipv6: Option<Box<ipv6::Stack>>,
+    pub(super) paths: NarrowPaths,
 }
 
 /// One thread's header writers.
@@ -108,14 +109,17 @@ impl Configs {
     }
 
     pub(super) fn start(self, mac: MacAddress, now: Instant) -> Result<Stacks, DpdkError> {
-        let ipv4 =
+        let mut ipv4 =
             self.ipv4.map(|config| Stack::new(StackConfig { mac, ..config }, now)).transpose()?;
         let ipv6 = self.ipv6.map(|config| {
             let own = config.own.into();
             ipv6::Stack::new(ipv6::Config { mac, ..config }, now)
                 .map_err(|error| refuse(own, error))
         });
-        Ok(Stacks { ipv4, ipv6: ipv6.transpose()?.map(Box::new) })
+        let (mut ipv6, paths) = (ipv6.transpose()?.map(Box::new), NarrowPaths::default());
+        ipv4.iter_mut().for_each(|stack| stack.discover_paths(paths.clone()));
+        ipv6.iter_mut().for_each(|stack| stack.discover_paths(paths.clone()));
+        Ok(Stacks { ipv4, ipv6, paths })
     }
 }
 
@@ -174,6 +178,11 @@ impl Stacks {
     pub(super) fn leave(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         self.ipv4.iter_mut().for_each(|stack| stack.leave(now, emit));
         self.ipv6.iter_mut().for_each(|stack| stack.leave(now, emit));
+    }
+
+    pub(super) fn pin(&mut self, peers: &[SocketAddr]) {
+        self.ipv4.iter_mut().for_each(|stack| stack.pin(families(peers).0));
+        self.ipv6.iter_mut().for_each(|stack| stack.pin(families(peers).1));
     }
 
     pub(super) fn probe_addresses(&mut self, at: Instant) {

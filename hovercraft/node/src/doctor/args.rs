@@ -42,7 +42,7 @@ struct DoctorArgs {
     /// The argument of `--port` of a node on DPDK
     #[arg(long, value_name = "PORT")]
     port: Option<String>,
-    /// The argument of `--rdma`, such as mlx5_0. Defaults to the first RDMA device
+    /// The argument of `--rdma`, such as mlx5_0. Defaults to the device that a node would select
     #[arg(long, value_name = "DEVICE", default_value = "", hide_default_value = true)]
     rdma: String,
     /// Run only the checks for this back end. By default all checks but those of RDMA run, and only failures for kernel
