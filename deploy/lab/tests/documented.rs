@@ -176,6 +176,8 @@ fn every_documented_option_exists() {
                 {
                     // The user's own command follows.
                     command.clear();
+                } else if word == "--vdev" && line.contains(" --dpdk ") {
+                    // An option of the EAL, which no program's help lists.
                 } else if command.is_empty() || word == "--" {
                 } else if word.starts_with("--") {
                     let option = word.split('=').next().unwrap();
