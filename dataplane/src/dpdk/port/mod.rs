@@ -236,6 +236,12 @@ impl Port {
         self.shared.config.mtu
     }
 
+    /// The addresses that the port has in common with the host.
+    pub(super) fn shared_addresses(&self) -> Vec<core::net::IpAddr> {
+        let flows = self.shared.sharing.iter().flat_map(|sharing| &sharing.flows);
+        flows.filter(|flow| flow.port.is_some()).map(|flow| flow.address).collect()
+    }
+
     /// What the host uses the NIC for, if the port shares it.
     pub(super) fn host_usage(&self) -> Option<&str> {
         self.shared.sharing.as_ref().map(|sharing| sharing.usage.as_str())

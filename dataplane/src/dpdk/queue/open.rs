@@ -119,7 +119,8 @@ pub(super) fn open(
     config.port.mtu = mtu;
     let configs = Configs::new(&config, addresses)?;
     let mac = mac_of(&config, &port);
-    let stacks = configs.start(mac, opened_at)?;
+    let mut stacks = configs.start(mac, opened_at)?;
+    stacks.shared = port.shared_addresses();
     let offload = port.setup().tx_checksums;
     let waiting = config.receive_queue.max(port.waiting_max());
     // Virtual devices queue frames from the EAL's start on. The clock was started before that.

@@ -17,6 +17,8 @@ pub(super) struct Stacks {
     ipv4: Option<Stack>,
     ipv6: Option<Box<ipv6::Stack>>,
     pub(super) paths: NarrowPaths,
+    /// The host's own addresses on a shared NIC. Its kernel answers for them, which is no conflict.
+    pub(super) shared: Vec<IpAddr>,
 }
 
 /// One thread's header writers.
@@ -119,7 +121,7 @@ impl Configs {
         let (mut ipv6, paths) = (ipv6.transpose()?.map(Box::new), NarrowPaths::default());
         ipv4.iter_mut().for_each(|stack| stack.discover_paths(paths.clone()));
         ipv6.iter_mut().for_each(|stack| stack.discover_paths(paths.clone()));
-        Ok(Stacks { ipv4, ipv6, paths })
+        Ok(Stacks { ipv4, ipv6, paths, shared: Vec::new() })
     }
 }
 
@@ -186,8 +188,14 @@ impl Stacks {
     }
 
     pub(super) fn probe_addresses(&mut self, at: Instant) {
-        self.ipv4.iter_mut().for_each(|stack| stack.probe_address(at));
-        self.ipv6.iter_mut().for_each(|stack| stack.probe_address(at));
+        let is_own = |address: IpAddr| !self.shared.contains(&address);
+        if let Some(stack) = self.ipv4.as_mut().filter(|it| is_own((*it.config().own.ip()).into()))
+        {
+            stack.probe_address(at);
+        }
+        if let Some(stack) = self.ipv6.as_mut().filter(|it| is_own(it.own().into())) {
+            stack.probe_address(at);
+        }
     }
 
     pub(super) fn is_tentative(&self) -> bool {
@@ -198,7 +206,8 @@ impl Stacks {
     pub(super) fn duplicates(&self) -> Vec<(IpAddr, Duplicate)> {
         let ipv4 =
             self.ipv4.iter().map(|it| ((*it.config().own.ip()).into(), it.watch_duplicate()));
-        ipv4.chain(self.ipv6.iter().map(|it| (it.own().into(), it.watch_duplicate()))).collect()
+        let all = ipv4.chain(self.ipv6.iter().map(|it| (it.own().into(), it.watch_duplicate())));
+        all.filter(|(address, _)| !self.shared.contains(address)).collect()
     }
 
     pub(super) fn duplicate(&self) -> Option<MacAddress> {
