@@ -406,7 +406,7 @@ fn start(
         }
     })?;
     let source = match control {
-        Some(control) => Source::Shared(Box::new(control)),
+        Some(control) => Source::Shared(Box::new(control.into())),
         None if up.setup.is_bond => Source::Bond,
         None => Source::Device,
     };

@@ -6,8 +6,8 @@
 //! - Each queue of a port is represented by one value, which each call borrows mutably. So two threads never use a
 //!   queue at the same time.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use dpdk_sys as sys;
 
@@ -43,8 +43,8 @@ pub(in crate::dpdk::port) enum Source {
     /// A bond's active members. Frames also arrive at the others, and would be delivered as new after a failover, hours
     /// late (HC8). So they are discarded.
     Bond,
-    /// An isolated device, and the kernel.
-    Shared(Box<ControlFrames>),
+    /// An isolated device, and the kernel. The mutex is never locked. It keeps [`RxQueue`] `Sync`, as it was released.
+    Shared(Box<Mutex<ControlFrames>>),
 }
 
 /// A transmit queue of a port.
@@ -83,6 +83,7 @@ impl RxQueue {
             // SAFETY: inside the gate, the bond and its members are started. Only `self` receives from them.
             Source::Bond => is_known = unsafe { sys::shim_bond_discard(port) } == 0,
             Source::Shared(control) => {
+                let control = control.get_mut().unwrap_or_else(PoisonError::into_inner);
                 if control.next().is_some_and(|frame| burst.push(frame).is_ok()) {
                     add(&self.counts.passed, 1);
                     return Some(1);
