@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 
 use hovercraft_lab::network;
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use serde_json::Value;
 use testing::timely;
 
@@ -37,9 +38,8 @@ fn check(row: &Value) {
     // No cluster answers for less than an echo costs, unless requests share datagrams; and no core gives more than a second in a second.
     let shares = figure(row, "open") > 1.0;
     timely!(shares || figure(row, "cpu_us_per_op") > figure(row, "floor_cpu_us_per_op"), "{row}");
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let busy = figure(row, "cpu_us_per_op") * figure(row, "rate") / 1e6;
-    timely!(busy < 1.5 * f64::from(u32::try_from(cores).unwrap()), "{busy} cores busy: {row}");
+    timely!(busy < 1.5, "{busy} cores busy: {row}");
     // What is open, and how long half of it takes at least, bounds the rate (Little's law).
     let open = figure(row, "rate") * figure(row, "p50_us") / 1e6;
     timely!(open < 2.0 * figure(row, "open"), "{open} open: {row}");
@@ -47,6 +47,10 @@ fn check(row: &Value) {
 
 #[test]
 fn a_short_bench_measures_every_cell_beside_the_floor() {
+    // In a virtual machine, waking another core can cost more than a request. CPU times are comparable only on one core.
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu());
+    sched_setaffinity(None, &core).unwrap();
     let name = support::lab_name("bench");
     let file = std::env::temp_dir().join(format!("{name}.json"));
     let mut command = Command::new(support::program("hovercraft-lab"));
