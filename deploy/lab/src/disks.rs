@@ -17,6 +17,7 @@ use crate::cluster::{KILL_TIMEOUT, View};
 use crate::process::wait_for_end;
 
 mod fuse;
+mod node_disk;
 
 pub use fuse::serve;
 

@@ -45,6 +45,18 @@ fn the_history_is_linearizable_when_the_leader_is_killed() {
 }
 
 #[test]
+fn the_history_is_linearizable_when_all_nodes_lose_power() {
+    testing::needs!("memcached");
+    let _alone = alone();
+    let run = "run --service memcached --durability disk --loopback --small-tables --seconds 4 --rate 300";
+    let Some(text) = lab(run) else { return };
+    for line in ["cut the power of nodes 1, 2, 3", "linearizable: true", "acknowledged and lost: 0"]
+    {
+        assert!(text.contains(line), "{line}\n{text}");
+    }
+}
+
+#[test]
 fn the_benchmark_measures_each_system_and_a_checkpoint() {
     testing::needs!("memcached", "redis-server");
     let _alone = alone();

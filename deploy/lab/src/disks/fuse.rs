@@ -7,17 +7,19 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use fuser::{
-    Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, WriteFlags,
+    BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    TimeOrNow, WriteFlags,
 };
 use hovercraft_storage::{Files as _, Name, SimulatedDisk, StorageError};
 
 use super::CONTROL;
+use super::node_disk::{Directory, NodeDisk, SUBDIRECTORY};
 use crate::ffi;
 
 /// Mounts the simulated disks at `place` in a private mount namespace, and serves them until the process is killed.
@@ -28,7 +30,13 @@ use crate::ffi;
 pub fn serve(place: &Path) -> anyhow::Result<()> {
     ffi::own_mounts().context("a mount namespace needs root")?;
     let inodes = BTreeMap::from([(INodeNo::ROOT.0, Inode::Root)]);
-    let state = State { inodes, last: INodeNo::ROOT.0, disks: BTreeMap::new() };
+    let state = State {
+        inodes,
+        last: INodeNo::ROOT.0,
+        disks: BTreeMap::new(),
+        held: BTreeMap::new(),
+        removed: BTreeMap::new(),
+    };
     fuser::mount(Mounted(Mutex::new(state)), place, &Config::default()).context("FUSE")
 }
 
@@ -37,21 +45,19 @@ struct Mounted(Mutex<State>);
 struct State {
     inodes: BTreeMap<u64, Inode>,
     last: u64,
-    disks: BTreeMap<u8, Disk>,
+    disks: BTreeMap<u8, NodeDisk>,
+    /// Syncs that will never complete, for each node whose syncs are held.
+    held: BTreeMap<u8, Vec<ReplyEmpty>>,
+    /// The contents of removed files of the subdirectory, by inode. A server node reads them while they are open.
+    removed: BTreeMap<u64, Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Inode {
     Root,
     Control,
-    Directory(u8),
-    File(u8, Name),
-}
-
-struct Disk {
-    files: SimulatedDisk,
-    /// Syncs that will never complete. `None` while syncs work normally.
-    held: Option<Vec<ReplyEmpty>>,
+    Directory(u8, Directory),
+    File(u8, Directory, Name),
 }
 
 fn errno(error: StorageError) -> Errno {
@@ -68,23 +74,61 @@ fn end(reply: ReplyEmpty, done: Result<(), Errno>) {
     }
 }
 
+fn attributes(ino: INodeNo, kind: FileType, size: u64) -> FileAttr {
+    let [atime, mtime, ctime, crtime] = [UNIX_EPOCH; 4];
+    FileAttr {
+        ino,
+        size,
+        blocks: size / 512,
+        atime,
+        mtime,
+        ctime,
+        crtime,
+        kind,
+        perm: 0o700,
+        nlink: 1,
+        uid: ffi::user(),
+        gid: 0,
+        rdev: 0,
+        flags: 0,
+        blksize: 4_096,
+    }
+}
+
+fn reply_entry(reply: ReplyEntry, attributes: Result<FileAttr, Errno>) {
+    match attributes {
+        Ok(attributes) => reply.entry(&Duration::ZERO, &attributes, Generation(0)),
+        Err(errno) => reply.error(errno),
+    }
+}
+
+fn reply_attributes(reply: ReplyAttr, attributes: Result<FileAttr, Errno>) {
+    match attributes {
+        Ok(attributes) => reply.attr(&Duration::ZERO, &attributes),
+        Err(errno) => reply.error(errno),
+    }
+}
+
 impl State {
-    fn disk(&mut self, node: u8) -> &mut Disk {
-        self.disks
-            .entry(node)
-            .or_insert_with(|| Disk { files: SimulatedDisk::new(rand::random()), held: None })
+    fn disk(&mut self, node: u8) -> &mut NodeDisk {
+        self.disks.entry(node).or_insert_with(NodeDisk::new)
     }
 
     fn inode(&self, number: INodeNo) -> Result<Inode, Errno> {
         self.inodes.get(&number.0).copied().ok_or(Errno::ENOENT)
     }
 
-    fn child(&self, parent: INodeNo, name: &OsStr) -> Result<Inode, Errno> {
+    fn child(&mut self, parent: INodeNo, name: &OsStr) -> Result<Inode, Errno> {
         let child = match (self.inode(parent)?, name.to_str()) {
             (Inode::Root, Some(CONTROL)) => Some(Inode::Control),
-            (Inode::Root, Some(number)) => number.parse().ok().map(Inode::Directory),
-            (Inode::Directory(node), Some(name)) => {
-                Name::parse(name).map(|name| Inode::File(node, name))
+            (Inode::Root, Some(number)) => {
+                number.parse().ok().map(|node| Inode::Directory(node, Directory::Data))
+            }
+            (Inode::Directory(node, Directory::Data), Some(SUBDIRECTORY)) => {
+                Some(Inode::Directory(node, Directory::Server))
+            }
+            (Inode::Directory(node, directory), Some(name)) => {
+                self.disk(node).name(directory, name).map(|name| Inode::File(node, directory, name))
             }
             _ => None,
         };
@@ -96,80 +140,115 @@ impl State {
         inode: Inode,
         act: impl FnOnce(&mut SimulatedDisk, Name) -> Result<T, StorageError>,
     ) -> Result<T, Errno> {
-        let Inode::File(node, name) = inode else { return Err(Errno::EPERM) };
-        act(&mut self.disk(node).files, name).map_err(errno)
+        let Inode::File(node, directory, name) = inode else { return Err(Errno::EPERM) };
+        act(self.disk(node).files(directory), name).map_err(errno)
+    }
+
+    fn size(&mut self, inode: Inode) -> Result<u64, Errno> {
+        let found = self.with_file(inode, |files, name| {
+            Ok(files.list()?.into_iter().find(|file| file.0 == name))
+        })?;
+        Ok(found.ok_or(Errno::ENOENT)?.1)
+    }
+
+    fn number(&self, inode: Inode) -> Option<u64> {
+        self.inodes.iter().find(|known| *known.1 == inode).map(|known| *known.0)
     }
 
     fn attributes(&mut self, inode: Inode) -> Result<FileAttr, Errno> {
         let (kind, size) = match inode {
-            Inode::Root | Inode::Directory(_) => (FileType::Directory, 0),
-            Inode::Control => (FileType::RegularFile, 0),
-            Inode::File(..) => {
-                let found = self.with_file(inode, |files, name| {
-                    Ok(files.list()?.into_iter().find(|file| file.0 == name))
-                })?;
-                (FileType::RegularFile, found.ok_or(Errno::ENOENT)?.1)
+            Inode::Directory(node, directory) if !self.disk(node).has(directory) => {
+                return Err(Errno::ENOENT);
             }
+            Inode::Root | Inode::Directory(..) => (FileType::Directory, 0),
+            Inode::Control => (FileType::RegularFile, 0),
+            Inode::File(..) => (FileType::RegularFile, self.size(inode)?),
         };
-        let known = self.inodes.iter().find(|known| *known.1 == inode).map(|known| *known.0);
-        let number = known.unwrap_or(self.last + 1);
+        let number = self.number(inode).unwrap_or(self.last + 1);
         self.last = self.last.max(number);
         self.inodes.insert(number, inode);
-        let [atime, mtime, ctime, crtime] = [UNIX_EPOCH; 4];
-        let (ino, blocks, uid) = (INodeNo(number), size / 512, ffi::user());
-        Ok(FileAttr {
-            ino,
-            size,
-            blocks,
-            atime,
-            mtime,
-            ctime,
-            crtime,
-            kind,
-            perm: 0o700,
-            nlink: 1,
-            uid,
-            gid: 0,
-            rdev: 0,
-            flags: 0,
-            blksize: 4_096,
-        })
+        Ok(attributes(INodeNo(number), kind, size))
     }
 
     fn sync(&mut self, number: INodeNo, reply: ReplyEmpty) {
-        let (disk, name) = match self.inode(number) {
-            Ok(Inode::File(node, name)) => (self.disk(node), Some(name)),
-            Ok(Inode::Directory(node)) => (self.disk(node), None),
+        let (node, directory, name) = match self.inode(number) {
+            Ok(Inode::File(node, directory, name)) => (node, directory, Some(name)),
+            Ok(Inode::Directory(node, directory)) => (node, directory, None),
             other => return end(reply, other.map(drop)),
         };
-        match (&mut disk.held, name) {
+        match (self.held.get_mut(&node), name) {
             (Some(held), _) => held.push(reply),
-            (None, Some(name)) => end(reply, disk.files.sync(name).map_err(errno)),
-            (None, None) => end(reply, disk.files.sync_folder().map_err(errno)),
+            (None, Some(name)) => {
+                end(reply, self.disk(node).files(directory).sync(name).map_err(errno))
+            }
+            (None, None) => end(reply, self.disk(node).sync_directory(directory).map_err(errno)),
         }
     }
 
     fn obey(&mut self, order: &[u8]) -> Option<()> {
         let (word, node) = str::from_utf8(order).ok()?.trim().split_once(' ')?;
-        let disk = self.disk(node.parse().ok()?);
+        let node = node.parse().ok()?;
         match word {
-            "hold" => disk.held = disk.held.take().or(Some(Vec::new())),
+            "hold" => drop(self.held.entry(node).or_default()),
             "off" => {
-                disk.files.end_after(Some(0));
+                self.disk(node).switch_off();
                 // A process cannot exit while it waits for a sync.
-                disk.held.take().into_iter().flatten().for_each(|reply| reply.error(Errno::EIO));
+                self.held
+                    .remove(&node)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|reply| reply.error(Errno::EIO));
             }
-            "on" => disk.files.cut_power(),
-            "fail" => disk.files.fail_sync(true),
-            "full" | "room" => disk.files.set_full(word == "full"),
-            "wipe" => disk.files = SimulatedDisk::new(rand::random()),
+            "on" => self.disk(node).switch_on(),
+            "fail" => self.disk(node).files(Directory::Data).fail_sync(true),
+            "full" | "room" => self.disk(node).set_full(word == "full"),
+            "wipe" => *self.disk(node) = NodeDisk::new(),
             _ => return None,
         }
         Some(())
     }
 
+    fn make_directory(&mut self, inode: Inode) -> Result<FileAttr, Errno> {
+        let Inode::Directory(node, Directory::Server) = inode else { return Err(Errno::EPERM) };
+        self.disk(node).create_subdirectory();
+        self.attributes(inode)
+    }
+
+    /// Appends zeros. A simulated file cannot shrink.
+    fn grow(&mut self, inode: Inode, size: u64) -> Result<FileAttr, Errno> {
+        let old = self.size(inode)?;
+        let more = size
+            .checked_sub(old)
+            .and_then(|more| usize::try_from(more).ok())
+            .ok_or(Errno::EPERM)?;
+        self.with_file(inode, |files, name| files.write(name, old, &vec![0; more]))?;
+        self.attributes(inode)
+    }
+
+    fn read(&mut self, number: INodeNo, offset: u64, size: u64) -> Result<Vec<u8>, Errno> {
+        let [from, size] = [offset, size].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+        if let Some(bytes) = self.removed.get(&number.0) {
+            let rest = bytes.get(from..).unwrap_or_default();
+            return Ok(rest[..size.min(rest.len())].to_vec());
+        }
+        let (inode, mut bytes) = (self.inode(number)?, vec![0; size]);
+        let len = self.with_file(inode, |files, name| files.read(name, offset, &mut bytes))?;
+        bytes.truncate(len);
+        Ok(bytes)
+    }
+
+    fn remove(&mut self, inode: Inode) -> Result<(), Errno> {
+        if let (Inode::File(_, Directory::Server, _), Some(number)) = (inode, self.number(inode)) {
+            let size = self.size(inode)?;
+            let bytes = self.read(INodeNo(number), 0, size)?;
+            self.removed.insert(number, bytes);
+        }
+        self.inodes.retain(|_, known| *known != inode);
+        self.with_file(inode, SimulatedDisk::remove)
+    }
+
     fn rename(&mut self, from: Inode, to: Inode) -> Result<(), Errno> {
-        let Inode::File(_, new) = to else { return Err(Errno::EPERM) };
+        let Inode::File(_, _, new) = to else { return Err(Errno::EPERM) };
         self.with_file(from, |files, name| files.rename(name, new))?;
         self.inodes.retain(|_, inode| *inode != to);
         self.inodes.values_mut().filter(|inode| **inode == from).for_each(|inode| *inode = to);
@@ -186,18 +265,60 @@ impl Mounted {
 impl Filesystem for Mounted {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.state();
-        match state.child(parent, name).and_then(|inode| state.attributes(inode)) {
-            Ok(attributes) => reply.entry(&Duration::ZERO, &attributes, Generation(0)),
-            Err(errno) => reply.error(errno),
-        }
+        reply_entry(reply, state.child(parent, name).and_then(|inode| state.attributes(inode)));
+    }
+
+    fn forget(&self, _: &Request, number: INodeNo, _: u64) {
+        self.state().removed.remove(&number.0);
     }
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let mut state = self.state();
-        match state.inode(number).and_then(|inode| state.attributes(inode)) {
-            Ok(attributes) => reply.attr(&Duration::ZERO, &attributes),
-            Err(errno) => reply.error(errno),
-        }
+        let found = match state.removed.get(&number.0) {
+            Some(bytes) => Ok(attributes(number, FileType::RegularFile, bytes.len() as u64)),
+            None => state.inode(number).and_then(|inode| state.attributes(inode)),
+        };
+        reply_attributes(reply, found);
+    }
+
+    fn setattr(
+        &self,
+        _: &Request,
+        number: INodeNo,
+        _: Option<u32>,
+        _: Option<u32>,
+        _: Option<u32>,
+        size: Option<u64>,
+        _: Option<TimeOrNow>,
+        _: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        _: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        _: bool,
+        reply: ReplyAttr,
+    ) {
+        let mut state = self.state();
+        reply_attributes(
+            reply,
+            state.inode(number).and_then(|inode| state.grow(inode, size.ok_or(Errno::EPERM)?)),
+        );
+    }
+
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: u32,
+        _: u32,
+        _: Owner,
+        reply: ReplyEntry,
+    ) {
+        let mut state = self.state();
+        reply_entry(reply, state.child(parent, name).and_then(|inode| state.make_directory(inode)));
     }
 
     fn create(
@@ -232,9 +353,7 @@ impl Filesystem for Mounted {
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let mut state = self.state();
-        let inode = state.child(parent, name);
-        state.inodes.retain(|_, known| Some(*known) != inode.ok());
-        end(reply, inode.and_then(|inode| state.with_file(inode, SimulatedDisk::remove)));
+        end(reply, state.child(parent, name).and_then(|inode| state.remove(inode)));
     }
 
     fn rename(
@@ -270,11 +389,8 @@ impl Filesystem for Mounted {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let (mut state, mut bytes) = (self.state(), vec![0; size as usize]);
-        match state.inode(number).and_then(|inode| {
-            state.with_file(inode, |files, name| files.read(name, offset, &mut bytes))
-        }) {
-            Ok(len) => reply.data(&bytes[..len]),
+        match self.state().read(number, offset, size.into()) {
+            Ok(bytes) => reply.data(&bytes),
             Err(errno) => reply.error(errno),
         }
     }
@@ -319,11 +435,13 @@ impl Filesystem for Mounted {
         mut reply: ReplyDirectory,
     ) {
         let mut state = self.state();
-        if let Ok(Inode::Directory(node)) = state.inode(number) {
-            let files = (1..).zip(state.disk(node).files.list().unwrap_or_default());
+        if let Ok(Inode::Directory(node, directory)) = state.inode(number) {
+            let entries = (1..).zip(state.disk(node).entries(directory));
             // Add entries until the reply is full.
-            let _ = files.filter(|(next, _)| *next > offset).any(|(next, (name, _))| {
-                reply.add(INodeNo(u64::MAX), next, FileType::RegularFile, name.to_string())
+            let _ = entries.filter(|(next, _)| *next > offset).any(|(next, name)| {
+                let is_directory = directory == Directory::Data && name == SUBDIRECTORY;
+                let kind = if is_directory { FileType::Directory } else { FileType::RegularFile };
+                reply.add(INodeNo(u64::MAX), next, kind, name)
             });
         }
         reply.ok();
