@@ -13,6 +13,7 @@ python3 -m venv "$work/venv"
 PATH=$work/venv/bin:$PATH
 "$here/../wheel.sh" "$work"
 pip install --quiet --no-index "$work"/hovercraft-*.whl
+python3 -I -c 'import hovercraft.kv'
 lab up --loopback --service counter --node-program "$programs/counter"
 count=$(lab exec -- python3 -I "$here/../../hovercraft/client/python/examples/count.py" cluster.ron 1000 | tail -1)
 echo "the counter is $count after 1000 increments"

@@ -16,7 +16,7 @@ Concurrent calls may be executed in any order, unless the client was created wit
 After `fork`, a client opens a new session in the child.
 
 `Listener` and `AsyncListener` receive the events that a service emits. `Reader` and `AsyncReader` read at or after a
-log index.
+log index. The subpackage `hovercraft.kv` is a client for the bundled key-value store.
 """
 
 from __future__ import annotations
@@ -293,7 +293,7 @@ class AsyncClient(_Connecting):
         self._report_end("the client is closed")
         await self._loop.run_in_executor(None, session.close)
 
-    async def _call(self, kind: int, body: _Body) -> Answer:
+    async def _call(self, kind: int, body: _Body, is_urgent: bool = False) -> Answer:
         body = _bytes(body)
         deadline = asyncio.get_running_loop().time() + self._arguments[3]
         await self._follow_fork()
@@ -303,7 +303,10 @@ class AsyncClient(_Connecting):
         self._tag += 1
         tag, future = self._tag, self._loop.create_future()
         self._open[tag] = _Call(future, deadline)
-        self._waiting.append((tag, kind, body))
+        if is_urgent:
+            self._waiting.appendleft((tag, kind, body))
+        else:
+            self._waiting.append((tag, kind, body))
         if not self._due:
             # All calls of this event loop iteration are sent together.
             self._due = True

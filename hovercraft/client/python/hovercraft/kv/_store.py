@@ -1,0 +1,164 @@
+"""The client's entry point."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterable
+from typing import Optional, cast
+
+from .._common import NotExecuted
+from . import _wire
+from ._connection import Connection
+from ._lease import Lease
+from ._lock import Lock
+from ._results import KeyValue, Range, TxnResult
+from ._txn import Compare, Delete, DeletePrefix, Get, GetPrefix, Op, Put, Txn
+from ._watch import Watch
+from ._wire import Data
+
+# The most keys that one request of a range asks for.
+_PAGE = 1000
+
+
+class Store:
+    """A client of the key-value store. `async with` connects it, and the tasks of that event loop may share it.
+
+    The arguments are as for `hovercraft.AsyncClient`. A `Store` outlasts outages, but stays with its first cluster.
+    After a restore or an empty restart, its leases are lost and its calls raise `OtherCluster`.
+    """
+
+    def __init__(
+        self,
+        config: str | os.PathLike[str] | None = None,
+        *,
+        group: int | str = 0,
+        connect_timeout: float = 5.0,
+        request_timeout: float = 5.0,
+    ) -> None:
+        self._arguments = (config, group, connect_timeout, request_timeout)
+        self._connection: Connection | None = None
+
+    async def __aenter__(self) -> Store:
+        if self._connection is not None:
+            raise RuntimeError("the Store is already connected")
+        self._connection = Connection(*self._arguments)
+        try:
+            await self._connection.open()
+            # This read rejects version 0 and other services, before a write can reach them.
+            await self.txn()
+            await self._connection.identify_cluster()
+            # This one proves that the session belongs to the identified cluster.
+            await self.txn()
+        except BaseException:
+            await self.close()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the session. Leases whose blocks are still running are lost, and expire."""
+        connection = self._connection
+        if connection is not None:
+            try:
+                await connection.close()
+            finally:
+                self._connection = None
+
+    def _connected(self) -> Connection:
+        if self._connection is None:
+            raise NotExecuted("the Store is not connected. Use it in `async with`")
+        return self._connection
+
+    async def txn(
+        self, *, when: Iterable[Compare] = (), then: Iterable[Op] = (), otherwise: Iterable[Op] = ()
+    ) -> TxnResult:
+        """Atomically runs `then` if all compares hold, and `otherwise` if not. Each list may have 128 items.
+
+        It raises `ReplyTooLong` or `Truncated` if its reads do not fit in one reply.
+        """
+        return await Txn(self._connected(), when, then, otherwise).run_whole()
+
+    async def get(self, key: Data) -> KeyValue | None:
+        """Reads a key. Like all reads here, it is linearizable."""
+        return cast(Optional[KeyValue], (await self.txn(then=[Get(key)])).results[0])
+
+    async def put(self, key: Data, value: Data, *, lease: Lease | int | None = None) -> int:
+        """Sets a key, and returns the revision of that change. The end of `lease` deletes the key."""
+        return (await self.txn(then=[Put(key, value, lease)])).revision
+
+    async def delete(self, key: Data) -> bool:
+        """Removes a key, and returns whether it existed."""
+        return (await self.txn(then=[Delete(key)])).results[0] == 1
+
+    async def delete_prefix(self, prefix: Data) -> int:
+        """Atomically removes the keys with a prefix, and returns their number. An empty prefix matches all keys."""
+        return cast(int, (await self.txn(then=[DeletePrefix(prefix)])).results[0])
+
+    async def get_prefix(
+        self,
+        prefix: Data,
+        *,
+        start: Data = b"",
+        end: Data | None = None,
+        limit: int | None = None,
+        keys_only: bool = False,
+    ) -> Range:
+        """Reads at most `limit` keys with a prefix, from `start` up to but excluding `end`.
+
+        It sends as many requests as needed, and each sees its own revision. The result has that of the first one.
+        """
+        # One more key shows whether the limit has left any out before `end`.
+        wanted = _wire.COUNT_MAX if limit is None else _wire.integer(limit, "limit", 1) + 1
+        pages = [page async for page in self._pages(prefix, start, end, wanted, keys_only)]
+        entries = [entry for page in pages for entry in page.entries]
+        return Range(entries[:limit], len(entries) == wanted, pages[0].revision)
+
+    async def scan(
+        self, prefix: Data, *, start: Data = b"", end: Data | None = None, keys_only: bool = False
+    ) -> AsyncIterator[KeyValue]:
+        """Yields the keys that `get_prefix` would return, and holds only one page in memory."""
+        async for page in self._pages(prefix, start, end, _wire.COUNT_MAX, keys_only):
+            for entry in page.entries:
+                yield entry
+
+    async def _pages(
+        self, prefix: Data, start: Data, end: Data | None, wanted: int, keys_only: bool
+    ) -> AsyncIterator[Range]:
+        connection = self._connected()
+        bound = None if end is None else _wire.checked(end, "a key")
+        while True:
+            read = Txn(connection, then=[GetPrefix(prefix, start, min(wanted, _PAGE), keys_only)])
+            page = cast(Range, (await read.run()).results[0])
+            entries = [entry for entry in page.entries if bound is None or entry.key < bound]
+            wanted -= len(entries)
+            yield Range(entries, page.more, page.revision)
+            if not page.more or wanted == 0 or len(entries) < len(page.entries):
+                return
+            following = _wire.next_key(entries[-1].key)
+            if following is None:
+                return
+            start = following
+
+    def lease(self, ttl: float = 10.0) -> Lease:
+        """A lease for `async with`, which is renewed after each third of `ttl`."""
+        return Lease(self._connected(), ttl)
+
+    def lock(self, name: Data, *, ttl: float = 10.0, timeout: float | None = None) -> Lock:
+        """A lock for `async with`, on a lease of its own. Waiters get it in the order of arrival. It is not reentrant.
+
+        Entering raises `LockTimeout` after `timeout`, so 0 tries once. A waiter that times out or is cancelled leaves
+        the queue before it returns. While the cluster does not answer, each of its requests can take `request_timeout`.
+        """
+        return Lock(self._connected(), name, ttl, timeout)
+
+    def watch(
+        self, key: Data, *, prefix: bool = False, from_revision: int | None = None, after: bytes | None = None
+    ) -> Watch:
+        """A watch for `async with` and `async for`, on one key or on a `prefix`.
+
+        It starts with the next change, at `from_revision`, or `after` the cursor of a `Change`. To resume in a later
+        process, store the cursor. Unlike a revision, it names its cluster.
+        """
+        return Watch(self._connected(), key, prefix, from_revision, after)
