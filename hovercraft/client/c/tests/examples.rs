@@ -184,7 +184,7 @@ fn python_keeps_sessions_alive() {
 }
 
 fn key_value_store(test: u8) -> Nodes {
-    Nodes::start_with(test, &["hovercraft-node"], "service: kv")
+    Nodes::start_with(test, &["hovercraft-node"], "service: kv, idle: sleep")
 }
 
 #[test]
@@ -205,8 +205,18 @@ fn listeners_and_readers_in_c() {
 
 #[test]
 fn listeners_and_readers_in_python() {
-    let Some(mut tests) = python("tests/test_streams.py") else { return };
-    let store = key_value_store(8);
+    python_on_a_store("tests/test_streams.py", 8);
+}
+
+#[test]
+fn the_key_value_client_in_python() {
+    python_on_a_store("tests/test_kv.py", 9);
+    python_on_a_store("tests/test_kv_faults.py", 10);
+}
+
+fn python_on_a_store(program: &str, test: u8) {
+    let Some(mut tests) = python(program) else { return };
+    let store = key_value_store(test);
     let node = |(id, node): (u8, &Child)| format!("{}.{id}:9400={} ", store.network, node.id());
     tests.env("NODES", (1..).zip(&store.nodes).map(node).collect::<String>());
     let output = tests.env("HOVERCRAFT_CONFIG", store.config()).output().unwrap();
