@@ -273,6 +273,26 @@ tests:
           - {labels: '{instance="cut"}', value: 1}
           - {labels: '{instance="stuck"}', value: 1}
 
+  - name: A bypass of the middlebox is reported to one node, and then to another
+    interval: 1m
+    input_series:
+      - series: 'hovercraft_middlebox_bypassed{job="hovercraft", instance="one:9000"}'
+        values: '0 1 1 1 0x6'
+      - series: 'hovercraft_middlebox_bypassed{job="hovercraft", instance="two:9000"}'
+        values: '0 0 0 0 1x6'
+    alert_rule_test:
+      - {eval_time: 4m, alertname: HovercraftMiddleboxBypassed}
+      - eval_time: 7m
+        alertname: HovercraftMiddleboxBypassed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft}
+            exp_annotations:
+              summary: Clients of hovercraft bypass its middlebox.
+              description: >-
+                Check that the switch runs, and that the network passes its packets. For a P4 switch, write its tables
+                with `hovercraft-ctl switch`.
+              docs: docs/operations/health.md, check middlebox
+
   - name: An aggregator fails for two minutes, and later for good
     interval: 1m
     input_series:

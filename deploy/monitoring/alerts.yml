@@ -296,6 +296,18 @@ groups:
             `hovercraft-ctl switch`.
           docs: docs/operations/health.md, check aggregator
 
+      - alert: HovercraftMiddleboxBypassed
+        expr: max by (job) (hovercraft_middlebox_bypassed) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Clients of {{ $labels.job }} bypass its middlebox.
+          description: >-
+            Check that the switch runs, and that the network passes its packets. For a P4 switch, write its tables with
+            `hovercraft-ctl switch`.
+          docs: docs/operations/health.md, check middlebox
+
       - alert: HovercraftObserverStale
         # Observers have their own job, with a name that begins with `observer`.
         expr: |

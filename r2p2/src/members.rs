@@ -1,7 +1,7 @@
 //! Member discovery: a client's query and a node's reply (wire.md 6).
 //!
 //! ```text
-//! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros
+//! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros, or BYPASS_PAYLOAD
 //! answer    RESPONSE, number = nonce, then:
 //!   0  cluster id  8        8  epoch    8
 //!  16  leader      1       17  members  1       18  0  2
@@ -39,6 +39,13 @@ const ANSWER_MAX: usize = EXTENDED_RESPONSE_LEN + LIST_MAX;
 
 /// What follows the header of a question: as many bytes as make it as long as the longest answer (Q1).
 pub const QUESTION_PAYLOAD: [u8; ANSWER_MAX - EXTENDED_LEN] = [0; ANSWER_MAX - EXTENDED_LEN];
+
+/// Replaces [`QUESTION_PAYLOAD`] to report that the client bypasses its middleboxes. Earlier releases ignore the bit.
+pub(crate) const BYPASS_PAYLOAD: [u8; QUESTION_PAYLOAD.len()] = {
+    let mut payload = QUESTION_PAYLOAD;
+    payload[0] = 1;
+    payload
+};
 
 const _: () = assert!(FRONT_LEN == 20 && MEMBER_LEN == 19 && QUESTION_PAYLOAD.len() == 199);
 
@@ -108,6 +115,12 @@ pub fn question(packet: &Packet<'_>) -> Option<u64> {
         && (extension.session, extension.flags) == (0, flags)
         && packet.payload.len() >= QUESTION_PAYLOAD.len();
     asks.then_some(extension.number)
+}
+
+/// Whether a query reports that its client gets replies only by bypassing its middleboxes.
+#[must_use]
+pub fn reports_bypass(question: &Packet<'_>) -> bool {
+    question.payload.first().is_some_and(|flags| flags & BYPASS_PAYLOAD[0] != 0)
 }
 
 impl MemberList {

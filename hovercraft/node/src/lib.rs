@@ -67,7 +67,6 @@
 mod access;
 pub mod admin;
 mod admin_client;
-mod aggregator;
 mod allocator;
 mod application;
 mod backup;
@@ -132,6 +131,7 @@ mod starting;
 pub mod stepped;
 #[cfg(feature = "tools")]
 pub mod switch;
+mod switch_failures;
 mod sync;
 #[cfg(test)]
 mod testing;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hovercraft_client::{Client, Kind, Options};
 use hovercraft_node::ctl;
-use support::processes::{Process, start, switch};
+use support::processes::{self, Process, log, said, start, switch};
 use support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, increment, increment_once, wait_for};
 
 /// The switch's admin address, and the switch if this process has the privileges to start one.
@@ -98,6 +98,34 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
     });
     assert_eq!(increment_once(&mut files.client(), b"n"), 2_501);
     files.equal_states(&[1, 2, 3]);
+}
+
+#[test]
+fn a_middlebox_that_never_worked_is_reported() {
+    let files = Files::new(
+        3,
+        &format!("switches: [\"SWITCH\"], middlebox: (limit: 4), idle: sleep, {TIMING}"),
+    );
+    let _nodes = start(&files, &[1, 2, 3]);
+    files.leader(&[1, 2, 3]);
+    let has_gauge =
+        |&id: &u8| files.get(id, "/metrics").contains("\nhovercraft_middlebox_bypassed 1\n");
+    assert!(![1, 2, 3].iter().any(has_gauge));
+    let (mut client, trouble) = (files.client(), "the middlebox does not work");
+    let mut until = |what, holds: &dyn Fn() -> bool| {
+        wait_for(what, || {
+            increment(&mut client, b"n", 1);
+            holds().then_some(())
+        });
+    };
+    let says = |command, code: Option<i32>| {
+        let (status, text, _) = said(&processes::ctl(&files.config, &[command]));
+        code.is_none_or(|code| status == Some(code)) && text.contains(trouble)
+    };
+    until("the gauge", &|| [1, 2, 3].iter().any(has_gauge));
+    until("the log line", &|| (1..=3).any(|id| log(&files, id).contains(trouble)));
+    until("health", &|| says("health", Some(1)));
+    until("status", &|| says("status", None));
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub(super) struct Contacts {
     turn: usize,
     sent_at: Instant,
     due: Instant,
+    /// Queries report a bypass of the middleboxes, until one is answered.
+    pub(super) reports_bypass: bool,
 }
 
 impl Contacts {
@@ -56,7 +58,18 @@ impl Contacts {
         let given = if every.is_some() { config.servers.clone() } else { Vec::new() };
         config.servers.reserve(if every.is_some() { MEMBERS_MAX } else { 0 });
         let (nonce, tries, in_vain, turn) = (0, 0, 0, 0);
-        Self { every, given, known: None, nonce, tries, in_vain, turn, sent_at: now, due: now }
+        Self {
+            every,
+            given,
+            known: None,
+            nonce,
+            tries,
+            in_vain,
+            turn,
+            sent_at: now,
+            due: now,
+            reports_bypass: false,
+        }
     }
 
     /// When the next question is due.
@@ -137,7 +150,7 @@ impl Client {
             self.keep_given(from);
         }
         let contacts = &mut self.contacts;
-        contacts.in_vain = 0;
+        (contacts.in_vain, contacts.reports_bypass) = (0, false);
         if contacts.tries > 0 {
             contacts.tries = 0;
             contacts.turn = contacts.turn.wrapping_add(1);

@@ -4,6 +4,9 @@
 //! then go to the next middlebox, and after the last one directly to the group or the servers. The first middlebox is
 //! tried again after a second. The interval grows while it stays unresponsive, because each attempt costs requests
 //! their first timeout.
+//!
+//! Nodes cannot tell whether a request has passed a middlebox. So the client reports a bypass in its member query, once
+//! the middleboxes have failed twice in a row and the direct route has answered. A failover does not cause that.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -79,7 +82,17 @@ impl Client {
     pub(super) fn return_to_first_route(&mut self) {
         let Way { which, since, around, .. } = self.way;
         if which > 0 && self.now >= since + around {
-            self.way = Way { around, ..Way::new(self.now) };
+            self.end_bypass();
         }
+    }
+
+    #[cold]
+    fn end_bypass(&mut self) {
+        let Way { which, since, heard_at, around } = self.way;
+        if which == self.config.middleboxes.len() && around > AROUND && heard_at > since {
+            self.contacts.reports_bypass = true;
+            self.contacts.hurry(self.now, self.config.retry_after);
+        }
+        self.way = Way { around, ..Way::new(self.now) };
     }
 }

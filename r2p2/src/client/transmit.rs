@@ -7,7 +7,7 @@ use crate::answer;
 use crate::extension::{FLAG_REPEATS, FLAGS_AT, Flags};
 use crate::fragment::{Form, low_16};
 use crate::header::Policy;
-use crate::members::QUESTION_PAYLOAD;
+use crate::members::{BYPASS_PAYLOAD, QUESTION_PAYLOAD};
 use crate::table::Place;
 
 use super::config::{EVERY_SERVER, Mode};
@@ -52,6 +52,7 @@ impl Client {
             let tail = match tail {
                 Tail::Opening if self.key.is_some() => &self.challenge[..],
                 Tail::Opening | Tail::Empty => &[],
+                Tail::Question if self.contacts.reports_bypass => &BYPASS_PAYLOAD,
                 Tail::Question => &QUESTION_PAYLOAD,
                 Tail::Cancellation => &crate::cancel::BODY,
                 Tail::Asked(len) => &self.asked[..len],

@@ -141,7 +141,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
     // Without a majority the server cannot make progress, and other findings say why.
     cluster.extend(server::finding(group, &members).filter(|_| serves));
-    cluster.extend(network::failing_aggregator(&members).filter(|_| serves));
+    cluster.extend(network::failing_switch(&members).filter(|_| serves));
     cluster.extend(memory::finding(group, &members));
     cluster.extend(redis::findings(group, &members, serves));
     let metrics = if serves { redis::metrics(group, &members, timeout) } else { String::new() };

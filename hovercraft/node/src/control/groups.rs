@@ -1,4 +1,4 @@
-//! Logs delivery problems: missing client multicast, missing large packets and a failing aggregator. Also logs the
+//! Logs delivery problems: missing client multicast, missing large packets and a failing switch. Also logs the
 //! fan-out that clients use.
 //!
 //! Multicast is missing if the network does not carry it, or if the kernel dropped the group together with its
@@ -11,9 +11,9 @@ use dataplane::udp::Memberships;
 use hovercraft_config::advice;
 use tracing::{info, warn};
 
-use crate::aggregator;
 use crate::handle::Handle;
 use crate::nic::Watcher;
+use crate::switch_failures;
 
 /// Interval between checks. It bounds how long a lost group membership goes unnoticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ pub(super) struct Groups {
     has_no_interface: bool,
     is_deaf: bool,
     is_narrow: bool,
-    is_aggregator_failing: bool,
+    switch_failures: [bool; switch_failures::ALL.len()],
     fan_out: Option<&'static str>,
 }
 
@@ -55,13 +55,14 @@ impl Groups {
                 advice::MTU
             );
         }
-        let was_failing =
-            core::mem::replace(&mut self.is_aggregator_failing, handle.is_aggregator_failing());
-        if self.is_aggregator_failing && !was_failing {
-            let switches = handle.plan().group.aggregators();
-            warn!(?switches, "{}. {}", aggregator::TROUBLE, aggregator::REMEDY);
-        } else if was_failing && !self.is_aggregator_failing {
-            info!("the aggregator answers again, or this node is no longer the leader");
+        for (failure, is_failing) in switch_failures::ALL.iter().zip(&mut self.switch_failures) {
+            let was_failing = core::mem::replace(is_failing, failure.is_at(handle));
+            if *is_failing && !was_failing {
+                let switches = &handle.plan().group.switches;
+                warn!(?switches, "{}. {}", failure.trouble, failure.remedy);
+            } else if was_failing && !*is_failing {
+                info!("{}", failure.recovery);
+            }
         }
         let fan_out = handle.fan_out();
         if fan_out != self.fan_out {

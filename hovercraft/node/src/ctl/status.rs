@@ -70,7 +70,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
                     status.unordered.to_string(),
                     queue.map_or_else(none, |queue| queue.depth.to_string()),
                 ]);
-                trouble.extend(in_kernel(status).chain(paths(status)).chain(aggregator(status)));
+                trouble.extend(in_kernel(status).chain(paths(status)).chain(switch(status)));
                 if status.leaving {
                     let after = status.leaves_after;
                     let after =
@@ -102,12 +102,12 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
     text
 }
 
-/// Says which aggregator a leader uses, or that none works.
-fn aggregator(status: &NodeStatus) -> Option<String> {
-    if status.is_aggregator_failing() {
-        return Some(format!("node {}: {}", status.id, crate::aggregator::TROUBLE));
-    }
-    status.aggregator.map(|number| format!("node {}: uses aggregator {number}", status.id))
+/// Says which aggregator a leader uses, and which roles of the switch do not work.
+fn switch(status: &NodeStatus) -> impl Iterator<Item = String> {
+    let used = status.aggregator.map(|number| format!("uses aggregator {number}"));
+    let failures = crate::switch_failures::ALL.iter().filter(|failure| failure.is_in(status));
+    let lines = used.into_iter().chain(failures.map(|failure| failure.trouble.to_owned()));
+    lines.map(|line| format!("node {}: {line}", status.id))
 }
 
 /// Lists the configured kernel offloads of a node, and whether each is active.

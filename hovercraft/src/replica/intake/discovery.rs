@@ -42,6 +42,9 @@ impl Replica {
         if !arrival.group && self.settings.mode == Mode::Hovercraft {
             self.multicast_watch.asked(now);
         }
+        if members::reports_bypass(packet) {
+            self.on_bypass_reported(now);
+        }
         self.counters.members_told += 1;
         self.outbox.to_client(arrival.from, &[&list.emit(nonce)]);
     }

@@ -1,4 +1,5 @@
 //! The leader reports the number of requests in the system to middleboxes, which correct their own counts (HC10).
+//! Any node notes that clients bypass them.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -9,22 +10,42 @@ use crate::replica::membership::slots;
 use crate::replica::{Replica, is_leader};
 use crate::wire::{InSystem, PACKET_MAX, SlotList};
 
+/// How long a client's report of a bypass counts. The client repeats it after at most eight seconds and one timeout.
+const BYPASS_REPORTED_FOR: Duration = Duration::from_secs(20);
+
 /// The middleboxes, and when the next report is due.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Middleboxes {
     boxes: Vec<SocketAddr>,
     every: Duration,
     due: Instant,
+    /// When the last report of a bypass expires. No decision depends on it.
+    bypassed_until: Option<Instant>,
 }
 
 impl Replica {
     /// Reports the number of requests to these middleboxes at this interval, while this node is the leader. By default,
     /// no reports are sent.
     pub fn set_middleboxes(&mut self, boxes: Vec<SocketAddr>, every: Duration) {
-        self.intake.middleboxes = Middleboxes { boxes, every, due: Instant::ZERO };
+        self.intake.middleboxes =
+            Middleboxes { boxes, every, due: Instant::ZERO, bypassed_until: None };
+    }
+
+    pub(super) fn on_bypass_reported(&mut self, now: Instant) {
+        let middleboxes = &mut self.intake.middleboxes;
+        middleboxes.bypassed_until =
+            (!middleboxes.boxes.is_empty()).then(|| now + BYPASS_REPORTED_FOR);
+    }
+
+    pub(in crate::replica) fn is_middlebox_bypassed(&self) -> bool {
+        self.intake.middleboxes.bypassed_until.is_some()
     }
 
     pub(in crate::replica) fn send_in_system(&mut self, now: Instant) {
+        if self.intake.middleboxes.boxes.is_empty() {
+            return;
+        }
+        self.intake.middleboxes.bypassed_until.take_if(|until| now >= *until);
         if self.middleboxes_deadline().is_none_or(|due| due > now) {
             return;
         }

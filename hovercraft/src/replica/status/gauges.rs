@@ -147,6 +147,7 @@ impl Replica {
             ("snapshot_source_pending", catch_up.pending),
             ("throttled_for_catch_up", catch_up.throttled),
             ("aggregator_failing", self.is_aggregator_failing().into()),
+            ("middlebox_bypassed", self.is_middlebox_bypassed().into()),
         ])
     }
 

@@ -1,11 +1,11 @@
-//! Findings about the network: multicast, MTU and the aggregator.
+//! Findings about the network: multicast, MTU and the switch.
 
 use std::net::SocketAddr;
 
 use hovercraft_config::advice;
 
 use super::{Finding, Verdict};
-use crate::aggregator;
+use crate::switch_failures;
 
 /// Finds members that miss client multicast, either by their own report or because they use another address than most.
 pub(super) fn find_missing_multicast(members: &mut [Verdict]) {
@@ -58,11 +58,13 @@ pub(super) fn find_small_mtu(members: &mut [Verdict], on_disk: bool) {
     }
 }
 
-/// Finds a leader that has fallen back to direct appends.
-pub(super) fn failing_aggregator(members: &[Verdict]) -> Option<Finding> {
-    let mut statuses = members.iter().filter_map(|member| member.status.as_ref());
-    let is_failing = statuses.any(|status| status.is_aggregator_failing());
-    is_failing.then(|| Finding::new("aggregator", aggregator::TROUBLE, aggregator::REMEDY))
+/// Finds an aggregator or a middlebox that the cluster does without.
+pub(super) fn failing_switch(members: &[Verdict]) -> impl Iterator<Item = Finding> {
+    let statuses = members.iter().filter_map(|member| member.status.as_ref());
+    let failures = switch_failures::ALL
+        .iter()
+        .filter(move |it| statuses.clone().any(|status| it.is_in(status)));
+    failures.map(|failure| Finding::new(failure.check, failure.trouble, failure.remedy))
 }
 
 /// Unicast fan-out costs a client one packet per node. That deserves a note if a multicast address is configured.
