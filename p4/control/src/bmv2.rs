@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dataplane::net::MacAddress;
+use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::counters::COUNTERS;
 use crate::plan::{Action, NAMES, Plan, TABLES, Table};
@@ -30,6 +31,9 @@ pub const CLI: &str = "simple_switch_CLI";
 pub const TICK: Duration = Duration::from_micros(1_024);
 
 const PROMPT: &[u8] = b"RuntimeCmd: ";
+
+/// The longest silence of the CLI, which has no timeout of its own. It needs seconds to start on a busy machine.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Checks that BMv2 and its compiler are on PATH.
 ///
@@ -54,6 +58,7 @@ pub struct Runtime {
     cli: Child,
     to: ChildStdin,
     from: PipeReader,
+    silence_max: Duration,
 }
 
 /// The switch's current contents, with the handles needed to change them.
@@ -121,10 +126,10 @@ impl Runtime {
     ///
     /// The CLI cannot be started, or finds no switch.
     pub fn connect(thrift_port: u16) -> Result<Self> {
-        Self::start(Command::new(CLI), thrift_port)
+        Self::start(Command::new(CLI), thrift_port, SILENCE_MAX)
     }
 
-    fn start(mut command: Command, thrift_port: u16) -> Result<Self> {
+    fn start(mut command: Command, thrift_port: u16, silence_max: Duration) -> Result<Self> {
         // One pipe takes both outputs, so that an error of the CLI is part of its answer.
         let (from, output) = std::io::pipe()?;
         command.args(["--thrift-port", &thrift_port.to_string()]);
@@ -135,7 +140,7 @@ impl Runtime {
         // The command holds the pipe open.
         drop(command);
         let to = cli.stdin.take().context("no pipe")?;
-        let mut new = Self { cli, to, from };
+        let mut new = Self { cli, to, from, silence_max };
         new.answer().with_context(|| {
             format!("cannot connect to the Thrift server of a simple_switch at port {thrift_port}")
         })?;
@@ -145,7 +150,14 @@ impl Runtime {
     /// Reads the output up to the next prompt.
     fn answer(&mut self) -> Result<String> {
         let (mut text, mut byte) = (Vec::new(), [0]);
+        let timeout = self.silence_max.try_into()?;
         while !text.ends_with(PROMPT) {
+            let wait = || poll(&mut [PollFd::new(&self.from, PollFlags::IN)], Some(&timeout));
+            ensure!(
+                rustix::io::retry_on_intr(wait)? > 0,
+                "the switch has not answered for {:?}. Check that simple_switch is running",
+                self.silence_max
+            );
             ensure!(
                 self.from.read(&mut byte)? > 0,
                 "{CLI} exited: {}",
@@ -173,6 +185,15 @@ impl Runtime {
     /// As for [`Self::differences`], or the switch still differs afterwards.
     pub fn apply(&mut self, plan: &Plan) -> Result<Vec<Change>> {
         apply(self, plan)
+    }
+
+    /// The ports that have an interface.
+    ///
+    /// # Errors
+    ///
+    /// The switch cannot be queried.
+    pub fn ports(&mut self) -> Result<BTreeSet<u16>> {
+        ports(self)
     }
 
     /// The name and value of each of [`COUNTERS`] for a group. Groups are numbered from 1.
@@ -271,6 +292,12 @@ fn read(cli: &mut impl Cli) -> Result<Held> {
     Ok(held)
 }
 
+/// Reads a table whose rows start with a port's number.
+fn ports(cli: &mut impl Cli) -> Result<BTreeSet<u16>> {
+    let table = cli.command("show_ports")?;
+    Ok(table.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect())
+}
+
 /// Reads answers like `core.received.packets[258]= (1540 bytes, 10 packets)`.
 fn counters(cli: &mut impl Cli, group: u8) -> Result<Vec<(&'static str, u64)>> {
     let mut values = Vec::new();
@@ -365,7 +392,9 @@ fn read_copies(dump: &str, held: &mut Held) -> Result<()> {
             let ports = between(line, "ports=[", "]").context("no ports")?;
             let ports = ports.split(',').filter(|one| !one.trim().is_empty());
             let ports = ports.map(|port| port.trim().parse()).collect::<Result<_, _>>()?;
-            held.plan.copies.entry(group).or_default().insert(id.parse()?, ports);
+            // A second node with the same ID would duplicate packets. No plan has this port, so the group is rewritten.
+            let copies = held.plan.copies.entry(group).or_default().entry(id.parse()?);
+            copies.and_modify(|ports| ports.extend([u16::MAX])).or_insert(ports);
             held.copies.entry(group).or_default().push((id.parse()?, handle.parse()?));
         }
     }

@@ -32,6 +32,15 @@ pub fn fabric(cluster: &Cluster, place: usize) -> Result<Fabric> {
             place + 1
         );
     }
+    let is_switch = |host: &Host| {
+        host.mac == said.mac || groups.iter().any(|group| *group.switch.ip() == host.address)
+    };
+    if let Some(host) = hosts.clone().find(is_switch) {
+        bail!(
+            "{file}: fabric.hosts: {} has the switch's own MAC or IP address. Give each its own",
+            host.address
+        );
+    }
     Ok(Fabric { mac: said.mac, hosts: hosts.collect(), groups })
 }
 

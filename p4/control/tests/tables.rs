@@ -20,6 +20,15 @@ fn fabric() -> Fabric {
 }
 
 #[test]
+fn a_host_with_the_switchs_own_address_is_refused() {
+    let mut cluster = Cluster::from_str_at(Path::new("cluster.ron"), FILE).unwrap();
+    let said = cluster.fabric.as_mut().unwrap();
+    said.mac = said.hosts[0].mac;
+    let error = cluster::fabric(&cluster, 0).unwrap_err().to_string();
+    assert!(error.contains("has the switch's own MAC or IP address"), "{error}");
+}
+
+#[test]
 fn the_constants_are_those_of_the_crates() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/constants.p4");
     let remedy =

@@ -80,6 +80,14 @@ fn tell(cluster: &Cluster, command: &SwitchCommand) -> Result<()> {
         SwitchCommand::Bmv2 { thrift_port, dry_run, json, .. } => {
             let plan = Plan::of(&fabric, bmv2::TICK)?;
             let mut runtime = Runtime::connect(*thrift_port)?;
+            let ports = runtime.ports()?;
+            // A port can be added later, so its entries are written anyway.
+            for host in fabric.hosts.iter().filter(|host| !ports.contains(&host.port)) {
+                eprintln!(
+                    "warning: {} is on port {}, which the switch lacks. It has {ports:?}",
+                    host.address, host.port
+                );
+            }
             let changes =
                 if *dry_run { runtime.differences(&plan)? } else { runtime.apply(&plan)? };
             let lines: Vec<String> = changes.iter().map(ToString::to_string).collect();

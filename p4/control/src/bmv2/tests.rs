@@ -86,6 +86,12 @@ impl Cli for Fake {
         match command.split_whitespace().collect::<Vec<_>>()[..] {
             ["table_dump", name] => return Ok(self.dump(table(name))),
             ["mc_dump"] => return Ok(self.dump_groups()),
+            ["show_ports"] => {
+                return Ok(
+                    "  port #  iface name\n=====\n    1    s1    UP\n    12    s2    DOWN\n"
+                        .to_owned(),
+                );
+            }
             ["counter_read", name, index] => {
                 return Ok(format!("{name}[{index}]= (0 bytes, {index} packets)\n"));
             }
@@ -194,6 +200,29 @@ fn members_are_added_moved_and_removed_without_a_pause() {
 }
 
 #[test]
+fn a_second_node_with_the_same_id_is_removed() {
+    let (mut switch, plan) = (Fake::default(), plan(&[(1, 1), (2, 2)]));
+    apply(&mut switch, &plan).unwrap();
+    let (before, first) = (switch.nodes.len(), switch.nodes.values().next().unwrap());
+    switch.nodes.insert(u64::MAX, Node { ports: first.ports.clone(), ..*first });
+    assert_eq!((apply(&mut switch, &plan).unwrap().len(), switch.nodes.len()), (1, before));
+}
+
+#[test]
+fn ports_are_listed() {
+    assert_eq!(ports(&mut Fake::default()).unwrap(), BTreeSet::from([1, 12]));
+}
+
+#[test]
+fn a_silent_switch_is_an_error() {
+    let mut command = Command::new("sh");
+    command.args(["-c", "read line"]);
+    let error =
+        format!("{:#}", Runtime::start(command, 9_090, Duration::from_millis(20)).unwrap_err());
+    assert!(error.contains("the switch has not answered for 20ms"), "{error}");
+}
+
+#[test]
 fn counters_are_read_by_group() {
     let read = counters(&mut Fake::default(), 2).unwrap();
     assert_eq!((read.len(), read[2]), (COUNTERS.len(), ("appends", 2 * 256 + 2)));
@@ -203,6 +232,6 @@ fn counters_are_read_by_group() {
 fn the_error_of_a_cli_that_cannot_start_is_shown() {
     let mut command = Command::new("sh");
     command.args(["-c", "echo \"No module named 'thrift'\" >&2"]);
-    let error = format!("{:#}", Runtime::start(command, 9_090).unwrap_err());
+    let error = format!("{:#}", Runtime::start(command, 9_090, SILENCE_MAX).unwrap_err());
     assert!(error.ends_with("simple_switch_CLI exited: No module named 'thrift'"), "{error}");
 }
