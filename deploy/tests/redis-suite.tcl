@@ -41,6 +41,10 @@ proc report_error {message} {
 
 rename run_external_server_test run_on_shared_cluster
 proc run_external_server_test {code overrides} {
+    # One of these tests derives a limit from used_memory. That is the figure which a limit applies to only if one is set.
+    if {[string match */tracking.tcl $::curfile]} {
+        lappend overrides maxmemory 1gb
+    }
     if {"external:skip" ni $::tags} {
         tailcall run_on_shared_cluster $code $overrides
     }
