@@ -303,6 +303,7 @@ for case; do
     interface=$(interface_of_nic)
     began=$SECONDS
     : >/tmp/node.log
+    [ "$case" = "$1" ] || drain
     "case_${case%:*}"
     printf 'ok  %-17s %-10s Linux %s, %d s\n' "${case%:*}" "${case#*:}" "$(uname -r)" $((SECONDS - began))
 done

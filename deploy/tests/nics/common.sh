@@ -113,6 +113,14 @@ take_from_kernel() {
     ip link set "$interface" down
 }
 
+# A real NIC drops frames while it is disabled, but QEMU queues them. A node would take the announcements of earlier
+# cases for those of a host with its address. The reply to a ping arrives after all queued frames.
+drain() {
+    printf '%s\n' "address add 10.0.0.8/24 dev $interface" "link set $interface up" | ip -batch -
+    eventually ping -c 1 -W 1 10.0.0.9
+    take_from_kernel
+}
+
 # Installs the packages' files, once. The units read /etc/hovercraft/cluster.ron, which is the current directory's.
 install_units() {
     [ ! -e /usr/bin/hovercraft-node-dpdk ] || return 0
