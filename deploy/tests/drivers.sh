@@ -13,7 +13,8 @@ if [ $# -eq 0 ] || [ "$1" = -h ] || [ "$1" = --help ]; then
 fi
 PATH=$(realpath -e "$1"):$PATH:/usr/sbin
 shift
-[ $# -gt 0 ] || set -- ena mute gve netvsc connectx connectx_same_address connectx_idle refusals failsafe bond lacp no_mempool
+[ $# -gt 0 ] || set -- ena mute gve af_packet_mtu netvsc connectx connectx_same_address connectx_idle refusals \
+    wrong_arguments failsafe bond lacp no_mempool
 work=$(mktemp -d) space=drivers-$$ node=''
 cd "$work"
 
@@ -178,6 +179,14 @@ case_gve() {
     refuses 'its maximum MTU is 1460, but 9001 is configured'
 }
 
+case_af_packet_mtu() {
+    links node 'link set eth0 mtu 1460'
+    links client 'link set eth0 mtu 1460'
+    start '' "$eth0"
+    logged 'mtu: 1460' || fail 'no advice'
+    serves
+}
+
 case_netvsc() {
     local began=$SECONDS
     start net_netvsc "$eth0"
@@ -210,6 +219,11 @@ case_connectx_same_address() {
         is_isolated eth0
         logged_times 2 'a rule for UDP port 8000' || fail 'a rule takes more than the port'
         serves
+        succeeds on node ss -Hnul 'sport = 8000'
+        [ -s said ] || fail 'the port is not reserved'
+        # The first node now stands for a program of the host.
+        sed -i 's/:9000/:9001/' cluster.ron
+        refuses "a program of the host has bound $address:8000"
         stop
     done
 }
@@ -219,6 +233,11 @@ case_connectx_idle() {
     start mlx5_pci "$eth0" "$eth1"
     logged 'the node uses net_af_packet1' || fail 'the wrong port'
     serves
+    stop
+    links node "link add container link eth1 netns $space-client type macvlan"
+    links client 'link set container up'
+    start mlx5_pci "$eth1"
+    is_isolated 'eth1 carries an interface of another network namespace'
 }
 
 case_refusals() {
@@ -235,6 +254,34 @@ case_refusals() {
     links node 'link add br0 type bridge' 'link set eth1 master br0'
     prepare mlx5_pci "$eth1"
     refuses "eth1 is part of the host's interface br0"
+}
+
+# both_refuse WORDS DEVICE...: the node refuses these devices, and doctor has said so.
+both_refuse() {
+    local devices=("${@:2}")
+    prepare '' "${devices[@]}"
+    refuses "$1"
+    ! on node hovercraft-node doctor --for dpdk --config cluster.ron --eal "${eal[*]} ${devices[*]/#/--vdev=}" >said ||
+        fail 'doctor approves'
+}
+
+case_wrong_arguments() {
+    local other=member bond=net_bonding0,mode=1,$member=net_af_packet0
+    [ "$member" = slave ] || other=slave
+    succeeds on node hovercraft-node doctor --for dpdk --config cluster.ron --eal "${eal[*]} --vdev=$eth0 --vdev=$bond"
+    both_refuse 'net_bonding0: cannot create it' "$eth0" "${bond/$member/$other}"
+    both_refuse 'net_bonding0: cannot create it' "$eth0" "${bond/mode=1/mode=backup}"
+    both_refuse 'give the bond a numeric mode and ports of the EAL' "$eth0" "$bond,$member=net_af_packet7"
+    configure 10.0.0.1 'dpdk: (prefix: 32),'
+    both_refuse 'every other host is behind the router' "$eth0"
+    configure 10.0.0.1 'dpdk: (gateway: "10.0.1.1"),'
+    both_refuse 10.0.1.1 "$eth0"
+    configure 10.0.0.2
+    links node 'address add 10.0.0.2/24 dev eth1'
+    prepare '' "$eth0"
+    refuses 'cannot use this address'
+    succeeds on node hovercraft-node doctor --for dpdk --config cluster.ron --eal "${eal[*]} --vdev=$eth0"
+    grep -q 'remove 10.0.0.2 from eth1' said || fail 'doctor does not name the interface'
 }
 
 case_failsafe() {
@@ -271,6 +318,8 @@ case_bond() {
     links node 'link set tap0 down'
     eventually sh -c "bridge -n $space-switch fdb show dynamic dev node-eth1 | grep ."
     eventually logged 'the bond net_bonding0 has no link on 1 of its members'
+    succeeds on node bash -c 'exec 3<>/dev/tcp/127.0.0.1/9000; printf "GET /metrics HTTP/1.0\r\n\r\n" >&3; cat <&3'
+    grep -qx 'hovercraft_bond_members_down 1' said || fail 'no gauge'
     ! has_received $((before + 100)) || fail 'old frames of the backup were delivered'
     serves
     links node 'link set tap0 up'

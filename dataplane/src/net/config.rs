@@ -145,10 +145,12 @@ impl StackConfig {
         Subnet::new(*self.own.ip(), self.prefix, self.gateway)
     }
 
+    /// Validates the configuration, as [`Stack::new`](super::Stack::new) does.
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] names the first value that is wrong.
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    pub fn check(&self) -> Result<(), ConfigError> {
         let (own, prefix) = (*self.own.ip(), self.prefix);
         if !self.mac.is_one_interface() {
             return Err(ConfigError::Mac(self.mac));

@@ -15,6 +15,8 @@ pub struct Host {
     root: PathBuf,
     addresses: Vec<(String, IpAddr)>,
     routes: Vec<Route>,
+    /// The interfaces that carry another one, which may be in a container.
+    carriers: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,6 +63,16 @@ fn ipv6_address(line: &str) -> Option<(String, IpAddr)> {
     (!address.is_unicast_link_local()).then_some(((*words.get(5)?).to_owned(), address.into()))
 }
 
+/// From a line of `/proc/net/dev_mcast`. Every interface joins the all-hosts group once, and so does each macvlan or
+/// ipvlan on top of it. sysfs does not show those that are in another network namespace.
+fn carrier(line: &str) -> Option<String> {
+    let [_, interface, users, _, "01005e000001"] = line.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    (users.parse::<u32>().ok()? > 1).then(|| interface.to_owned())
+}
+
 /// The local addresses in `/proc/net/fib_trie`, with their interfaces in the running kernel.
 fn ipv4_addresses(trie: &str) -> Vec<(String, IpAddr)> {
     let (mut found, mut leaf) = (Vec::new(), None);
@@ -86,7 +98,8 @@ impl Host {
             addresses = ipv4_addresses(&text("proc/net/fib_trie"));
         }
         addresses.extend(text("proc/net/if_inet6").lines().filter_map(ipv6_address));
-        Self { root: root.to_owned(), addresses, routes }
+        let carriers = text("proc/net/dev_mcast").lines().filter_map(carrier).collect();
+        Self { root: root.to_owned(), addresses, routes, carriers }
     }
 
     /// What the host uses an interface for, as a sentence. `None` if it does not use it.
@@ -109,7 +122,11 @@ impl Host {
             (Some(Route { network, prefix, .. }), _) => {
                 format!("has a route to {network}/{prefix}")
             }
-            (None, None) => format!("carries {}", self.uppers(interface).next()?),
+            (None, None) => {
+                let hidden = self.carriers.iter().any(|name| name == interface);
+                let hidden = hidden.then(|| "an interface of another network namespace".to_owned());
+                format!("carries {}", self.uppers(interface).next().or(hidden)?)
+            }
         };
         Some(format!("{interface} {what}"))
     }

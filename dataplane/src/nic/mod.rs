@@ -9,6 +9,7 @@
 //! - N2. A bond, a fail-safe device or a Hyper-V NIC is preferred to the NICs below it.
 
 mod host;
+mod interface;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,9 @@ use core::net::IpAddr;
 use thiserror::Error;
 
 pub use host::Host;
+#[cfg(feature = "dpdk")]
+pub(crate) use interface::interface_below;
+pub use interface::{NoInterface, check_interface};
 
 /// The port argument that leaves the choice to [`Host::choose`].
 pub const AUTO: &str = "auto";
@@ -88,12 +92,53 @@ pub struct Refusal {
 pub(crate) const OTHER_NIC: &str =
     "select a NIC that the host does not use, with `-a` before `--`, or run the node with --xdp";
 
+/// The remedy for a bond with wrong arguments.
+pub const BOND_FORM: &str = "give the bond a numeric mode and ports of the EAL, as in net_bonding0,mode=1,\
+    slave=0000:03:00.0,slave=0000:03:00.1. From DPDK 23.11 on, write `member` for `slave`";
+
 impl Candidate {
-    /// The NICs that a bond's arguments name.
-    pub fn members<'a>(&'a self, all: &'a [Self]) -> impl Iterator<Item = &'a Self> {
+    pub(crate) fn is_bond(&self) -> bool {
+        self.driver == BOND
+    }
+
+    pub(crate) fn is_upper(&self) -> bool {
+        UPPER.contains(&self.driver.as_str())
+    }
+
+    fn member_names(&self) -> impl Iterator<Item = &str> {
         // DPDK 23.11 renamed the argument.
         let named = values(&self.arguments, "member").chain(values(&self.arguments, "slave"));
-        named.filter(|_| self.driver == BOND).filter_map(|name| find(all, name))
+        named.filter(|_| self.is_bond())
+    }
+
+    /// The NICs that a bond's arguments name.
+    pub fn members<'a>(&'a self, all: &'a [Self]) -> impl Iterator<Item = &'a Self> {
+        self.member_names().filter_map(|name| find(all, name))
+    }
+
+    /// Why DPDK would not start this port, if it is a bond with wrong arguments. [`BOND_FORM`] is the remedy.
+    #[must_use]
+    pub fn bond_error(&self, all: &[Self]) -> Option<String> {
+        let is_mode = |mode: &str| matches!(mode.parse(), Ok(0..=6_u8));
+        if !self.is_bond() {
+            None
+        } else if !values(&self.arguments, "mode").any(is_mode) {
+            Some("it has no mode from 0 to 6".to_owned())
+        } else if self.member_names().next().is_none() {
+            Some("it has no members".to_owned())
+        } else {
+            let unknown = self.member_names().find(|name| find(all, name).is_none())?;
+            Some(format!("the EAL would have no port {unknown}"))
+        }
+    }
+
+    /// Whether this is a fail-safe device that owns `other`. The EAL does not offer such a port.
+    #[must_use]
+    pub fn owns(&self, other: &Self) -> bool {
+        let names = |device: &str| {
+            device.split(',').next() == Some(&other.name) || pci_address(device) == other.name
+        };
+        self.sub_devices().any(names)
     }
 
     /// The device strings in a fail-safe device's arguments.
@@ -185,7 +230,7 @@ impl Host {
             return Rank::BondMember;
         }
         // Also if it is refused. The NICs below it are no alternative.
-        if UPPER.contains(&port.driver.as_str()) {
+        if port.is_upper() {
             return Rank::Upper;
         }
         match (self.judge(port, all, None), data) {

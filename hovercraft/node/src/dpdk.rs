@@ -56,6 +56,15 @@ pub enum DpdkStartError {
 
 /// Starts the EAL and opens the port for the member of the plan.
 pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkStartError> {
+    if let Some(cause) = crate::nic::unreachable(plan.member.data, &plan.group.node.dpdk) {
+        return Err(DpdkError::Port(port::PortError {
+            device: plan.member.data.ip().to_string(),
+            operation: "use this address",
+            cause: std::io::Error::other(cause),
+            remedy: crate::nic::CORRECT_NETWORK,
+        })
+        .into());
+    }
     // Other threads compare the published times with this clock. It started before the EAL, so no frame came before its
     // zero.
     let clock = plan.udp.clock;

@@ -4,13 +4,17 @@
 //! Each problem is logged when it begins and when it ends, and `hovercraft-ctl health` shows it in between.
 
 use core::fmt;
+use core::net::SocketAddr;
 use core::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 #[cfg(feature = "dpdk")]
 use dataplane::dpdk::port::{PortWatch, Stall};
+use dataplane::net::{MacAddress, StackConfig};
 use dataplane::udp::{interface_of, link_is_up};
+use hovercraft_config::Dpdk;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use serde::{Deserialize, Serialize};
@@ -48,11 +52,15 @@ impl Problem {
 
 /// The current problems, readable from any thread.
 #[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<Vec<Problem>>);
+pub(crate) struct Problems {
+    all: Mutex<Vec<Problem>>,
+    /// The members of a DPDK bond that have no link. The node still serves, so that is no [`Problem`].
+    members_down: AtomicU64,
+}
 
 impl Problems {
     pub(crate) fn all(&self) -> MutexGuard<'_, Vec<Problem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For `/metrics`.
@@ -63,8 +71,27 @@ impl Problems {
             .encode_gauge(&u64::from(count(LINK) == 0))?;
         let help = "Queues of the NIC that send or receive nothing although they should";
         describe(encoder, "nic_queues_stalled", help, MetricType::Gauge)?
-            .encode_gauge(&count(QUEUE))
+            .encode_gauge(&count(QUEUE))?;
+        let help = "Members of the DPDK bond that have no link";
+        describe(encoder, "bond_members_down", help, MetricType::Gauge)?
+            .encode_gauge(&self.members_down.load(Relaxed))
     }
+}
+
+/// The remedy for [`unreachable()`].
+pub(crate) const CORRECT_NETWORK: &str = "correct the group's `dpdk` in cluster.ron";
+
+/// Why a DPDK node with this data address could answer nobody, if that follows from its settings.
+pub(crate) fn unreachable(data: SocketAddr, network: &Dpdk) -> Option<String> {
+    let SocketAddr::V4(own) = data else { return None };
+    if network.prefix == 32 && network.gateway.is_none() {
+        return Some(
+            "with `dpdk.prefix: 32`, every other host is behind the router, so set `dpdk.gateway`"
+                .to_owned(),
+        );
+    }
+    let config = StackConfig::new(MacAddress([2, 0, 0, 0, 0, 1]), own, network.prefix);
+    StackConfig { gateway: network.gateway, ..config }.check().err().map(|error| error.to_string())
 }
 
 /// Detects that expected events have been missing for a while.
@@ -83,9 +110,6 @@ impl Silence {
 pub(crate) struct Watcher {
     #[cfg(feature = "dpdk")]
     port: Option<(PortWatch, u64)>,
-    /// The members of a DPDK bond that had no link at the last check.
-    #[cfg(feature = "dpdk")]
-    members_down: u16,
     /// The AF_XDP counters at the last check: received, sent and dropped.
     rings: [u64; 3],
     ring_silence: Silence,
@@ -100,7 +124,8 @@ impl Watcher {
     }
 
     pub(crate) fn look(&mut self, handle: &Handle, now: Instant) {
-        let found = self.of_dpdk().unwrap_or_else(|| self.of_kernel(handle, now));
+        let found =
+            self.of_dpdk(&handle.boards().nic).unwrap_or_else(|| self.of_kernel(handle, now));
         let before = core::mem::replace(&mut *handle.boards().nic.all(), found.clone());
         for Problem { check, trouble, .. } in before.iter().filter(|old| !found.contains(old)) {
             match check.as_str() {
@@ -115,20 +140,20 @@ impl Watcher {
     }
 
     #[cfg(not(feature = "dpdk"))]
-    fn of_dpdk(&mut self) -> Option<Vec<Problem>> {
+    fn of_dpdk(&mut self, _: &Problems) -> Option<Vec<Problem>> {
         None
     }
 
     #[cfg(feature = "dpdk")]
-    fn of_dpdk(&mut self) -> Option<Vec<Problem>> {
+    fn of_dpdk(&mut self, board: &Problems) -> Option<Vec<Problem>> {
         let (port, seen) = self.port.as_mut()?;
         let (name, changes) = (port.name(), port.link_changes());
         let missed = changes - core::mem::replace(seen, changes);
         if missed > 1 {
             warn!("the link of {name} changed {missed} times since the last check");
         }
-        let down = port.members_down();
-        match (core::mem::replace(&mut self.members_down, down) == down, down) {
+        let down = u64::from(port.members_down());
+        match (board.members_down.swap(down, Relaxed) == down, down) {
             (true, _) => {}
             (false, 0) => info!("all members of the bond {name} have a link"),
             (false, _) => warn!("the bond {name} has no link on {down} of its members"),

@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use super::interface::NoInterface;
+use super::NoInterface;
 
 /// The EAL could not be started.
 #[derive(Debug, Error)]

@@ -12,7 +12,6 @@ mod arguments;
 mod error;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
-pub(super) mod interface;
 mod machine;
 
 use core::cell::OnceCell;
@@ -24,10 +23,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use error::EalError;
 pub(super) use ffi::error_of;
-pub use interface::NoInterface;
 
 use self::arguments::Arguments;
 use self::machine::Machine;
+pub use crate::nic::NoInterface;
+use crate::nic::check_interface;
 
 /// A started EAL. Clones refer to the same instance.
 #[derive(Clone, Debug)]
@@ -37,6 +37,8 @@ pub struct Eal(Arc<Started>);
 struct Started {
     lcores: Vec<Lcore>,
     said: String,
+    /// The device strings of `--vdev`.
+    devices: Vec<String>,
     /// A pool was dropped while some of its packets still existed.
     leaks: AtomicBool,
 }
@@ -91,9 +93,11 @@ impl Eal {
         let root = Path::new("/");
         let asked = Arguments::read(arguments);
         asked.check(&Machine::read(root))?;
-        // `--vdev DEVICE` and `--vdev=DEVICE`.
-        let devices = arguments.iter().map(|word| word.strip_prefix("--vdev=").unwrap_or(word));
-        devices.into_iter().try_for_each(|device| interface::check(device, root))?;
+        let separate =
+            arguments.windows(2).filter(|pair| pair[0] == "--vdev").map(|pair| pair[1].as_str());
+        let attached = arguments.iter().filter_map(|word| word.strip_prefix("--vdev="));
+        let devices: Vec<String> = separate.chain(attached).map(str::to_owned).collect();
+        devices.iter().try_for_each(|device| check_interface(device, root))?;
         let first = ["hovercraft", QUIET].into_iter();
         let program = first.chain(arguments.iter().map(String::as_str));
         let words: Result<Vec<CString>, _> = program.map(CString::new).collect();
@@ -108,7 +112,7 @@ impl Eal {
             return Err(explained.unwrap_or_else(|| error::refused(cause, &said)));
         }
         let leaks = AtomicBool::new(false);
-        Ok(Self(Arc::new(Started { lcores: ffi::lcores(), said, leaks })))
+        Ok(Self(Arc::new(Started { lcores: ffi::lcores(), said, devices, leaks })))
     }
 
     /// The lcores in the EAL's order, the main one first. The first is for the network thread, and the second for the
@@ -128,6 +132,11 @@ impl Eal {
     #[must_use]
     pub fn complaints(&self) -> Vec<&str> {
         error::complaints(&self.0.said)
+    }
+
+    /// The device strings of `--vdev`.
+    pub(super) fn virtual_devices(&self) -> &[String] {
+        &self.0.devices
     }
 
     /// The running DPDK version, such as `DPDK 22.11.11`.

@@ -398,6 +398,9 @@ fn start(
             Some(Sharing { usage, .. }) => {
                 error(operation, io::Error::new(cause.kind(), format!("{cause} ({usage})")), nic::OTHER_NIC)
             }
+            None if ffi::find(device).and_then(ffi::abilities).is_ok_and(|it| it.driver == nic::BOND) => {
+                error(operation, cause, nic::BOND_FORM)
+            }
             None => error(
                 operation,
                 cause,

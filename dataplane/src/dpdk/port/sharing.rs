@@ -8,6 +8,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use std::io::{self, Read as _};
+use std::net::UdpSocket;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -50,7 +51,7 @@ impl Flow {
 }
 
 /// How a port shares its NIC. It is decided once, so that a NIC that returns without its addresses is still shared.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Sharing {
     pub(super) interface: String,
     /// What the host uses the interface for.
@@ -58,6 +59,8 @@ pub(super) struct Sharing {
     /// The interface's MTU. The driver would change it if the port had another one.
     pub(super) mtu: u16,
     pub(super) flows: Vec<Flow>,
+    /// The result of [`reserve`].
+    pub(super) _reserved: Vec<UdpSocket>,
 }
 
 /// The MTU of a kernel interface.
@@ -78,6 +81,19 @@ pub(super) fn flows(addresses: &[SocketAddr]) -> Vec<Flow> {
         }
     }
     flows
+}
+
+/// Binds the UDP ports that the flows take from the host's own addresses, so that no program of the host uses them.
+/// Returns an address that is in use.
+pub(super) fn reserve(flows: &[Flow]) -> Result<Vec<UdpSocket>, SocketAddr> {
+    let unicast = flows.iter().filter(|flow| !flow.address.is_multicast());
+    let addresses = unicast.filter_map(|flow| Some(SocketAddr::new(flow.address, flow.port?)));
+    let bind = |address| match UdpSocket::bind(address) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Some(Err(address)),
+        // DPDK can serve a privileged port or a tentative address, which the kernel refuses.
+        bound => bound.ok().map(Ok),
+    };
+    addresses.filter_map(bind).collect()
 }
 
 /// A classic BPF program that accepts the control frames of a VLAN, or the untagged ones. The kernel has removed the

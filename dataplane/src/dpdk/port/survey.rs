@@ -70,7 +70,14 @@ impl Survey {
                 let unknown =
                     || refuse(format!("cannot read the MTU of {interface}"), nic::OTHER_NIC);
                 let mtu = sharing::mtu_of(&interface).ok_or_else(unknown)?;
-                Ok(Some(Sharing { interface, usage, mtu, flows: sharing::flows(addresses) }))
+                let flows = sharing::flows(addresses);
+                let _reserved = sharing::reserve(&flows).map_err(|address| {
+                    refuse(
+                        format!("a program of the host has bound {address}"),
+                        "stop it, or choose another port",
+                    )
+                })?;
+                Ok(Some(Sharing { interface, usage, mtu, flows, _reserved }))
             }
         }
     }
@@ -79,8 +86,14 @@ impl Survey {
     pub(super) fn mtu(&self, name: &str, wanted: u16) -> u16 {
         let members = self.port(name).into_iter().flat_map(|port| port.members(&self.ports));
         let names = members.map(|member| member.name.as_str()).chain([name]);
-        let limits = names.filter_map(|name| ffi::find(name).and_then(ffi::abilities).ok());
-        limits.filter(|_| wanted == DEFAULT_MTU).fold(wanted, |mtu, it| mtu.min(it.mtu_max))
+        let limits = names.filter_map(|name| ffi::find(name).ok()).flat_map(|port| {
+            // af_packet and its like advertise a fixed limit, and the kernel drops what exceeds the interface's.
+            let below = ffi::given(port)
+                .ok()
+                .and_then(|(device, _)| sharing::mtu_of(nic::interface_below(&device)?));
+            ffi::abilities(port).ok().map(|it| it.mtu_max).into_iter().chain(below)
+        });
+        limits.filter(|_| wanted == DEFAULT_MTU).fold(wanted, u16::min)
     }
 
     /// The frames that can wait in the members of a bond. Zero for other ports.

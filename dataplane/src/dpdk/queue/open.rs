@@ -8,7 +8,7 @@ use super::receive::Receiver;
 use super::stacks::{Configs, derived_mac};
 use super::transmit::{Outlet, Sender, SenderParts};
 use super::{Dpdk, HANDED_MAX, Network};
-use crate::dpdk::eal::{Eal, interface};
+use crate::dpdk::eal::Eal;
 use crate::dpdk::packet::{BURST, CACHE, FRAME_OVERHEAD, Pool, PoolError, room_for};
 use crate::dpdk::port::{self, Device, Port, PortConfig, PortError, PortOptions, Survey};
 use crate::net::{MacAddress, Offload};
@@ -61,10 +61,25 @@ pub fn choose_port(eal: &Eal, asked: &str) -> Result<Device, DpdkError> {
 /// As [`choose_port`].
 pub fn choose_port_for(eal: &Eal, asked: &str, own: Option<IpAddr>) -> Result<Device, DpdkError> {
     if asked.contains(',') {
-        interface::check(asked, Path::new("/"))?;
+        nic::check_interface(asked, Path::new("/"))?;
         return Ok(Device::Added(asked.to_owned()));
     }
     let Survey { host, ports } = Survey::new();
+    // The EAL continues without a device that it cannot create. A NIC below that device is no substitute (N2).
+    let mut wanted = eal.virtual_devices().iter().map(|device| host.predict(device));
+    let is_missing = |it: &nic::Candidate| it.is_upper() && nic::find(&ports, &it.name).is_none();
+    if let Some(missing) = wanted.find(is_missing).filter(|_| asked == nic::AUTO) {
+        return Err(DpdkError::Port(PortError {
+            operation: "create it",
+            cause: std::io::Error::other(eal.complaints().join("; ")),
+            remedy: if missing.is_bond() {
+                nic::BOND_FORM
+            } else {
+                "check its arguments, and the EAL log above"
+            },
+            device: missing.name,
+        }));
+    }
     let found =
         if asked == nic::AUTO { host.choose(&ports, own) } else { nic::find(&ports, asked) };
     if let Some(port) = found {

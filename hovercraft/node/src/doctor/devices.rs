@@ -3,12 +3,13 @@
 mod drivers;
 mod ports;
 
-use dataplane::nic::{Access, bifurcated_driver};
+use dataplane::nic::{Access, BOND_FORM, bifurcated_driver, check_interface};
 
 pub(super) use self::drivers::libraries;
 use self::ports::Choice;
 use super::memory::nodes_of_cores;
 use super::{Machine, Verdict, network};
+use crate::nic;
 
 const PCI: &str = "sys/bus/pci/devices";
 const GROUPS: &str = "sys/kernel/iommu_groups";
@@ -16,6 +17,9 @@ const NO_IOMMU: &str = "sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
 
 /// Kernel drivers that give a device to DPDK.
 const GIVES_UP: [&str; 3] = ["vfio-pci", "igb_uio", "uio_pci_generic"];
+
+/// The PCI vendor of ConnectX NICs.
+const MELLANOX: &str = "0x15b3";
 
 /// How DPDK accesses a NIC.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -188,19 +192,63 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
     }
 }
 
+/// Finds a chosen port that the node could not start.
+fn unusable(machine: &Machine, choice: &Choice) -> Option<Verdict> {
+    if let Some(error) = &choice.bond_error {
+        return Some(Verdict::fail(
+            format!("DPDK cannot start {}: {error}", choice.name),
+            BOND_FORM,
+        ));
+    }
+    let member = machine.subject.member.or_else(|| Some(network::local_member(machine)?.0));
+    if let Some((member, group)) = member.zip(machine.subject.group.as_ref())
+        && let Some(cause) = nic::unreachable(member.data, &group.node.dpdk)
+    {
+        return Some(Verdict::fail(cause, nic::CORRECT_NETWORK));
+    }
+    let is_unbound_connectx = |device: &Device| {
+        let vendor = machine.root.text(&format!("{PCI}/{}/vendor", device.address));
+        vendor.as_deref() == Some(MELLANOX)
+            && device.driver.as_deref().is_some_and(|it| GIVES_UP.contains(&it))
+    };
+    let Device { address, .. } = in_use(machine).into_iter().find(is_unbound_connectx)?;
+    Some(Verdict::fail(
+        format!("{address} is a ConnectX, which DPDK can use only through its kernel driver"),
+        format!("dpdk-devbind.py --bind=mlx5_core {address}   (ConnectX-3: mlx4_core)"),
+    ))
+}
+
 /// Checks that a device is bound for DPDK, and otherwise suggests one (D4).
 pub(super) fn bound(machine: &Machine) -> Verdict {
     let devices = devices(machine);
     let all: Vec<String> = devices.iter().map(Device::describe).collect();
     let found = all.join("; ");
     let eal = &machine.subject.eal;
-    if let Some(Choice { name, access, .. }) = ports::choice(machine) {
+    let mut lines = eal.virtual_devices.iter().chain(&machine.subject.port);
+    if let Err(error) = lines.try_for_each(|line| check_interface(line, machine.root.path())) {
+        return Verdict::fail(error.to_string(), "name one of these interfaces with iface=");
+    }
+    if let Some(choice) = ports::choice(machine) {
+        if let Some(verdict) = unusable(machine, &choice) {
+            return verdict;
+        }
+        let Choice { name, access, .. } = choice;
         let among = if all.is_empty() { String::new() } else { format!(". NICs: {found}") };
         return match access {
             Ok(Access::Isolated { usage, .. }) => Verdict::ok(format!(
                 "the node shares {name} with the host by flow isolation, because {usage}{among}"
             )),
-            Ok(_) => Verdict::ok(format!("the node uses {name}{among}")),
+            Ok(_) => match network::kernel_with_data_address(machine) {
+                Some((address, interface)) => Verdict::warn(
+                    format!(
+                        "the node uses {name}, but the kernel also has its data address on {interface}{among}"
+                    ),
+                    format!(
+                        "remove {address} from {interface}. The node refuses an address for which another host answers"
+                    ),
+                ),
+                None => Verdict::ok(format!("the node uses {name}{among}")),
+            },
             Err(refusal) => Verdict::fail(
                 format!("the node cannot share {name} with the host: {refusal}{among}"),
                 refusal.remedy,
@@ -215,7 +263,10 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     }
     // The node may still add a device with --port.
     if eal.no_pci {
-        return Verdict::ok("a virtual device is used");
+        return Verdict::warn(
+            "with --no-pci and without --vdev, the EAL has no port",
+            format!("add {}, or give `doctor` the node's --port", virtual_device("eth0")),
+        );
     }
     if devices.is_empty() {
         return Verdict::fail(
@@ -257,7 +308,9 @@ pub(super) fn numa(machine: &Machine) -> Verdict {
     let known: Vec<(&Device, usize)> =
         devices.iter().filter_map(|one| Some((one, one.numa?))).collect();
     if machine.subject.cores.is_empty() || homes.is_empty() {
-        return Verdict::not_applicable("the node's cores are not known: give --config or --cores");
+        return Verdict::not_applicable(
+            "the node's cores are not known: give --cores, or -l in --eal",
+        );
     }
     let Some(&(device, node)) = known.iter().find(|(_, node)| !homes.contains(node)) else {
         if known.is_empty() {

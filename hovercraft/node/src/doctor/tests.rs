@@ -66,6 +66,8 @@ const WELL: &[(&str, &str)] = &[
     ("sys/bus/pci/devices/0000:01:00.0/numa_node", "1\n"),
     ("sys/bus/pci/devices/0000:02:00.0/class", "0x010802\n"),
     ("usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0/librte_net_ixgbe.so.23", "\n"),
+    ("usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0/librte_net_af_packet.so.23", "\n"),
+    ("usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0/librte_net_bond.so.23", "\n"),
     ("usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0/librte_mempool_ring.so.23", "\n"),
     ("usr/lib/x86_64-linux-gnu/pkgconfig/libdpdk.pc", "Name: DPDK\nVersion: 22.11.11\n"),
 ];

@@ -48,8 +48,39 @@ impl Plugins<'_> {
 
     /// The command that installs a driver. Debian's packages end in the ABI version, as does the directory.
     fn install(&self, driver: &str) -> String {
-        let abi = self.directory.rsplit("pmds-").next().and_then(|it| it.split('.').next());
-        format!("apt-get install librte-{}{}", driver.replace('_', "-"), abi.unwrap_or_default())
+        format!("apt-get install librte-{}{}", driver.replace('_', "-"), self.abi())
+    }
+
+    /// 23 for DPDK 22.11, and so on.
+    fn abi(&self) -> &str {
+        self.directory
+            .rsplit("pmds-")
+            .next()
+            .and_then(|it| it.split('.').next())
+            .unwrap_or_default()
+    }
+
+    /// Checks that this DPDK has the driver of a `--vdev`, and knows the name of a bond's members.
+    fn check_virtual(&self, device: &str) -> Result<(), Verdict> {
+        let name = device.split(',').next().unwrap_or_default();
+        let drivers =
+            self.files.iter().filter_map(|file| file.strip_prefix("librte_")?.split('.').next());
+        if name.starts_with("net_") && !drivers.into_iter().any(|driver| name.starts_with(driver)) {
+            let found = format!("no driver in /{} creates {name}", self.directory);
+            return Err(Verdict::fail(
+                found,
+                "correct its name, or apt-get install librte-meta-allpmds",
+            ));
+        }
+        let is_old = self.abi().parse().is_ok_and(|abi: u32| abi < 24);
+        let (known, other) = if is_old { ("slave", "member") } else { ("member", "slave") };
+        if name.contains("_bond") && device.contains(&format!(",{other}=")) {
+            return Err(Verdict::fail(
+                format!("{name}: this DPDK has no argument `{other}`"),
+                format!("write `{known}`"),
+            ));
+        }
+        Ok(())
     }
 
     fn descriptions(&self) -> Vec<Description> {
@@ -105,6 +136,12 @@ impl Plugins<'_> {
             let found = format!("{found}, but no mempool driver");
             return Err(Verdict::fail(found, self.install("mempool_ring")));
         }
+        self.machine
+            .subject
+            .eal
+            .virtual_devices
+            .iter()
+            .try_for_each(|device| self.check_virtual(device))?;
         for device in super::in_use(self.machine) {
             if let Some(driver) = self.driver_for(&device.address)? {
                 found += &format!(", {driver} for {}", device.address);

@@ -16,6 +16,7 @@ pub(super) struct Choice {
     pub(super) access: Result<Access, Refusal>,
     /// The names of a bond's members.
     pub(super) members: Vec<String>,
+    pub(super) bond_error: Option<String>,
 }
 
 /// The ports for Hyper-V NICs. The EAL opens those on uio_hv_generic. It also builds a fail-safe device on each one that
@@ -44,11 +45,14 @@ pub(super) fn choice(machine: &Machine) -> Option<Choice> {
     let lines = nics.chain(subject.eal.virtual_devices.iter().chain(added).cloned());
     let mut all: Vec<Candidate> = lines.map(|line| host.predict(&line)).collect();
     all.extend(of_hyper_v(machine, &host));
+    let owners = all.clone();
+    all.retain(|port| !owners.iter().any(|owner| owner.owns(port)));
     let port = match subject.port.as_deref().filter(|port| *port != nic::AUTO) {
         Some(asked) => nic::find(&all, asked.split(',').next()?),
         None => host.choose(&all, network::local_member(machine).map(|(it, _)| it.data.ip())),
     }?;
     let vlan = subject.group.as_ref().and_then(|group| group.node.dpdk.vlan);
     let members = port.members(&all).map(|member| member.name.clone()).collect();
-    Some(Choice { name: port.name.clone(), access: host.judge(port, &all, vlan), members })
+    let (access, bond_error) = (host.judge(port, &all, vlan), port.bond_error(&all));
+    Some(Choice { name: port.name.clone(), access, members, bond_error })
 }

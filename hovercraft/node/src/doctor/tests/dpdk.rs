@@ -88,6 +88,41 @@ fn the_nic_needs_a_driver_for_its_pci_id() {
 }
 
 #[test]
+fn devices_that_dpdk_would_not_start_fail() {
+    let made = Made::well("unusable");
+    made.put("proc/self/net/dev", b"  eth1: 0\n");
+    let with = |check, eal: &str| found(&made, check, &["--eal", eal]);
+    for (device, check, end) in [
+        (
+            "net_af_packet0,iface=eth7",
+            "devices",
+            "has eth1 -> name one of these interfaces with iface=",
+        ),
+        (
+            "net_nosuch0",
+            "DPDK",
+            "creates net_nosuch0 -> correct its name, or apt-get install librte-meta-allpmds",
+        ),
+        ("net_bonding0,mode=1,member=01:00.0", "DPDK", "no argument `member` -> write `slave`"),
+    ] {
+        says(&with(check, &format!("--vdev {device}")), "Fail", end);
+    }
+    for (arguments, cause) in [
+        ("mode=backup,slave=01:00.0", "it has no mode"),
+        ("mode=1", "it has no members"),
+        ("mode=1,slave=01:00.0,slave=09:00.0", "the EAL would have no port 09:00.0"),
+    ] {
+        let text = with("devices", &format!("--vdev net_bonding0,{arguments}"));
+        says(&text, &format!("Fail: DPDK cannot start net_bonding0: {cause}"), "`slave`");
+    }
+    says(&with("devices", "--no-pci"), "Warn: with --no-pci", "--port");
+    let failsafe = ["--port", "0", "--eal", "--vdev net_failsafe0,dev(01:00.0)"];
+    says(&found(&made, "devices", &failsafe), "Ok: the node uses net_failsafe0", "");
+    made.put("sys/bus/pci/devices/0000:01:00.0/vendor", b"0x15b3\n");
+    says(&with("devices", ""), "Fail: 0000:01:00.0 is a ConnectX", "mlx4_core)");
+}
+
+#[test]
 fn the_port_is_chosen_and_judged_as_in_the_node() {
     const CONNECTX: &str = "sys/bus/pci/devices/0000:00:09.0";
     let made = Made::well("ports");

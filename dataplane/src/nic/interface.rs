@@ -17,13 +17,19 @@ pub struct NoInterface {
     present: String,
 }
 
+/// The kernel interface that a device such as `net_af_packet0,iface=eth1` sends through.
+pub(crate) fn interface_below(device: &str) -> Option<&str> {
+    let is_on_one = ON_INTERFACES.iter().any(|name| device.starts_with(name));
+    super::values(device, "iface").next().filter(|_| is_on_one)
+}
+
 /// Checks the interface of a device such as `net_af_packet0,iface=eth1`. `root` is the directory that contains `proc`.
-pub(crate) fn check(device: &str, root: &Path) -> Result<(), NoInterface> {
-    let mut words = device.split(',');
-    let driver = words.next().unwrap_or_default();
-    let asked = words.find_map(|word| word.strip_prefix("iface="));
-    let is_on_one = ON_INTERFACES.iter().any(|name| driver.starts_with(name));
-    let Some(asked) = asked.filter(|_| is_on_one) else { return Ok(()) };
+///
+/// # Errors
+///
+/// [`NoInterface`] lists the interfaces that exist.
+pub fn check_interface(device: &str, root: &Path) -> Result<(), NoInterface> {
+    let Some(asked) = interface_below(device) else { return Ok(()) };
     // This file shows the process's own network namespace. `/sys` may show another one.
     let Ok(table) = fs::read_to_string(root.join("proc/self/net/dev")) else { return Ok(()) };
     let mut names: Vec<&str> =
@@ -50,7 +56,7 @@ mod tests {
         fs::create_dir_all(root.join("proc/self/net")).unwrap();
         let table = "Inter-|   Receive  |  Transmit\n face |bytes    packets\n  eth1: 31 4 0\n";
         fs::write(root.join("proc/self/net/dev"), table).unwrap();
-        let said = |device| check(device, &root).map_err(|error| error.to_string());
+        let said = |device| check_interface(device, &root).map_err(|error| error.to_string());
         let wrong = said("net_af_packet0,iface=eth0,qpairs=1").unwrap_err();
         assert!(
             wrong.contains("interface eth0 does not exist; this network namespace has eth1"),
