@@ -63,6 +63,44 @@ fn a_reply_leads_to_the_time_of_its_submission() {
     }
 }
 
+/// The seconds in which a client under load reports a bypass. `works` tells by the millisecond whether the middlebox and
+/// the server answer.
+fn bypass_reports(works: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
+    let mut conversation = Conversation::default();
+    conversation.command(&["client", "session", "middlebox", "members_ms=5000"]);
+    conversation.command(&["opened", "s1", "opening"]);
+    let (mut tag, mut sent, mut reports) = (0, String::new(), Vec::new());
+    for ms in (0..20_000).step_by(10) {
+        let (middlebox, server) = works(ms);
+        if conversation.client().open() == 0 {
+            tag += 1;
+            sent += &conversation.command(&["submit", "write", &tag.to_string(), "x"]);
+        }
+        for line in core::mem::take(&mut sent).lines().filter(|_| server) {
+            if line.contains(" members ") {
+                reports.extend((!line.ends_with("00*199")).then_some(ms / 1_000));
+                sent += &conversation.command(&["members", "s1", "s1", "epoch=1"]);
+            } else if line.contains("-> s1") || (line.contains("-> s9") && middlebox) {
+                sent += &conversation.command(&["answer", "s1", &tag.to_string(), "-", "ok"]);
+            }
+        }
+        sent += &conversation.command(&["wait", "10ms"]);
+    }
+    reports
+}
+
+#[test]
+fn only_a_middlebox_that_fails_repeatedly_while_a_server_answers_is_reported() {
+    assert_eq!(bypass_reports(|_| (false, true)), [3, 7, 15]);
+    assert_eq!(bypass_reports(|ms| (ms > 3_000, true)), [3]);
+    for outage in [500, 900] {
+        assert_eq!(bypass_reports(|ms| (ms % 5_000 > outage, true)), [0; 0]);
+    }
+    for outage in [500, 1_000, 2_000, 4_000] {
+        assert_eq!(bypass_reports(|ms| (true, ms % 5_000 > outage)), [0; 0]);
+    }
+}
+
 /// A client, and what the script remembers of it.
 #[derive(Default)]
 struct Conversation {
@@ -127,6 +165,7 @@ impl Conversation {
         let defaults = ClientConfig::new(mode, servers.collect());
         let config = ClientConfig {
             group: words.contains(&"group").then(|| address("group")),
+            middleboxes: words.contains(&"middlebox").then(|| address("s9")).into_iter().collect(),
             members_every: Some(value(words, "members_ms", 0))
                 .filter(|&ms| ms > 0)
                 .map(Duration::from_millis),
