@@ -81,7 +81,7 @@ impl Problems {
 /// The remedy for [`unreachable()`].
 pub(crate) const CORRECT_NETWORK: &str = "correct the group's `dpdk` in cluster.ron";
 
-/// Why a DPDK node with this data address could answer nobody, if that follows from its settings.
+/// Why a DPDK node with this data address could reach no other host, if that follows from its settings.
 pub(crate) fn unreachable(data: SocketAddr, network: &Dpdk) -> Option<String> {
     let SocketAddr::V4(own) = data else { return None };
     if network.prefix == 32 && network.gateway.is_none() {
