@@ -153,6 +153,11 @@ impl State {
     pub fn is_alive(&self) -> bool {
         self.boot == process::boot() && self.processes().iter().any(Identity::is_alive)
     }
+
+    /// Whether commands can act on the lab. One on loopback has no process but its nodes, which can be started again.
+    fn is_up(&self) -> bool {
+        self.is_alive() || (self.kept && self.namespaces.is_none() && self.boot == process::boot())
+    }
 }
 
 /// A lab's directory, locked.
@@ -287,7 +292,7 @@ pub fn look(name: &str) -> anyhow::Result<(PathBuf, State)> {
     if path.exists() {
         own(&path)?;
     }
-    let state = read_state(&path)?.filter(State::is_alive);
+    let state = read_state(&path)?.filter(State::is_up);
     let state = state
         .with_context(|| format!("no lab {name} is up. Start one with `hovercraft-lab up`"))?;
     Ok((path, state))

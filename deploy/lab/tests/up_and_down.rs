@@ -89,6 +89,17 @@ fn a_kept_lab_is_found_by_others_and_not_trodden_on() {
 }
 
 #[test]
+fn a_kept_lab_is_found_after_all_its_nodes_were_killed() {
+    let mut idle = Idle::new("dead", 1, true);
+    idle.plan.ends_with_us = false;
+    let view = up(&idle).keep().unwrap();
+    processes(&view)[0].signal(libc::SIGKILL).unwrap();
+    assert_eq!(wait_for_end(&processes(&view), 30 * SECOND), []);
+    assert_eq!(View::of(&idle.plan.name).unwrap().state, view.state);
+    assert_eq!(cluster::down(&idle.plan.name).unwrap(), 0);
+}
+
+#[test]
 fn two_commands_do_not_work_on_one_lab() {
     let idle = Idle::new("locked", 1, true);
     let lab = up(&idle);
