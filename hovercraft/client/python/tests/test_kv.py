@@ -92,6 +92,8 @@ class Keys(KvCase):
             (TypeError, "must be a Compare", lambda: store.txn(when=[True])),
             (ValueError, "relation", lambda: Compare.value("k", "=", "v")),
             (ValueError, "ttl", lambda: store.lease(float("nan"))),
+            (TypeError, "ttl must be a number of seconds", lambda: store.lease("5")),
+            (TypeError, "takes a Lock", lambda: Compare.holds(store.lease())),
             (ValueError, "timeout", lambda: store.lock("k", timeout=-1)),
             (RuntimeError, "async with", lambda: store.put("k", "v", lease=store.lease())),
             (hovercraft.NotExecuted, "async with", lambda: kv.Store().get("k")),
@@ -136,6 +138,18 @@ class Watches(KvCase):
         with self.assertRaises(kv.FutureRevision):
             await self.store.watch("w/1", from_revision=last + 10**6).__aenter__()
 
+    async def test_a_watch_survives_chdir_and_ends_with_its_store(self) -> None:
+        self.addCleanup(os.chdir, os.getcwd())
+        directory, name = os.path.split(os.environ["HOVERCRAFT_CONFIG"])
+        os.chdir(directory)
+        store = await self.enter(kv.Store(name, **TIMEOUTS))
+        os.chdir("/")
+        async with store.watch("closed") as watch:
+            waiter = asyncio.ensure_future(watch.__anext__())
+            await store.close()
+            with self.assertRaisesRegex(hovercraft.NotExecuted, "closed"):
+                await waiter
+
     async def test_a_gap_is_final(self) -> None:
         async with self.store.watch("gap") as watch:
             await self.store.put("gap", "after")
@@ -171,6 +185,14 @@ class Leases(KvCase):
                     async with make(3600) as held:
                         await self.raw(struct.pack(">BQ", 11, getattr(held, "lease", held).id))
                         await asyncio.Event().wait()
+
+    async def test_a_block_that_cannot_be_cancelled_is_reported(self) -> None:
+        lease = self.store.lease(PATIENCE)
+        with self.assertLogs("hovercraft.kv") as logs:
+            await asyncio.create_task(lease.__aenter__())
+            await asyncio.sleep(0)
+        await lease.__aexit__(None, None, None)
+        self.assertIn("will cancel nothing", logs.output[0])
 
     async def test_a_paused_holder_gives_up_before_the_store_does(self) -> None:
         with self.assertRaisesRegex(kv.LeaseLost, "no renewal"):

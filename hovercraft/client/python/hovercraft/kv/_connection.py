@@ -33,13 +33,16 @@ class Connection:
     def __init__(
         self, config: str | os.PathLike[str] | None, group: int | str, connect_timeout: float, request_timeout: float
     ) -> None:
-        self._config, self._group = os.fsdecode(_path(config)), group
+        # Each listener reads the file again, and the working directory can change.
+        self._config, self._group = os.path.abspath(os.fsdecode(_path(config))), group
         self._connect_timeout, self._request_timeout = connect_timeout, request_timeout
         self._pid = os.getpid()
         self._client: AsyncClient | None = None
         self._cursor: bytes | None = None
         self._reopening: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
+        # The listeners of watches, which `close` ends.
+        self.watches: set[AsyncListener] = set()
         # Its result is the exception that all further requests raise.
         self.ended: asyncio.Future[Exception] = asyncio.get_running_loop().create_future()
 
@@ -62,6 +65,8 @@ class Connection:
                 await asyncio.wait(self._tasks)
         finally:
             self._end(NotExecuted("the Store is closed"))
+            while self.watches:
+                await self.watches.pop().close()
             if self._client is not None:
                 await self._client.close()
 
@@ -99,11 +104,13 @@ class Connection:
                 return await client._call(kind, request, is_urgent)
             except Failed as failure:
                 return failure.answer
-            except Unknown:
+            except Unknown as error:
                 # The request that reveals the end of the session has an unknown outcome. A read can be sent again.
                 has_ended = client._session is None or client._session.end is not None
-                if not (is_read and has_ended):
+                if not has_ended:
                     raise
+                if not is_read:
+                    raise Unknown("the session ended before the write was answered") from error
             except SessionEnded as error:
                 if self._cursor is None:
                     self._end(SessionEnded(f"the Store has ended with its session: {error}"))

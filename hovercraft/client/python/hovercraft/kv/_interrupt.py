@@ -7,6 +7,8 @@ import sys
 import weakref
 from typing import Any
 
+from ._connection import log
+
 if sys.version_info >= (3, 11):
 
     def _cancel(task: asyncio.Task[Any]) -> bool:
@@ -43,6 +45,13 @@ class Interrupt:
         self._is_armed, self._has_fired = True, False
         # A callback runs while the task is suspended, so the cancellation arrives inside the block.
         trigger.add_done_callback(self._fire)
+        task.add_done_callback(self._warn)
+
+    def _warn(self, _: object) -> None:
+        log.warning(
+            "the task that entered a lease or lock has ended, so its loss will cancel nothing. "
+            "Enter it without asyncio.wait_for, and pass `timeout` to the lock"
+        )
 
     def _fire(self, _: object) -> None:
         self._has_fired = self._is_armed and _cancel(self._task)
@@ -50,6 +59,7 @@ class Interrupt:
     def disarm(self) -> bool:
         """Returns whether this interrupt, and nothing else, has cancelled the task."""
         self._is_armed = False
+        self._task.remove_done_callback(self._warn)
         if not self._has_fired:
             return False
         _withdraw(self._task)

@@ -37,7 +37,7 @@ class Lease:
     """
 
     def __init__(self, connection: Connection, ttl: float) -> None:
-        if not 0.001 <= ttl <= _TTL_MAX:
+        if not 0.001 <= _wire.seconds(ttl, "ttl") <= _TTL_MAX:
             raise ValueError(f"ttl must be from 0.001 to {_TTL_MAX} seconds, not {ttl}")
         self._connection, self._ttl_ms = connection, round(1000 * ttl)
         self._ttl = self._ttl_ms / 1000

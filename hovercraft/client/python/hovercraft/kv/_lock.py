@@ -33,7 +33,7 @@ class Lock:
     """
 
     def __init__(self, connection: Connection, name: _wire.Data, ttl: float, timeout: float | None) -> None:
-        if timeout is not None and not timeout >= 0:
+        if timeout is not None and not _wire.seconds(timeout, "timeout") >= 0:
             raise ValueError(f"timeout must be None or at least 0, not {timeout}")
         self.name = _wire.checked(name, "a lock name")
         self.lease = Lease(connection, ttl)

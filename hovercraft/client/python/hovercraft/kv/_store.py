@@ -35,6 +35,8 @@ class Store:
         connect_timeout: float = 5.0,
         request_timeout: float = 5.0,
     ) -> None:
+        _wire.seconds(connect_timeout, "connect_timeout")
+        _wire.seconds(request_timeout, "request_timeout")
         self._arguments = (config, group, connect_timeout, request_timeout)
         self._connection: Connection | None = None
 
@@ -58,7 +60,7 @@ class Store:
         await self.close()
 
     async def close(self) -> None:
-        """Closes the session. Leases whose blocks are still running are lost, and expire."""
+        """Closes the session and the watches. Leases whose blocks are still running are lost, and expire."""
         connection = self._connection
         if connection is not None:
             try:

@@ -69,6 +69,8 @@ class Compare:
     @staticmethod
     def holds(lock: Lock) -> Compare:
         """Tests that this acquisition still holds its lock."""
+        if not isinstance(lock, Lock):
+            raise TypeError(f"holds takes a Lock, not {type(lock).__name__}")
         return replace(Compare.token(lock.name, lock.token), _lease=lock.lease)
 
 

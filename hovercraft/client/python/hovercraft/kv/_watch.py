@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from .._common import NotExecuted
 from .._streams import AsyncListener, Event, Gap
 from . import _wire
 from ._connection import WATCH_STREAM, Connection
@@ -32,6 +33,7 @@ class Watch:
     Iteration raises `Compacted` if changes were dropped, and `OtherCluster` after a restore or an empty restart. Both
     are final. It raises `Unavailable` after `connect_timeout` without a node, and iterating again then loses nothing.
     Neither does cancelling a wait. One task at a time may wait. The end of the block ends the iteration.
+    If the `Store` is closed first, iteration raises `NotExecuted`.
     """
 
     def __init__(
@@ -44,7 +46,7 @@ class Watch:
         self._connection, self._from_revision, self._after = connection, from_revision, after
         self._filter = {"prefix" if prefix else "key": _wire.checked(key, "a key or prefix")}
         self._listener: AsyncListener | None = None
-        self._is_used = self._has_gap = False
+        self._is_used = self._has_gap = self._has_exited = False
 
     async def __aenter__(self) -> Watch:
         if self._is_used:
@@ -59,9 +61,12 @@ class Watch:
             await listener.close()
             raise
         self._listener = listener
+        self._connection.watches.add(listener)
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._has_exited = True
+        self._connection.watches.discard(self._started())
         await self._started().close()
 
     def __aiter__(self) -> Watch:
@@ -69,7 +74,12 @@ class Watch:
 
     async def __anext__(self) -> Change:
         while not self._has_gap:
-            notification = await self._started().__anext__()
+            try:
+                notification = await self._started().__anext__()
+            except StopAsyncIteration:
+                if self._has_exited:
+                    raise
+                raise NotExecuted("the Store is closed") from None
             if isinstance(notification, Event):
                 return _change(notification)
             self._has_gap = isinstance(notification, Gap)

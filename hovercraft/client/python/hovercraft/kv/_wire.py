@@ -44,6 +44,12 @@ def integer(number: int, what: str, least: int = 0, most: int = (1 << 64) - 1) -
     return number
 
 
+def seconds(time: float, what: str) -> float:
+    if not isinstance(time, (int, float)):
+        raise TypeError(f"{what} must be a number of seconds, not {type(time).__name__}")
+    return time
+
+
 def key(data: Data, what: str = "a key") -> bytes:
     encoded = checked(data, what)
     return len(encoded).to_bytes(2, "big") + encoded
