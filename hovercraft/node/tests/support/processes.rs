@@ -57,8 +57,18 @@ impl Process {
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 
+    /// After `-STOP` it waits for all threads. They keep running until the one that got the signal is scheduled.
     pub(crate) fn signal(&self, name: &str) {
         testing::signal(self.0.id(), name);
+        if name == "-STOP" {
+            wait_for("the stop of all threads", || self.is_stopped().then_some(()));
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.0.id())).unwrap().flatten();
+        let mut stats = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
+        stats.all(|stat| stat.rsplit(')').next().unwrap().starts_with(" T"))
     }
 
     /// Waits for the process to exit. Returns the exit code, or `None` after a signal.
