@@ -42,11 +42,11 @@ impl Replica {
     }
 
     pub(in crate::replica) fn send_in_system(&mut self, now: Instant) {
-        if self.intake.middleboxes.boxes.is_empty() {
+        if self.middleboxes_deadline().is_none_or(|due| due > now) {
             return;
         }
         self.intake.middleboxes.bypassed_until.take_if(|until| now >= *until);
-        if self.middleboxes_deadline().is_none_or(|due| due > now) {
+        if !is_leader(&self.core) || self.intake.middleboxes.due > now {
             return;
         }
         self.intake.middleboxes.due = now + self.intake.middleboxes.every;
@@ -65,7 +65,10 @@ impl Replica {
 
     /// When [`Self::send_in_system`] next has something to do.
     pub(super) fn middleboxes_deadline(&self) -> Option<Instant> {
-        let leads = is_leader(&self.core);
-        (leads && !self.intake.middleboxes.boxes.is_empty()).then_some(self.intake.middleboxes.due)
+        let Middleboxes { ref boxes, due, bypassed_until, .. } = self.intake.middleboxes;
+        if boxes.is_empty() {
+            return None;
+        }
+        is_leader(&self.core).then_some(due).into_iter().chain(bypassed_until).min()
     }
 }
