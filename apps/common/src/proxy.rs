@@ -15,6 +15,12 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use socket2::{SockRef, TcpKeepalive};
 
+/// Makes the closing of this socket a reset.
+pub fn reset(socket: &TcpStream) {
+    // It fails only for a connection that is already gone.
+    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
+}
+
 /// The first line of the `file` that the command-line `option` names.
 ///
 /// # Errors

@@ -18,6 +18,9 @@ use crate::position::Positions;
 use crate::quantity::Size;
 use crate::settings::{Name, ron_options};
 
+/// The first thread's stack alone counts as 8 MiB of memory, and the C library has 2 MiB.
+const LIMIT_MIN: u64 = 16 << 20;
+
 const CHECKS: Keywords<OutputCheck> = Keywords {
     keywords: &[("later", OutputCheck::Later), ("before", OutputCheck::Before)],
     choices: "later or before",
@@ -37,6 +40,10 @@ pub struct Server {
     pub environment: BTreeMap<String, String>,
     /// When the nodes' output is compared.
     pub check: OutputCheck,
+    /// The most bytes of memory that the program may map.
+    pub memory_max: Option<u64>,
+    /// The most bytes that its files may have.
+    pub disk_max: Option<u64>,
     /// Where this node keeps its copies of the program's files. It may differ between nodes.
     pub work_dir: Option<String>,
     /// The file from which the random seed is derived. The path may differ between nodes.
@@ -64,6 +71,8 @@ pub(crate) struct ServerFile {
     data: Option<String>,
     environment: BTreeMap<String, String>,
     check: Name,
+    memory_max: Option<Size>,
+    disk_max: Option<Size>,
     work_dir: Option<String>,
     secret_file: Option<String>,
 }
@@ -82,6 +91,8 @@ impl From<&Server> for ServerFile {
             data: server.data.clone(),
             environment: server.environment.clone(),
             check: CHECKS.name(server.check),
+            memory_max: server.memory_max.map(Size),
+            disk_max: server.disk_max.map(Size),
             work_dir: server.work_dir.clone(),
             secret_file: server.secret_file.clone(),
         }
@@ -102,6 +113,9 @@ impl Server {
             let pair = |(name, value)| format!("{}: {}", quoted(name), quoted(value));
             let pairs: Vec<_> = self.environment.iter().map(pair).collect();
             text += &format!(", environment: {{{}}}", pairs.join(", "));
+        }
+        for (name, limit) in [("memory_max", self.memory_max), ("disk_max", self.disk_max)] {
+            text.extend(limit.map(|bytes| format!(", {name}: \"{}\"", Size(bytes))));
         }
         format!("{text}, check: {})", CHECKS.name(self.check))
     }
@@ -203,7 +217,13 @@ impl Check<'_> {
                 "every node copies this directory; name the server's own one",
             );
         }
+        let limit = |name, size: Option<Size>| {
+            let remedies = ["no server starts with less. Write a unit, as in \"4GiB\"", ""];
+            size.map(|it| self.bytes(&field(name), it, LIMIT_MIN..=u64::MAX, remedies)).transpose()
+        };
         Ok(Server {
+            memory_max: limit("memory_max", file.memory_max)?,
+            disk_max: limit("disk_max", file.disk_max)?,
             command: file.command.clone(),
             ports,
             data: file.data.clone(),

@@ -139,6 +139,7 @@ impl Instance {
             self.is_trial.into(),
             &[self.options.host.is_some().into()],
         );
+        program.platform.put(out);
         Input::Reseed(origin.seed).put(out);
         Input::Date(origin.date_us).put(out);
         self.command(p::START, origin.log_time_us)

@@ -23,6 +23,7 @@ mod format;
 mod instance;
 mod manifest;
 mod messages;
+mod platform;
 mod process;
 #[path = "../../runtime/src/protocol.rs"]
 mod protocol;
@@ -35,6 +36,7 @@ pub use cpu::Cpu;
 pub use instance::{Instance, Keep};
 pub use manifest::Manifest;
 pub use messages::{Call, Exit, Input, Output, Step};
+pub use platform::{Limits, Platform, Rules, Usage};
 pub use process::Interrupter;
 pub use query::{Answer, Host, Query};
 pub use recording::Recording;
@@ -57,13 +59,15 @@ pub struct Program {
     pub ports: Vec<u16>,
     /// The absolute path of the data directory, which is copied at the first start. The default is an empty `/data`.
     pub data: Option<String>,
+    /// The rules of its system calls, and its limits.
+    pub platform: Platform,
 }
 
 impl Program {
     /// A server with the default environment and an empty data directory.
     #[must_use]
     pub fn new(command: Vec<String>, ports: Vec<u16>) -> Self {
-        Self { command, environment: Vec::new(), ports, data: None }
+        Self { command, environment: Vec::new(), ports, data: None, platform: Platform::default() }
     }
 
     /// The path of the data directory, as the server sees it.

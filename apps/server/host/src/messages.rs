@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::call_names;
 use crate::protocol::{self as p, Record, put, word};
+use crate::{Limits, Usage, call_names};
 
 /// An input of the server. Any sequence is safe, because inputs for unknown connections are ignored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -49,6 +49,8 @@ pub enum Input<'a> {
     Reseed([u8; 32]),
     /// The Unix time of this step, in microseconds. It sets the server's calendar clock.
     Date(u64),
+    /// New limits. What the server already uses stays, even if it exceeds them.
+    Limits(Limits),
 }
 
 impl Input<'_> {
@@ -67,6 +69,7 @@ impl Input<'_> {
             Self::Taken { connection, offset } => put(out, p::OFFSET, connection, offset, &[]),
             Self::Signal(signal) => put(out, p::SIGNAL, signal.into(), 0, &[]),
             Self::Reseed(seed) => put(out, p::SEED, 0, 0, &seed),
+            Self::Limits(limits) => limits.put(out),
             Self::Date(date_us) => put(out, p::DATE, date_us, 0, &[]),
         }
     }
@@ -106,6 +109,11 @@ pub enum Output<'a> {
     Notice(&'a str),
     /// A system call has returned. See [`Options::trace`](crate::Options::trace).
     Call(Call),
+    /// The server has aborted a connection, so its client must get a reset. [`Self::Closed`] follows.
+    Reset {
+        /// The connection.
+        connection: u64,
+    },
 }
 
 impl<'a> Output<'a> {
@@ -115,6 +123,7 @@ impl<'a> Output<'a> {
             p::DATA => Self::Data { connection: a, bytes },
             p::END => Self::End { connection: a },
             p::CLOSED => Self::Closed { connection: a },
+            p::RESET => Self::Reset { connection: a },
             p::OFFSET => Self::Consumed { connection: a, offset: b },
             p::LOG => Self::Log(bytes),
             p::NOTICE => Self::Notice(str::from_utf8(bytes).ok()?),
@@ -184,6 +193,8 @@ pub struct Step {
     pub output_hash: u64,
     /// The hash of all system calls so far, and of the host files that the server has seen.
     pub call_hash: u64,
+    /// What the server uses. The original [`Rules`](crate::Rules) do not report it.
+    pub usage: Option<Usage>,
 }
 
 impl Step {
@@ -198,6 +209,7 @@ impl Step {
             exit: Some(exit).filter(|_| done.b & p::HAS_EXITED != 0),
             output_hash: word(done.bytes),
             call_hash: word(done.bytes.get(8..).unwrap_or_default()),
+            usage: Usage::of(done.bytes),
         }
     }
 }

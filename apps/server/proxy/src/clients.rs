@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use app_common::pacing::{Pace, Pacing};
 use app_common::proxy::prepare_client;
+pub(crate) use app_common::proxy::reset;
 use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use server_host::WINDOW;
 use server_service::host_reads::Stamp;
 use server_service::wire::Record;
-use socket2::SockRef;
 
 /// Closing a socket with unread input would discard the output that the kernel still holds. So a connection that the
 /// server has closed waits this long for the client's end.
@@ -24,12 +24,6 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// An empty output buffer keeps this capacity.
 const BUFFER_KEPT: usize = 16 << 10;
-
-/// Makes the closing of this socket a reset.
-pub(crate) fn reset(socket: &TcpStream) {
-    // It fails only for a connection that is already gone.
-    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
-}
 
 /// How far the server has ended a connection.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -61,6 +55,8 @@ struct Connection {
     has_ended: bool,
     is_shut_down: bool,
     is_broken: bool,
+    /// The server has aborted the connection. The client gets the remaining output, and then a reset.
+    is_aborted: bool,
     /// Whether it is in [`Clients::readers`] and in [`Clients::writers`].
     is_reader: bool,
     is_writer: bool,
@@ -143,6 +139,9 @@ impl Connection {
         }
         if self.output.is_empty() {
             self.output.shrink_to(BUFFER_KEPT);
+            if self.is_aborted {
+                return Err(ErrorKind::ConnectionAborted.into());
+            }
             if self.server > ServerSide::Open && !core::mem::replace(&mut self.is_shut_down, true) {
                 self.socket.shutdown(Shutdown::Write)?;
             }
@@ -210,6 +209,7 @@ impl Clients {
             has_ended: false,
             is_shut_down: false,
             is_broken: false,
+            is_aborted: false,
             is_reader: true,
             is_writer: false,
         };
@@ -244,6 +244,10 @@ impl Clients {
             Record::Data(_, bytes) => one.output.extend(bytes),
             Record::Progress(_, offset) => one.consumed = offset,
             Record::End(_) => one.server = one.server.max(ServerSide::Ended),
+            Record::Reset(_) => {
+                (one.is_aborted, one.server) = (true, ServerSide::Closed);
+                reset(&one.socket);
+            }
             Record::Closed(_) => {
                 one.server = ServerSide::Closed;
                 self.lingering.push_back((now + LINGER, id));

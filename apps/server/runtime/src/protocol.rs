@@ -12,7 +12,8 @@
 
 use alloc::vec::Vec;
 
-/// Nodes must run the same revision. Raise it for any change that a server can observe.
+/// Nodes must run the same revision. A change that a server can observe needs new [`RULES`] instead of a new revision,
+/// because logs of this one must stay replayable.
 pub(crate) const REVISION: u64 = 2;
 /// The most bytes that a connection holds in each direction.
 pub(crate) const WINDOW: u64 = 256 << 10;
@@ -74,6 +75,13 @@ pub(crate) const QUERY: u8 = 31;
 pub(crate) const UNREADABLE: u64 = u64::MAX;
 /// The bytes are an absolute path of the server.
 pub(crate) const PATH: u8 = 32;
+/// Before `START`, `a` selects the rules of the system calls. Without it, they are those of release 0.2.0.
+pub(crate) const RULES: u8 = 43;
+pub(crate) const RULES_CORRECTED: u64 = 3;
+/// `a` and `b` are the limits on memory and on disk space in bytes, or 0. The original rules ignore it.
+pub(crate) const LIMITS: u8 = 44;
+/// The [`CLOSED`] that follows is a reset.
+pub(crate) const RESET: u8 = 45;
 
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.
@@ -87,7 +95,8 @@ pub(crate) const EXPORT: u8 = 51;
 /// Rebuilds the processes from `heap` and `memory-{process}`. It is the first command after a restore.
 pub(crate) const RESTORE: u8 = 52;
 /// `a` is the next deadline or `u64::MAX`. `b` has the three flags that follow, and the wait status from bit 8. The
-/// bytes are the hash of output, the hash of calls, and the host's ID of the first process.
+/// bytes are the hash of output, the hash of calls, and the host's ID of the first process. Under the corrected
+/// [`RULES`], the use of memory and of disk space follow.
 pub(crate) const DONE: u8 = 53;
 pub(crate) const IS_LISTENING: u64 = 1;
 pub(crate) const HAS_EXITED: u64 = 2;

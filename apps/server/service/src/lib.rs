@@ -20,6 +20,7 @@ mod local;
 mod machine;
 #[cfg(feature = "client")]
 pub mod members;
+mod platform;
 mod proxies;
 mod replay;
 mod restart;
@@ -80,6 +81,8 @@ impl fmt::Debug for Server {
 pub struct ServerSettings {
     text: String,
     server: hovercraft_config::Server,
+    /// The version of the service under which they are in force, or 0.
+    version: u16,
 }
 
 impl ServerSettings {
@@ -88,13 +91,14 @@ impl ServerSettings {
             let example = r#"server: (command: ["memcached", "-p", "11211"], ports: [11211])"#;
             return Err(format!("the service needs a section in its group, like `{example}`"));
         }
-        Ok(Self { text: text.to_owned(), server: hovercraft_config::Server::from_settings(text)? })
+        let server = hovercraft_config::Server::from_settings(text)?;
+        Ok(Self { text: text.to_owned(), server, version: 0 })
     }
 }
 
 impl hovercraft_machine::Settings for ServerSettings {
-    fn parse(_version: u16, text: &str) -> Result<Self, String> {
-        Self::from_text(text)
+    fn parse(version: u16, text: &str) -> Result<Self, String> {
+        Self::from_text(text)?.under(version)
     }
 }
 
@@ -105,6 +109,7 @@ pub fn program(server: &hovercraft_config::Server) -> Program {
     program.environment =
         server.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
     program.data.clone_from(&server.data);
+    program.platform.limits = platform::limits(server);
     program
 }
 

@@ -16,7 +16,7 @@ use crate::replay::ReplayCheck;
 use crate::secret::Secret;
 use crate::storage::{Storage, temporary};
 use crate::wire::{Description, Launch};
-use crate::{Env, ServerSettings, or_exit, program};
+use crate::{Env, ServerSettings, or_exit};
 
 /// Unlike /tmp, this is on a disk on every common distribution.
 const WORK_DIR: &str = "/var/tmp";
@@ -169,7 +169,7 @@ impl Local {
 
     fn begin_trial(&self, settings: &ServerSettings, is_restart: bool) -> Result<Trial, String> {
         let (mut options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
-        let (program, settings) = (program(&settings.server), settings.text.clone());
+        let (program, settings) = (settings.next_program(), settings.text.clone());
         let (trial, directory) = (Trial::default(), self.directory());
         let (result, all_copies) = (Arc::clone(&trial), Arc::clone(&self.trial_copies));
         let copies = temporary(&options.directory)

@@ -15,7 +15,7 @@ use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
     Attach, Attached, Batch, Code, Launch, Phase, Record, Request, RestartOptions, Status,
 };
-use crate::{Env, Server, ServerSettings, program, snapshot};
+use crate::{Env, Server, ServerSettings, platform, program, snapshot};
 
 const FOREIGN: &str = "this cluster runs the service `server`, and cannot parse the request. Connect through \
                        hovercraft-proxy of the same release";
@@ -172,6 +172,7 @@ impl Server {
                     }
                     (Record::End(_), true) => Input::End { connection },
                     (Record::Progress(_, offset), true) => Input::Taken { connection, offset },
+                    (Record::Reset(_), true) => Input::Taken { connection, offset: u64::MAX },
                     (Record::Closed(_), true) => {
                         proxy.connections.remove(&number);
                         Input::Reset { connection }
@@ -211,7 +212,8 @@ impl Server {
             command: running.command.clone(),
             ports: running.ports.clone(),
             checks_before: env.settings().server.check == OutputCheck::Before,
-            needs_restart: *running != wanted,
+            needs_restart: platform::differs(running, &wanted),
+            limits: wanted.platform.limits,
             proxies: self.proxies.by_number.len().try_into().unwrap_or(u32::MAX),
             connections: self.proxies.connections(),
             log: self.local.log_lines(),
@@ -222,6 +224,7 @@ impl Server {
         let is_alive = status.phase != Phase::Waiting;
         Status {
             cancellation: (env.version() >= 3).then(|| state.restarts.cancellation.clone()),
+            usage: instance.borrow().step().usage,
             starts: state.starts,
             crashes: state.crashes,
             last_exit: Some(state.last_exit.clone()),
@@ -302,6 +305,9 @@ impl Machine for Server {
     fn on_configure(&mut self, env: &mut Env, _previous_version: u16) {
         // A stream reserves its capacity, but takes only the memory of its events.
         env.set_stream_bytes_max(u64::MAX);
+        if self.supervisor.as_mut().is_some_and(|it| it.apply_limits(env)) {
+            self.settle(env);
+        }
     }
 
     /// The byte streams now have a hole, so all connections end. Unless only a request is at fault, so does the server.

@@ -124,6 +124,7 @@ impl State {
     fn begin(&mut self, env: &Env) -> Origin {
         (self.started_index, self.started_us) = (env.index(), env.log_time_us());
         (self.starts, self.stage) = (self.starts + 1, Stage::Running);
+        self.program.platform = env.settings().platform(self.restarts.knows_files);
         info!(index = env.index(), command = ?self.program.command, "the server starts");
         Origin::new(self.next_seed(&[]), self.date_us(env), env.log_time_us(), self.cpu.clone())
     }
@@ -342,6 +343,7 @@ impl Supervisor {
             let id = match output {
                 Output::Data { connection, .. }
                 | Output::End { connection }
+                | Output::Reset { connection }
                 | Output::Closed { connection }
                 | Output::Consumed { connection, .. } => connection,
                 Output::Log(bytes) => {
@@ -361,6 +363,7 @@ impl Supervisor {
                     Record::Data(connection, bytes)
                 }
                 Output::End { .. } => Record::End(connection),
+                Output::Reset { .. } => Record::Reset(connection),
                 Output::Consumed { offset, .. } => Record::Progress(connection, offset),
                 _ => {
                     proxy.connections.remove(&connection);

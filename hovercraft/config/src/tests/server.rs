@@ -16,12 +16,12 @@ fn refused(section: &str, wanted: &str) {
 #[test]
 fn the_replicated_fields_are_the_groups_settings() {
     let section = r#"command: ["sh", "-c", "echo \"é\" 'a'\n"], ports: [80, 443], data: "/srv",
-        environment: {"B": "2", "A": ""}, check: before, work_dir: "/w", secret_file: "/s""#;
+        environment: {"B": "2", "A": ""}, check: before, work_dir: "/w", secret_file: "/s", disk_max: "2048MiB""#;
     let cluster = with(&format!("service: server, server: ({section})")).unwrap();
     let group = &cluster.groups[0];
     let text = concat!(
         r#"(command: ["sh", "-c", "echo \"\u{e9}\" \'a\'\n"], ports: [80, 443], data: "/srv", "#,
-        r#"environment: {"A": "", "B": "2"}, check: before)"#
+        r#"environment: {"A": "", "B": "2"}, disk_max: "2GiB", check: before)"#
     );
     assert_eq!(group.settings.as_deref(), Some(text));
     let server = group.server.clone().unwrap();
@@ -61,6 +61,10 @@ fn mistakes_name_their_remedy() {
     refused(
         r#"command: ["a"], ports: [1], check: never"#,
         "5:66: groups[0].server.check = never is not valid; choose later or before",
+    );
+    refused(
+        r#"command: ["a"], ports: [1], memory_max: "4KiB""#,
+        "5:71: groups[0].server.memory_max = 4KiB must be at least 16MiB; no server starts with less. Write a unit, as in \"4GiB\"",
     );
     assert_eq!(
         with(r#"server: (command: ["a"], ports: [1])"#).unwrap_err().to_string(),

@@ -6,6 +6,7 @@ mod clients;
 mod instances;
 mod outcome;
 pub(super) mod trial;
+mod usage;
 
 use core::time::Duration;
 
@@ -206,6 +207,10 @@ fn json_of((node, answer): &Row) -> Value {
         "proxies": status.proxies,
         "connections": status.connections,
         "pid": Some(status.process_id).filter(|&id| id != 0),
+        "memory_bytes": status.usage.map(|it| it.memory),
+        "memory_max": status.limits.memory,
+        "disk_bytes": status.usage.map(|it| it.disk),
+        "disk_max": status.limits.disk,
         "outside_data": outside.as_ref().map(|it| printable_lines(&it.paths)),
         "outside_data_omitted": outside.as_ref().map(|it| it.omitted),
         "notices": printable_lines(&status.notices),
@@ -250,6 +255,7 @@ fn details((node, (status, outside)): (u8, &Report)) -> String {
     let check = if status.checks_before { "before" } else { "later" };
     let mut text = format!("\ncommand:    {command}\nports:      {ports:?}\ncheck:      {check}\n");
     if status.starts > 0 {
+        text += &usage::lines(status.usage, status.limits);
         text += &format!("last start: at index {}\n", status.started_index);
     }
     if let Some(exit) = &status.last_exit {

@@ -18,6 +18,9 @@ pub enum Record<'a> {
     Closed(u64),
     /// The sender has passed on this many bytes in total. It accepts one window more than that.
     Progress(u64, u64),
+    /// The [`Self::Closed`] that follows is a reset. Only a node sends it. It has the encoding of the largest
+    /// [`Self::Progress`], which does no harm to a proxy of release 0.2.0.
+    Reset(u64),
 }
 
 impl<'a> Record<'a> {
@@ -31,6 +34,7 @@ impl<'a> Record<'a> {
         | Self::Data(id, _)
         | Self::End(id)
         | Self::Closed(id)
+        | Self::Reset(id)
         | Self::Progress(id, _)) = *self;
         id
     }
@@ -46,7 +50,7 @@ impl<'a> Record<'a> {
             Self::Data(..) => 2,
             Self::End(_) => 3,
             Self::Closed(_) => 4,
-            Self::Progress(..) => 5,
+            Self::Progress(..) | Self::Reset(_) => 5,
         });
         to.put_u64(self.connection());
         match *self {
@@ -61,6 +65,7 @@ impl<'a> Record<'a> {
             }
             Self::Data(_, bytes) => to.put_bytes(bytes),
             Self::Progress(_, offset) => to.put_u64(offset),
+            Self::Reset(_) => to.put_u64(u64::MAX),
             Self::End(_) | Self::Closed(_) => {}
         }
     }
@@ -76,7 +81,10 @@ impl<'a> Record<'a> {
             2 => Self::Data(id, from.sized()?),
             3 => Self::End(id),
             4 => Self::Closed(id),
-            5 => Self::Progress(id, from.u64()?),
+            5 => match from.u64()? {
+                u64::MAX => Self::Reset(id),
+                offset => Self::Progress(id, offset),
+            },
             _ => return None,
         })
     }

@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use server_host::{Limits, Usage};
+
 use super::{Code, Put, Take};
 
 /// What the server is doing.
@@ -76,6 +78,10 @@ pub struct Status {
     pub notices: Vec<String>,
     /// Why the last restart went back to the old server, or nothing. It is `None` before version 3 of the service.
     pub(crate) cancellation: Option<String>,
+    /// The limits in the settings.
+    pub limits: Limits,
+    /// What the server uses. It is `None` unless the server has started under version 3, and has limits only then.
+    pub usage: Option<Usage>,
 }
 
 impl Status {
@@ -92,7 +98,12 @@ impl Status {
         for texts in [&self.command, &self.log, &self.notices] {
             to.put_list(texts, |to, text| to.put_bytes(text.as_bytes()));
         }
-        self.cancellation.iter().for_each(|text| to.put_bytes(text.as_bytes()));
+        let Some(cancellation) = &self.cancellation else { return };
+        to.put_bytes(cancellation.as_bytes());
+        let usage = self.usage.unwrap_or_default();
+        to.push(self.usage.is_some().into());
+        let limits = [self.limits.memory, self.limits.disk].map(Option::unwrap_or_default);
+        [usage.memory, usage.disk].into_iter().chain(limits).for_each(|bytes| to.put_u64(bytes));
     }
 
     /// Parses a whole reply. Later releases may append fields.
@@ -117,6 +128,17 @@ impl Status {
             log: from.list(Take::text)?,
             notices: from.list(Take::text)?,
             cancellation: from.text(),
+            usage: take_usage(&mut from),
+            limits: Limits::new(take_limit(&mut from), take_limit(&mut from)),
         })
     }
+}
+
+fn take_usage(from: &mut &[u8]) -> Option<Usage> {
+    let is_known = from.u8()? != 0;
+    Some(Usage::new(from.u64()?, from.u64()?)).filter(|_| is_known)
+}
+
+fn take_limit(from: &mut &[u8]) -> Option<u64> {
+    from.u64().filter(|&bytes| bytes != 0)
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
-use app_common::proxy::{accept_all, prepare_client, prepare_listener};
+use app_common::proxy::{accept_all, prepare_client, prepare_listener, reset};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use server_host::{Input, Output, WINDOW};
 
@@ -176,16 +176,18 @@ impl Clients {
     pub(super) fn deliver(&mut self, output: Output<'_>) {
         let (Output::Data { connection, .. }
         | Output::End { connection }
+        | Output::Reset { connection }
         | Output::Closed { connection }
         | Output::Consumed { connection, .. }) = output
         else {
             return;
         };
-        let Some((_, flow)) = self.open.get_mut(&connection) else { return };
+        let Some((socket, flow)) = self.open.get_mut(&connection) else { return };
         match output {
             Output::Data { bytes, .. } => flow.unsent.extend_from_slice(bytes),
             Output::End { .. } => flow.is_end_pending = true,
             Output::Consumed { offset, .. } => flow.consumed = offset,
+            Output::Reset { .. } => reset(socket),
             _ => flow.is_closed = true,
         }
     }
