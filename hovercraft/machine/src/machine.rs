@@ -28,6 +28,10 @@ pub trait Machine {
     /// requests take the node's fast path.
     const TRACKS_CLIENTS_FROM: Option<u16> = Some(1);
 
+    /// The writes that need the permission `operate`, each as the first version with that rule and the bytes that the
+    /// request begins with. Under an access list, such a write of any other client reaches [`Self::query`] instead.
+    const OPERATOR_REQUESTS: &'static [(u16, &'static [u8])] = &[];
+
     /// Executes a request that may change state, and writes its reply.
     fn execute(
         &mut self,

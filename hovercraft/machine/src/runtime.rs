@@ -372,7 +372,9 @@ impl<M: Machine> Service for Runtime<M> {
 
 impl<M: Machine> MachineInfo for Runtime<M> {
     fn support(&self) -> Support {
-        Support::new(M::VERSIONS, M::TRACKS_CLIENTS_FROM.is_some())
+        let mut support = Support::new(M::VERSIONS, M::TRACKS_CLIENTS_FROM.is_some());
+        support.operator_requests = M::OPERATOR_REQUESTS;
+        support
     }
 
     #[inline]

@@ -117,13 +117,15 @@ pub struct Support {
     pub versions: RangeInclusive<u16>,
     /// Whether any of them needs callers and session events.
     pub tracks_clients: bool,
+    /// The writes that need the permission `operate`: the first version with that rule, and their first bytes.
+    pub operator_requests: &'static [(u16, &'static [u8])],
 }
 
 impl Support {
-    /// Creates the value from its fields.
+    /// Creates a value without operator requests.
     #[must_use]
     pub fn new(versions: RangeInclusive<u16>, tracks_clients: bool) -> Self {
-        Self { versions, tracks_clients }
+        Self { versions, tracks_clients, operator_requests: &[] }
     }
 }
 

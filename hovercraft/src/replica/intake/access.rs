@@ -217,7 +217,7 @@ impl Replica {
     }
 
     /// The kind of entry that a waiting request may become, or `None` if it was dropped (G2). A write from a read-only
-    /// client becomes a read, which the service refuses if it would change state.
+    /// client becomes a read, which the service refuses if it would change state. So does a write that needs an operator.
     #[inline(never)]
     pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
         let origin = self.store.origin(at);
@@ -231,6 +231,11 @@ impl Replica {
             }
             Some(Right::Read) if origin.kind == EntryKind::Write => {
                 self.intake.access.counters.clients_read_only += 1;
+                Some(EntryKind::Read)
+            }
+            Some(Right::Write)
+                if origin.kind == EntryKind::Write && self.needs_operator(self.store.body(at)) =>
+            {
                 Some(EntryKind::Read)
             }
             Some(_) => Some(origin.kind),

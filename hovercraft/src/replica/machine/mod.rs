@@ -95,6 +95,12 @@ impl Machine {
         self.tracks_clients
     }
 
+    /// The writes that need the permission `operate` (HC16b).
+    #[inline]
+    pub(super) fn operator_requests(&self) -> &'static [(u16, &'static [u8])] {
+        self.support.as_ref().map_or(&[], |support| support.operator_requests)
+    }
+
     /// The additional commands that one entry can need: expiries, and a caller or a session event.
     #[inline]
     pub(super) fn commands_per_entry(&self) -> u32 {
@@ -173,6 +179,17 @@ impl Replica {
         highest.is_none_or(|highest| {
             highest >= self.machine.status.version.max(proposed)
                 && (self.is_status_current() || highest >= *support.versions.end())
+        })
+    }
+
+    /// Whether a write needs the permission `operate`. It does if this leader cannot know the version yet.
+    #[inline]
+    pub(super) fn needs_operator(&self, request: &[u8]) -> bool {
+        self.machine.operator_requests().iter().any(|&(first, prefix)| {
+            let proposed = || self.machine.configured.in_term(self.core.term()).value;
+            request.starts_with(prefix)
+                && (self.machine.status.version.max(proposed()) >= first
+                    || !self.is_status_current())
         })
     }
 
