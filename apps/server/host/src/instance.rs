@@ -1,11 +1,14 @@
 //! One running copy of a server.
 
+mod data;
+mod offline;
+
 use std::collections::VecDeque;
-use std::fs;
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use offline::Offline;
 use tracing::{info, warn};
 
 use crate::checkpoint::{Checkpoint, Pending};
@@ -71,7 +74,7 @@ impl Instance {
         let mut instance = Self::new(spawn(options)?, origin.cpu.clone(), options);
         instance.is_trial = is_trial;
         let source = if program.data.is_some() { p::DATA_FROM_HOST } else { p::DATA_EMPTY };
-        instance.launch(program, origin, source)?;
+        instance.launch(program, origin, source, &instance.host_layout(program, origin)?)?;
         Ok(instance)
     }
 
@@ -83,9 +86,22 @@ impl Instance {
     ///
     /// If the bytes are not a complete checkpoint, or this machine cannot run it.
     pub fn restore(checkpoint: &mut dyn Read, options: &Options) -> Result<Self, Error> {
+        Self::restore_as(true, checkpoint, options)
+    }
+
+    fn restore_as(
+        may_run: bool,
+        checkpoint: &mut dyn Read,
+        options: &Options,
+    ) -> Result<Self, Error> {
         let directory = WorkDirectory::new(&options.directory)?;
         let cpu = restore::unpack(checkpoint, &directory)?;
+        may_run.then(|| cpu.check_host()).transpose()?;
         let mut instance = Self::new(Process::spawn(directory)?, cpu, options);
+        if !may_run {
+            // The runtime then does not try to intercept `cpuid`.
+            put(&mut instance.message, p::CPU, 0, 1, &[]);
+        }
         put(
             &mut instance.message,
             p::REPORT,
@@ -117,7 +133,13 @@ impl Instance {
         }
     }
 
-    fn launch(&mut self, program: &Program, origin: &Origin, source: u64) -> Result<(), Error> {
+    fn launch(
+        &mut self,
+        program: &Program,
+        origin: &Origin,
+        source: u64,
+        layout: &[u8],
+    ) -> Result<(), Error> {
         if self.cpu.is_native && !self.is_trial {
             warn!(
                 "the cluster's CPU cannot intercept `cpuid`. All nodes need the same CPU model, memory is not compared, \
@@ -130,6 +152,7 @@ impl Instance {
         program.environment.iter().for_each(|it| put(out, p::ENVIRONMENT, 0, 0, it.as_bytes()));
         program.ports.iter().for_each(|&port| put(out, p::PORT, port.into(), 0, &[]));
         put(out, p::DATA_DIRECTORY, source, 0, program.data_path().as_bytes());
+        out.extend_from_slice(layout);
         put(out, p::CPU, self.cpu.features, self.cpu.is_native.into(), &[]);
         put(out, p::HASHES, self.step.output_hash, self.step.call_hash, &[]);
         put(
@@ -185,23 +208,11 @@ impl Instance {
     ///
     /// As [`Self::start`]. The instance is then unusable.
     pub fn restart(&mut self, program: &Program, origin: &Origin, keep: Keep) -> Result<(), Error> {
-        self.message.truncate(4);
-        if keep == Keep::NewData {
-            put(&mut self.message, p::DATA_DIRECTORY, 0, 0, program.data_path().as_bytes());
-        }
-        if keep != Keep::Everything {
-            origin.cpu.check_host()?;
-            self.command(p::EXPORT, 0)?;
-            let process = spawn(&self.options)?;
-            let [from, to] =
-                [&self.process, &process].map(|it| it.directory.path().join(p::EXPORT_DIRECTORY));
-            fs::rename(from, to).map_err(|error| process.directory.describe(&error))?;
-            self.interrupter.attach(&process);
-            (self.process, self.cpu) = (process, origin.cpu.clone());
-        }
-        self.launch(program, origin, p::DATA_EXPORTED)?;
-        let _ = fs::remove_dir_all(self.process.directory.path().join(p::EXPORT_DIRECTORY));
-        Ok(())
+        let layout = match keep {
+            Keep::Everything => Vec::new(),
+            _ => self.replace_runtime(program, origin, keep)?,
+        };
+        self.relaunch(program, origin, &layout)
     }
 
     /// The files and symbolic links that are in the data directory, or that the server has created, written or moved.

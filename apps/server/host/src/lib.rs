@@ -30,16 +30,18 @@ mod protocol;
 mod query;
 mod recording;
 mod restore;
+mod tree;
 
 pub use checkpoint::{Checkpoint, Digest};
 pub use cpu::Cpu;
-pub use instance::{Instance, Keep};
+pub use instance::{Instance, Keep, Offline};
 pub use manifest::Manifest;
 pub use messages::{Call, Exit, Input, Output, Step};
 pub use platform::{Limits, Platform, Rules, Usage};
 pub use process::Interrupter;
 pub use query::{Answer, Host, Query};
 pub use recording::Recording;
+pub use tree::Attributes;
 
 /// The most bytes that a connection holds in each direction.
 pub const WINDOW: u64 = protocol::WINDOW;
@@ -89,13 +91,15 @@ pub struct Origin {
     pub log_time_us: u64,
     /// The CPU that the server sees.
     pub cpu: Cpu,
+    /// What the data directory keeps.
+    pub keeps: Attributes,
 }
 
 impl Origin {
-    /// Creates the value from its fields.
+    /// Creates a value that keeps no [`Attributes`].
     #[must_use]
     pub fn new(seed: [u8; 32], date_us: u64, log_time_us: u64, cpu: Cpu) -> Self {
-        Self { seed, date_us, log_time_us, cpu }
+        Self { seed, date_us, log_time_us, cpu, keeps: Attributes::default() }
     }
 }
 

@@ -2,18 +2,44 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, SystemTime};
+use std::{fs, io, thread};
 
 use crate::protocol::{self as p, put, records, word};
-use crate::{Answer, Cpu, Error, Instance, Options, Origin, Program, Query, Recording};
+use crate::tree::{self, FACT_LINKS, FACT_TIMES, FACT_TREE};
+use crate::{Answer, Attributes, Cpu, Error, Instance, Options, Origin, Program, Query, Recording};
 
 /// The longest trial start, on the server's clock and on the real one.
-const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+
+/// The facts that a start can do without, and their names.
+const OPTIONAL: [(u64, &str); 2] = [(FACT_TIMES, "modification times"), (FACT_LINKS, "hard links")];
+
+/// With a fixed seed, equal machines see the same files.
+pub(crate) fn trial_origin() -> Origin {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let origin = Origin::new([0; 32], now.as_secs() * 1_000_000, 0, Cpu::of_host());
+    Origin { keeps: Attributes::ALL, ..origin }
+}
+
+/// Ends an instance after [`PATIENCE`], unless the result is dropped first.
+pub(crate) fn watch(instance: &Instance) -> Sender<()> {
+    let ((running, ended), interrupter) = (mpsc::channel(), instance.interrupter());
+    thread::spawn(move || {
+        if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
+            interrupter.interrupt();
+        }
+    });
+    running
+}
+
+/// The hash of a fact, from the answers of `ask`.
+fn fact(query: &Query, mut ask: impl FnMut(&Query) -> io::Result<Answer>) -> io::Result<u64> {
+    if query.kind == FACT_TREE { tree::hash(query.path(), ask) } else { query.fact(ask(query)?) }
+}
 
 /// The hashes of the host files that a server depends on.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,20 +56,17 @@ impl Manifest {
     ///
     /// If the server exits or never listens. The text ends with the last lines of its log.
     pub fn probe(program: &Program, options: &Options) -> Result<Self, Error> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        // With a fixed seed, equal machines see the same files.
-        let origin = Origin::new([0; 32], now.as_secs() * 1_000_000, 0, Cpu::of_host());
-        let mut instance = Instance::start_as(true, program, &origin, options)?;
-        let (_running, ended) = mpsc::channel::<()>();
-        let interrupter = instance.interrupter();
-        thread::spawn(move || {
-            if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
-                interrupter.interrupt();
-            }
-        });
+        Self::of_start(Instance::start_as(true, program, &trial_origin(), options)?, program)
+    }
+
+    /// Runs a trial instance that was just loaded.
+    pub(crate) fn of_start(mut instance: Instance, program: &Program) -> Result<Self, Error> {
+        let _watch = watch(&instance);
         let mut facts = BTreeMap::new();
         let problem = loop {
-            let seen = instance.records().filter(|record| record.kind == p::FACT);
+            // The files of an exported data directory have relative paths.
+            let seen =
+                instance.records().filter(|it| it.kind == p::FACT && it.bytes.starts_with(b"/"));
             facts.extend(seen.map(|it| ((OsStr::from_bytes(it.bytes).into(), it.a), it.b)));
             let step = instance.step();
             match (step.exit, step.next_us.filter(|&next| Duration::from_micros(next) < PATIENCE)) {
@@ -89,6 +112,11 @@ impl Manifest {
     pub fn copy(&self, sources: &[Recording], to: &mut Recording) -> Result<(), Error> {
         for ((path, kind), &hash) in &self.facts {
             let query = Query { path: path.into(), kind: *kind };
+            if *kind == FACT_TREE {
+                let copied = tree::hash(path, |query| to.add(query, query.read_host()?));
+                copied.map_err(|error| Error::copying(&query, &error))?;
+                continue;
+            }
             let is_right = |answer| query.fact(answer).is_ok_and(|it| it == hash);
             let source = sources.iter().find(|it| it.get(&query).is_some_and(is_right));
             let answer = source.and_then(|it| it.get(&query)).map_or_else(|| query.read_host(), Ok);
@@ -100,9 +128,9 @@ impl Manifest {
     fn check_with(&self, answer: impl Fn(&Query) -> Answer) -> Result<(), Error> {
         let facts = self.facts.keys().map(|(path, kind)| {
             let query = Query { path: path.into(), kind: *kind };
-            ((path.clone(), *kind), query.fact(answer(&query)).unwrap_or(0))
+            ((path.clone(), *kind), fact(&query, |query| Ok(answer(query))).unwrap_or(0))
         });
-        match self.difference(&Self { revision: p::REVISION, facts: facts.collect() }) {
+        match self.first_difference(&Self { revision: p::REVISION, facts: facts.collect() }) {
             None => Ok(()),
             Some(difference) => Err(Error::incompatible(format!(
                 "this machine does not match the cluster's server: {difference}. Install the same packages and files as \
@@ -111,9 +139,15 @@ impl Manifest {
         }
     }
 
-    /// Describes the first difference between two machines, if there is one.
+    /// Describes the first difference between two machines, if there is one. [`Attributes`] do not count.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Option<String> {
+        let mut required = self.clone();
+        required.drop_attributes_unlike(other);
+        required.first_difference(other)
+    }
+
+    fn first_difference(&self, other: &Self) -> Option<String> {
         if self.revision != other.revision {
             let (ours, theirs) = (self.revision, other.revision);
             return Some(format!(
@@ -131,8 +165,53 @@ impl Manifest {
             }
             p::FACT_METADATA => format!("{path} differs in its size, permissions or link target"),
             p::FACT_LISTING => format!("the directory {path} has different entries"),
+            FACT_TREE => format!(
+                "the files in {path} differ in their names, permissions or contents. Copy that directory from one \
+                 machine to the others, with `rsync -aH --delete`"
+            ),
+            FACT_TIMES | FACT_LINKS => {
+                format!("the files in {path} differ in their times or hard links")
+            }
             _ => format!("{path} differs in its content"),
         })
+    }
+
+    /// Replaces all facts about the files in a data directory by one hash, and adds its [`Attributes`]. Nodes of release
+    /// 0.2.0 cannot check the result.
+    ///
+    /// # Errors
+    ///
+    /// If this machine fails to read the directory.
+    pub fn with_tree(mut self, data: &str) -> Result<Self, Error> {
+        let data = Path::new(data);
+        self.facts.retain(|(path, kind), _| {
+            !path.starts_with(data) || (path == data && *kind == p::FACT_METADATA)
+        });
+        for kind in [FACT_TREE, FACT_TIMES, FACT_LINKS] {
+            let query = Query::new(data, kind);
+            let hash = fact(&query, Query::read_host).map_err(|it| Error::copying(&query, &it))?;
+            self.facts.insert((data.to_owned(), kind), hash);
+        }
+        Ok(self)
+    }
+
+    /// Those of the data directory that the manifest covers, and that a first start can therefore keep.
+    #[must_use]
+    pub fn attributes(&self) -> Attributes {
+        let has = |wanted| self.facts.keys().any(|(_, kind)| *kind == wanted);
+        Attributes::new(has(FACT_TIMES), has(FACT_LINKS))
+    }
+
+    /// Removes the [`Attributes`] that another machine does not share, and returns their names.
+    pub fn drop_attributes_unlike(&mut self, other: &Self) -> Vec<&'static str> {
+        let mut dropped = Vec::new();
+        self.facts.retain(|key, hash| {
+            let name =
+                OPTIONAL.iter().find(|it| it.0 == key.1 && other.facts.get(key) != Some(hash));
+            dropped.extend(name.map(|it| it.1));
+            name.is_none()
+        });
+        dropped
     }
 
     /// The manifest without a directory and its contents.

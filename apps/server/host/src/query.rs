@@ -12,6 +12,7 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use crate::protocol::{self as p, metadata_hash, mix_bytes, word};
+use crate::tree;
 
 /// The bytes that answer a [`Query`], or `None` if the path is missing or unreadable.
 pub type Answer = Option<Box<dyn Read>>;
@@ -26,7 +27,7 @@ pub trait Host: fmt::Debug + Send {
     fn answer(&mut self, query: &Query) -> io::Result<Answer>;
 }
 
-/// A request for the metadata, the content or the directory entries at a path.
+/// A request for the metadata, the content or the directory entries at a path, or for the times or links below it.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Query {
     pub(crate) path: OsString,
@@ -34,6 +35,10 @@ pub struct Query {
 }
 
 impl Query {
+    pub(crate) fn new(path: &Path, kind: u64) -> Self {
+        Self { path: path.into(), kind }
+    }
+
     /// The absolute path.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -67,6 +72,8 @@ impl Query {
                 names.sort();
                 names.join(&0)
             }
+            tree::FACT_TIMES => tree::times(path)?,
+            tree::FACT_LINKS => tree::links(path)?,
             _ => {
                 let metadata = fs::metadata(path)?;
                 if !metadata.is_file() {

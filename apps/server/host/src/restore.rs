@@ -19,7 +19,7 @@ pub(crate) fn unpack(source: &mut dyn Read, directory: &WorkDirectory) -> Result
             Item::Content { offset, bytes } => {
                 file.as_ref().ok_or_else(|| Error::new(DAMAGED))?.write_all_at(bytes, offset)
             }
-            Item::End(cpu) => return cpu.check_host().map(|()| cpu),
+            Item::End(cpu) => return Ok(cpu),
         };
         written.map_err(|error| match error.kind() {
             // The record has a wrong name, size or offset.

@@ -32,6 +32,9 @@ pub(crate) struct Program {
     pub(crate) ports: Vec<u16>,
     pub(crate) data: Vec<u8>,
     pub(crate) data_source: u64,
+    /// The [`p::ATTRIBUTES`] and [`p::LINK`] records of the data directory, until it is imported.
+    pub(crate) layout: Vec<u8>,
+    pub(crate) adopts_files: bool,
 }
 
 /// What the runtime tells the node.
@@ -160,6 +163,8 @@ impl Kernel {
         }
         if command == p::LIST_CHANGED {
             self.list_changed(records(inputs).map(|record| record.bytes));
+        } else if command == p::PUT {
+            records(inputs).for_each(|record| self.put_file(record, argument));
         } else {
             records(inputs).for_each(|record| self.apply(record));
         }
@@ -172,7 +177,7 @@ impl Kernel {
             }
             p::CHECKPOINT => self.begin_checkpoint(argument),
             p::RESTORE => self.begin_restore(),
-            p::LIST_CHANGED => self.finish(),
+            p::LIST_CHANGED | p::PUT => self.finish(),
             p::EXPORT => {
                 self.export_data();
                 self.finish();
@@ -190,6 +195,8 @@ impl Kernel {
             p::DATA_DIRECTORY => {
                 (self.program.data, self.program.data_source) = (bytes.to_vec(), a)
             }
+            p::ATTRIBUTES | p::LINK => put(&mut self.program.layout, kind, a, b, bytes),
+            p::ADOPT => self.program.adopts_files = true,
             p::CPU => (self.cpu_features, self.is_cpu_native) = (a, b != 0),
             p::HASHES => (self.reply.output_hash, self.reply.call_hash) = (a, b),
             p::REPORT => {

@@ -75,6 +75,17 @@ pub(crate) const QUERY: u8 = 31;
 pub(crate) const UNREADABLE: u64 = u64::MAX;
 /// The bytes are an absolute path of the server.
 pub(crate) const PATH: u8 = 32;
+/// The mode `a` (or 0) and the modification time `b` in nanoseconds of an entry of the data directory. The bytes are its
+/// path below that directory, which is empty or begins with a slash. [`EXPORT`] returns them, and [`START`] applies them.
+pub(crate) const ATTRIBUTES: u8 = 37;
+/// Before [`START`], two such paths that are hard links to one file. The first has the length `a`.
+pub(crate) const LINK: u8 = 38;
+/// Before [`START`]: nothing else uses the files in [`EXPORT_DIRECTORY`], so the runtime need not copy them.
+pub(crate) const ADOPT: u8 = 39;
+/// The argument of [`PUT`]. `a` is the mode or `u64::MAX`. The bytes are such a path of length `b`, and the content.
+pub(crate) const NEW_FILE: u8 = 40;
+/// The result of [`PUT`]. `a` is 1 if it has replaced a file. After a refusal, the bytes are the reason.
+pub(crate) const PUT_RESULT: u8 = 41;
 /// Before `START`, `a` selects the rules of the system calls. Without it, they are those of release 0.2.0.
 pub(crate) const RULES: u8 = 43;
 pub(crate) const RULES_CORRECTED: u64 = 3;
@@ -105,6 +116,9 @@ pub(crate) const LISTS_CHANGED: u64 = 4;
 /// Returns a [`PATH`] for each file and link that is in the data directory, or that the server has created, written or
 /// moved. It leaves out everything at or below each [`PATH`] of the message.
 pub(crate) const LIST_CHANGED: u8 = 54;
+/// Creates or replaces a file in the data directory. `a` is the Unix time in microseconds. The runtime of release 0.2.0
+/// lacks it.
+pub(crate) const PUT: u8 = 59;
 
 /// A directory in the runtime's work directory.
 pub(crate) const EXPORT_DIRECTORY: &str = "export";

@@ -71,9 +71,10 @@ impl Kernel {
     pub(crate) fn import(&mut self, id: InodeId) -> Result<()> {
         let Body::HostFile(path) = &self.fs[id].body else { return Ok(()) };
         let path = path.clone();
-        let (mut size, mut hash) = (0, 1);
+        let (mut size, mut hash, is_adopted) = (0, 1, self.adopt(id, &path));
         let copied = self.host_content(&path, |bytes| {
-            (!is_zero(bytes)).then(|| sys::write_at(content::host_fd(id), size, bytes));
+            (!is_adopted && !is_zero(bytes))
+                .then(|| sys::write_at(content::host_fd(id), size, bytes));
             (size, hash) = (size + bytes.len() as u64, mix_bytes(hash, bytes));
         });
         if copied.is_none() {
@@ -87,7 +88,7 @@ impl Kernel {
     }
 
     /// Calls `visit` for a directory and all below it, each with its path relative to the directory.
-    fn walk<E>(
+    pub(super) fn walk<E>(
         &mut self,
         top: InodeId,
         mut visit: impl FnMut(&mut Self, InodeId, &[u8]) -> core::result::Result<(), E>,
@@ -157,6 +158,8 @@ impl Kernel {
             .fs
             .directory(top)
             .map(|it| it.lower = path.map(|path| Lower { path, hides_files: false }));
+        let layout = core::mem::take(&mut self.program.layout);
+        self.join_links(top, &layout);
         self.walk(top, |kernel, id, path| {
             let is_directory = kernel.fs[id].is_directory();
             if is_directory {
@@ -166,7 +169,9 @@ impl Kernel {
             copied.map_err(|_| {
                 format!("the node's user cannot read {shown}{}", String::from_utf8_lossy(path))
             })
-        })
+        })?;
+        self.apply_attributes(top, &layout);
+        Ok(())
     }
 
     /// Writes the data directory as an ordinary tree, from which another runtime starts.
@@ -181,6 +186,7 @@ impl Kernel {
         };
         let exported = self.walk(top, |kernel, id, path| {
             let _ = kernel.import(id).and(kernel.complete(id));
+            kernel.report_attributes(id, path);
             let (inode, path) =
                 (&kernel.fs[id], terminated(&[EXPORT_DIRECTORY.as_bytes(), path].concat()));
             match &inode.body {

@@ -16,6 +16,7 @@ use crate::kernel::Kernel;
 mod calls;
 mod changes;
 pub(crate) mod content;
+mod data;
 mod host;
 mod locks;
 mod names;
