@@ -31,14 +31,20 @@ impl Shell {
         Self::start(Self::builder(commands).config(fields))
     }
 
-    fn builder([at_start, at_exit]: [&str; 2]) -> Builder {
+    pub(crate) fn builder([at_start, at_exit]: [&str; 2]) -> Builder {
         serving(&format!(
             r#"command: ["{{directory}}/shell", {at_start:?}, {at_exit:?}], ports: [7000], environment: {{"H": "{{directory}}/host"}}"#
         ))
     }
 
     fn start(builder: Builder) -> Self {
+        Self::prepared(builder, |_| {})
+    }
+
+    /// `prepare` runs before the nodes start.
+    pub(crate) fn prepared(builder: Builder, prepare: impl FnOnce(&TestCluster)) -> Self {
         let nodes = builder.create();
+        prepare(&nodes);
         let [program, host] = ["shell", "host"].map(|name| nodes.path(name));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/shell.c");
         run(Command::new("cc").args([source, "-o"]).arg(program)).succeeds();

@@ -74,14 +74,14 @@ fn a_second_restart_replaces_the_first_without_repeating_its_signal() {
 }
 
 #[test]
-fn a_restart_without_an_answer_says_that_it_may_still_happen() {
+fn a_command_without_an_answer_says_that_it_may_still_happen() {
     let shell = Shell::new([":"; 2], "");
     let options = Options { request_timeout: Duration::from_secs(5), ..Options::default() };
     let mut control = Control::new(&shell.nodes.config(), &options).unwrap();
-    // Input for a suspended server would block its node before the restart is sent.
+    // Input for a suspended server would block its node before the command is sent.
     let _connection = shell.quiesce();
     let servers = [1, 2, 3].map(|id| shell.suspend(id));
-    let error = control.restart(Duration::ZERO).unwrap_err().to_string();
+    let error = control.signal(2).unwrap_err().to_string();
     drop(servers);
     assert!(error.contains("may still take effect"), "{error}");
     wait_for("restart", || control.status().ok().filter(|it| it.starts == 2));

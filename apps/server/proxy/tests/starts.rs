@@ -39,7 +39,8 @@ fn nodes_restart_and_join_after_the_hosts_files_have_changed() {
     wait_for("node 3", || control.status_of(nodes.admin(3)).ok().filter(|it| it.connections == 1));
     assert!(has_limit(address, 500));
 
-    assert_eq!(control.restart(GRACE).unwrap(), [""; 0]);
+    let warnings = control.restart(GRACE).unwrap();
+    assert!(matches!(&warnings[..], [one] if one.contains("files/start")), "{warnings:?}");
     assert!(has_limit(address, 500), "a restart keeps the cluster's data");
 }
 

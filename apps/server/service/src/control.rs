@@ -3,6 +3,9 @@
 //! Before a start, every member makes a trial start and describes its CPU and the files that the server reads. The
 //! start entry holds the files of a majority, and the CPU features that those members share.
 
+mod operations;
+
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -13,9 +16,9 @@ use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
 use hovercraft_config::Cluster;
 
 use crate::members::Members;
-use crate::restart::{KILLED, OutsideData};
+use crate::restart::{KILLED, NOT_RESTARTED, OutsideData};
 use crate::wire::{
-    self, Code, Description, Launch, Phase, Request, RestartOptions, STATUS, Status, Take,
+    self, Code, Description, Intent, Launch, Phase, Request, RestartOptions, STATUS, Status, Take,
 };
 use crate::{NAME, ServerSettings};
 
@@ -27,6 +30,13 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long the server may take to start.
 const START_MAX: Duration = Duration::from_secs(300);
+
+/// How long a trial may take, including its copy of the data.
+const TRIAL_MAX: Duration = Duration::from_secs(3_600);
+
+/// A start copies the data like its trial, and a durable node also writes and checks a second copy. The nodes answer
+/// nothing meanwhile, so requests wait longer by this many times the trial's duration.
+const START_PER_TRIAL: u32 = 4;
 
 const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files \
                              would be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
@@ -69,8 +79,8 @@ fn result_of(reply: &[u8]) -> Result<Option<&[u8]>, ControlError> {
     }
 }
 
-/// A member's answer. The outer error means that it is unreachable.
-type Described = Result<Result<Description, ControlError>, ListenError>;
+/// A member's description and its ignored edits. The outer error means that it is unreachable.
+type Described = Result<Result<(Description, Vec<String>), ControlError>, ListenError>;
 
 /// A client of a group with the service `server`.
 #[derive(Debug)]
@@ -79,6 +89,8 @@ pub struct Control {
     options: Options,
     members: Members,
     client: Option<Client>,
+    /// What the last trial has added to the timeouts of `client`.
+    slack: Duration,
 }
 
 impl Control {
@@ -99,6 +111,7 @@ impl Control {
             options: *options,
             members: Members::new(cluster, options),
             client: None,
+            slack: Duration::ZERO,
         })
     }
 
@@ -154,10 +167,12 @@ impl Control {
         if status.phase != Phase::NotStarted {
             return Ok(Vec::new());
         }
-        let launched = self.negotiate(index, false).and_then(|(launch, warnings)| {
-            self.launch(&Request::launch(None, &launch))?;
-            Ok(warnings)
-        });
+        let intent = status.has_version_3().then(Intent::default);
+        let launched =
+            self.negotiate(index, false, intent.as_ref()).and_then(|(launch, warnings)| {
+                self.launch(&Request::launch(None, &launch))?;
+                Ok(warnings)
+            });
         // Another proxy may have been faster.
         launched
             .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
@@ -173,8 +188,8 @@ impl Control {
     }
 
     /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
-    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill, and for each
-    /// member that is down.
+    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill, for each
+    /// member that is down, and for edits in the hosts' copies of the data directory.
     ///
     /// # Errors
     ///
@@ -186,24 +201,29 @@ impl Control {
         options: &RestartOptions,
     ) -> Result<Vec<String>, ControlError> {
         let (index, old) = self.indexed_status()?;
+        let (has_options, grace_us) =
+            (old.has_version_3(), grace.as_micros().try_into().unwrap_or(u64::MAX));
+        let intent = has_options.then(|| Intent { grace_us, options: options.clone() });
+        if has_options {
+            // A key without the permission is refused before the trial.
+            self.signal(0)?;
+        }
         let (starts, mut warnings) = if old.phase == Phase::NotStarted {
-            let (launch, warnings) = self.negotiate(index, true)?;
+            let (launch, warnings) = self.negotiate(index, true, intent.as_ref())?;
             self.launch(&Request::launch(None, &launch))?;
             (0, warnings)
         } else {
-            let has_options = old.cancellation.is_some();
             let needs_options =
                 !options.discards_all() || options.signal != RestartOptions::default().signal;
             if needs_options && !has_options {
                 return Err(failed(NEEDS_UPGRADE));
             }
-            let (launch, warnings) = self.negotiate(index, true)?;
+            let (launch, warnings) = self.negotiate(index, true, intent.as_ref())?;
             let settings =
                 ServerSettings::from_text(&launch.description.settings).map_err(failed)?;
             if !has_options && old.needs_restart && settings.server.data.is_some() {
                 return Err(failed(MAY_OVERWRITE));
             }
-            let grace_us = grace.as_micros().try_into().unwrap_or(u64::MAX);
             let request = Request::restart(grace_us, &launch, has_options.then_some(options));
             (self.launch(&request)?, warnings)
         };
@@ -226,11 +246,11 @@ impl Control {
             if status.starts > starts + 1 || (is_new && status.phase == Phase::Waiting) {
                 let (exit, log) = (status.last_exit.unwrap_or_default(), status.log.join("\n"));
                 return Err(failed(format!(
-                    "the new server has exited ({exit}). Correct its settings or files, and restart it again. Its last \
-                     output:\n{log}"
+                    "the new server has exited ({exit}). Correct its settings, or its files with `hovercraft-ctl server \
+                     put`, and restart it again. Its last output:\n{log}"
                 )));
             }
-            if began.elapsed() > grace.saturating_add(START_MAX) {
+            if began.elapsed() > grace.saturating_add(START_MAX + self.slack) {
                 return Err(failed(format!(
                     "the server is still {}. See the nodes' logs",
                     status.phase
@@ -248,13 +268,26 @@ impl Control {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
-                self.client.insert(Client::connect(&self.cluster, &self.options).map_err(failed)?)
+                let mut options = self.options;
+                options.connect_timeout = options.connect_timeout.saturating_add(self.slack);
+                options.request_timeout = options.request_timeout.saturating_add(self.slack);
+                self.client.insert(Client::connect(&self.cluster, &options).map_err(failed)?)
             }
         };
         client.call(kind, request).map_err(|error| {
             let is_unknown = kind == Kind::Write && error.may_have_been_executed();
             if is_unknown { failed(format!("{error}. {MAY_BEGIN}")) } else { failed(error) }
         })
+    }
+
+    fn close(&mut self) {
+        if let Some(client) = self.client.take() {
+            client.close(self.options.request_timeout / 5);
+        }
+    }
+
+    fn request_max(&self) -> usize {
+        self.cluster.group(self.options.group).map_or(0, |it| it.limits.request_max as usize)
     }
 
     fn indexed_status(&mut self) -> Result<(u64, Status), ControlError> {
@@ -264,11 +297,11 @@ impl Control {
 
     /// Returns the number of earlier starts.
     fn launch(&mut self, request: &[u8]) -> Result<u64, ControlError> {
-        let max = self.cluster.group(self.options.group).map_or(0, |it| it.limits.request_max);
-        if request.len() > max as usize {
+        if request.len() > self.request_max() {
             let len = request.len();
             return Err(failed(format!(
-                "the list of the server's files needs {len} bytes. Raise limits.request_max"
+                "the list of the server's files needs {len} bytes. Raise limits.request_max. From version 3 of the \
+                 service on, those in `data` do not count"
             )));
         }
         let answer = self.call(Kind::Write, request)?;
@@ -280,9 +313,12 @@ impl Control {
         &mut self,
         index: u64,
         is_strict: bool,
+        intent: Option<&Intent>,
     ) -> Result<(Launch, Vec<String>), ControlError> {
+        // The trial can outlast the session.
+        self.close();
         self.members.refresh(index);
-        let members = self.members.addresses();
+        let (members, began) = (self.members.addresses(), Instant::now());
         let (majority, done) = (members.len() / 2 + 1, AtomicUsize::new(0));
         let answers: Vec<OnceLock<Described>> = members.iter().map(|_| OnceLock::new()).collect();
         let (cluster, options) = (&self.cluster, self.options);
@@ -290,7 +326,7 @@ impl Control {
             for (&admin, answer) in members.iter().zip(&answers) {
                 let done = &done;
                 scope.spawn(move || {
-                    let described = describe(cluster, &options, admin, index, || {
+                    let described = describe(cluster, &options, admin, index, intent, || {
                         done.load(Relaxed) >= majority
                     });
                     done.fetch_add(described.is_ok().into(), Relaxed);
@@ -300,14 +336,19 @@ impl Control {
         });
         let answers: Vec<Described> =
             answers.into_iter().filter_map(OnceLock::into_inner).collect();
-        let all = || answers.iter().flatten().flatten();
+        self.slack = began.elapsed() * START_PER_TRIAL;
+        let mut refusals = answers.iter().flatten().filter_map(|it| it.as_ref().err());
+        if let Some(refusal) = refusals.find(|it| it.0.starts_with(NOT_RESTARTED)) {
+            return Err(refusal.clone());
+        }
+        let all = || answers.iter().flatten().flatten().map(|(description, _)| description);
         let agreeing =
             |one: &Description| all().filter(|it| it.difference(one).is_none()).collect::<Vec<_>>();
         let agreed = all().map(agreeing).max_by_key(Vec::len).unwrap_or_default();
         let (mut warnings, mut is_disputed) = (Vec::new(), false);
         for (&admin, answer) in members.iter().zip(&answers) {
             let trouble = match answer {
-                Ok(Ok(own)) => agreed
+                Ok(Ok((own, _))) => agreed
                     .first()
                     .and_then(|it| own.difference(it))
                     .map(|why| format!("differs: {why}")),
@@ -319,20 +360,59 @@ impl Control {
                 .extend(trouble.map(|trouble| format!("{} {trouble}", self.members.name(admin))));
         }
         if agreed.len() < majority || (is_strict && is_disputed) {
-            let (verb, who) = if is_strict {
-                ("restarted", "Every running node")
+            let (verb, who, hint) = if is_strict {
+                (
+                    "restarted",
+                    "Every running node",
+                    " To change a file in `data`, use `hovercraft-ctl server put`.",
+                )
             } else {
-                ("started", "A majority")
+                ("started", "A majority", "")
             };
             return Err(failed(format!(
-                "the server was not {verb}. {who} must be able to run it, with equal files.\n{}",
+                "the server was not {verb}. {who} must be able to run it, with equal files.{hint}\n{}",
                 warnings.join("\n")
             )));
         }
         let cpu = agreed.iter().fold(agreed[0].cpu.clone(), |cpu, it| cpu.common(&it.cpu));
-        let description = Description { cpu, ..agreed[0].clone() };
+        let mut description = Description { cpu, ..agreed[0].clone() };
+        for name in
+            agreed.iter().flat_map(|it| description.manifest.drop_attributes_unlike(&it.manifest))
+        {
+            warnings.push(format!(
+                "the nodes' copies of `data` have different {name}, so the server does not get them. `rsync -aH` \
+                 copies them"
+            ));
+        }
+        warnings.extend(self.ignored_edits(&answers));
         Ok((Launch { description, nonce: rand::random(), date_us: wire::date_us() }, warnings))
     }
+
+    /// A warning for each set of files that members have reported.
+    fn ignored_edits(&self, answers: &[Described]) -> Vec<String> {
+        let mut nodes_by_files = BTreeMap::<_, Vec<_>>::new();
+        for (&admin, answer) in self.members.addresses().iter().zip(answers) {
+            if let Ok(Ok((_, files))) = answer
+                && !files.is_empty()
+            {
+                nodes_by_files.entry(files.join(", ")).or_default().push(self.members.name(admin));
+            }
+        }
+        let warn = |(files, nodes): (String, Vec<String>)| {
+            format!(
+                "the server keeps its own `data`, and ignores these later edits on the host of {}: {files}. Use \
+                 `hovercraft-ctl server put`",
+                nodes.join(", ")
+            )
+        };
+        nodes_by_files.into_iter().map(warn).collect()
+    }
+}
+
+/// A node of release 0.2.0 reports no edits.
+fn parse_described(mut body: &[u8]) -> Result<(Description, Vec<String>), ControlError> {
+    let description = Description::take(&mut body).ok_or_else(foreign)?;
+    Ok((description, OutsideData::take(&mut body).map(|it| it.lines()).unwrap_or_default()))
 }
 
 /// Asks one member until its trial start has ended. An unreachable one is given up once `has_majority` holds.
@@ -341,20 +421,17 @@ fn describe(
     options: &Options,
     admin: SocketAddr,
     index: u64,
+    intent: Option<&Intent>,
     has_majority: impl Fn() -> bool,
 ) -> Described {
-    let (request, began) = (Request::describe(rand::random()), Instant::now());
+    let (request, began) = (Request::describe(rand::random(), intent), Instant::now());
     let impatient = Options { request_timeout: options.request_timeout / 5, ..*options };
     let mut reader = Reader::new(cluster, &impatient, &Sources::only(vec![admin]))?;
     let mut heard_at = began;
-    while began.elapsed() < START_MAX {
+    while began.elapsed() < TRIAL_MAX {
         match reader.read_at_least(index, &request) {
             Ok(answer) => match result_of(&answer.body).transpose() {
-                Some(body) => {
-                    return Ok(
-                        body.and_then(|mut it| Description::take(&mut it).ok_or_else(foreign))
-                    );
-                }
+                Some(body) => return Ok(body.and_then(parse_described)),
                 None => heard_at = Instant::now(),
             },
             Err(ListenError::Unavailable(_))
@@ -363,13 +440,11 @@ fn describe(
         }
         thread::sleep(POLL);
     }
-    Ok(Err(failed(format!("its trial start did not end within {START_MAX:?}"))))
+    Ok(Err(failed(format!("its trial start did not end within {TRIAL_MAX:?}"))))
 }
 
 impl Drop for Control {
     fn drop(&mut self) {
-        if let Some(client) = self.client.take() {
-            client.close(self.options.request_timeout / 5);
-        }
+        self.close();
     }
 }

@@ -14,12 +14,14 @@
 
 #[cfg(feature = "client")]
 pub mod control;
+pub mod export;
 pub mod host_reads;
 mod journal;
 mod local;
 mod machine;
 #[cfg(feature = "client")]
 pub mod members;
+mod operations;
 mod platform;
 mod proxies;
 mod replay;
@@ -28,6 +30,7 @@ mod secret;
 mod snapshot;
 mod storage;
 mod supervisor;
+mod trial;
 pub mod wire;
 
 use core::fmt;

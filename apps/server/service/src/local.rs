@@ -9,12 +9,13 @@ use std::{fs, thread};
 
 use app_common::directory::Directory;
 use hovercraft_config::Group;
-use server_host::{Cpu, Manifest, Options, Recording, Step};
+use server_host::{Cpu, Options, Recording, Step};
 
 use crate::journal::{Journal, TrialHost};
 use crate::replay::ReplayCheck;
 use crate::secret::Secret;
 use crate::storage::{Storage, temporary};
+use crate::trial::Trial;
 use crate::wire::{Description, Launch};
 use crate::{Env, ServerSettings, or_exit};
 
@@ -26,8 +27,8 @@ const PREFIX: &str = "hovercraft-server-";
 const LOG_MAX: usize = 2_048;
 const NOTICES_MAX: usize = 16;
 
-/// A trial start, which has its result once it has ended.
-type Trial = Arc<OnceLock<Result<Description, String>>>;
+/// The result of a trial start, once it has ended: a [`Description`], and the ignored edits in the host's data directory.
+type Pending = Arc<OnceLock<Result<Vec<u8>, String>>>;
 
 /// Trial starts whose results are kept, for proxies that start at the same time.
 const TRIALS_MAX: usize = 8;
@@ -42,7 +43,7 @@ pub(crate) struct Local {
     key_file: Option<PathBuf>,
     options: Options,
     directory: OnceCell<Arc<Directory>>,
-    trials: RefCell<VecDeque<(u64, Trial)>>,
+    trials: RefCell<VecDeque<(u64, Pending)>>,
     /// The host files of the trial starts since the last launch.
     trial_copies: Arc<Mutex<Vec<Recording>>>,
     journal: Arc<Mutex<Journal>>,
@@ -148,8 +149,8 @@ impl Local {
         &self,
         token: u64,
         settings: &ServerSettings,
-        is_restart: bool,
-    ) -> Option<Result<Description, String>> {
+        prepare: impl FnOnce() -> Result<Trial, String>,
+    ) -> Option<Result<Vec<u8>, String>> {
         let trials = &mut *self.trials.borrow_mut();
         if let Some((_, trial)) = trials.iter().find(|(it, _)| *it == token) {
             return trial.get().cloned();
@@ -157,7 +158,7 @@ impl Local {
         if trials.back().is_some_and(|(_, trial)| trial.get().is_none()) {
             return None;
         }
-        match self.begin_trial(settings, is_restart) {
+        match prepare().and_then(|trial| self.begin_trial(settings, trial)) {
             Ok(trial) => trials.push_back((token, trial)),
             Err(error) => return Some(Err(error)),
         }
@@ -167,39 +168,34 @@ impl Local {
         None
     }
 
-    fn begin_trial(&self, settings: &ServerSettings, is_restart: bool) -> Result<Trial, String> {
+    fn begin_trial(&self, settings: &ServerSettings, trial: Trial) -> Result<Pending, String> {
         let (mut options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
         let (program, settings) = (settings.next_program(), settings.text.clone());
-        let (trial, directory) = (Trial::default(), self.directory());
-        let (result, all_copies) = (Arc::clone(&trial), Arc::clone(&self.trial_copies));
+        let (pending, directory) = (Pending::default(), self.directory());
+        let (result, all_copies) = (Arc::clone(&pending), Arc::clone(&self.trial_copies));
         let copies = temporary(&options.directory)
             .map_err(|error| format!("cannot write to {}: {error}", options.directory.display()))?;
         let host =
             Arc::new(Mutex::new(TrialHost { copies: Some(copies), data: program.data.clone() }));
         options.host = Some(Arc::<Mutex<TrialHost>>::clone(&host));
         let run = move || {
-            let probed = Manifest::probe(&program, &options).map_err(|error| error.to_string());
+            let probed = trial.run(&program, &options).map_err(|error| error.to_string());
             if let Some(copies) = lock(&host).copies.take().filter(|_| probed.is_ok()) {
                 let mut all = lock(&all_copies);
                 all.insert(0, copies);
                 all.truncate(TRIALS_MAX);
             }
-            // A restart keeps the cluster's data, so the host's copy no longer matters.
-            let manifest = probed.map(|all| match program.data.as_deref().filter(|_| is_restart) {
-                Some(data) => all.outside(data),
-                None => all,
-            });
-            let cpu = Cpu::of_host();
             drop(directory);
-            let _ = result.set(manifest.map(|manifest| Description {
-                settings,
-                cpu,
-                manifest,
-                fingerprint,
+            let _ = result.set(probed.map(|(manifest, edited)| {
+                let mut reply = Vec::new();
+                Description { settings, cpu: Cpu::of_host(), manifest, fingerprint }
+                    .put(&mut reply);
+                edited.put(&mut reply);
+                reply
             }));
         };
         let spawned = thread::Builder::new().name("hc-trial".to_owned()).spawn(run);
-        spawned.map(|_| trial).map_err(|error| format!("cannot start a thread: {error}"))
+        spawned.map(|_| pending).map_err(|error| format!("cannot start a thread: {error}"))
     }
 
     pub(crate) fn add_log(&mut self, bytes: &[u8]) {

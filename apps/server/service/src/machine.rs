@@ -9,11 +9,13 @@ use server_host::Input;
 use tracing::error;
 
 use crate::host_reads::Stamp;
+use crate::operations::NEEDS_OPERATOR;
 use crate::proxies::server_id;
 use crate::restart::OutsideData;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
-    Attach, Attached, Batch, Code, Launch, Phase, Record, Request, RestartOptions, Status,
+    Attach, Attached, Batch, Code, FOR_OPERATORS, Launch, Phase, Record, Request, RestartOptions,
+    Status,
 };
 use crate::{Env, Server, ServerSettings, platform, program, snapshot};
 
@@ -218,6 +220,7 @@ impl Server {
             connections: self.proxies.connections(),
             log: self.local.log_lines(),
             notices: self.local.notices.iter().cloned().chain(contradiction).collect(),
+            cancellation: (env.version() >= 3).then(String::new),
             ..Status::default()
         };
         let Some(Supervisor { state, instance, .. }) = &self.supervisor else { return status };
@@ -247,6 +250,7 @@ impl Machine for Server {
     /// Version 2 postpones the timer when a request has run the server. Version 3 has [`RestartOptions`], and its
     /// restarts lose no files without permission. It also stamps its frames ([`crate::host_reads`]).
     const VERSIONS: RangeInclusive<u16> = 1..=3;
+    const OPERATOR_REQUESTS: &'static [(u16, &'static [u8])] = FOR_OPERATORS;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         match Request::parse_in(env.version(), request) {
@@ -257,6 +261,10 @@ impl Machine for Server {
                 reply,
                 self.launch(env, Some((grace_us, options.unwrap_or_default())), launch),
             ),
+            Some(Request::Operation(operation)) => {
+                let result = self.operate(env, &operation).inspect(|_| self.settle(env));
+                answer(reply, result.map_err(Refusal::Because))
+            }
             // Their results differ between nodes.
             Some(Request::Status | Request::Describe { .. }) => {
                 answer(reply, Err::<&[u8], _>("send this request as a read".into()))
@@ -273,12 +281,17 @@ impl Machine for Server {
     ) -> Result<Outcome, ChangesState> {
         let result = match Request::parse_in(env.version(), request) {
             Some(Request::Status) => Ok(encoded(|to| self.status(env).put(to))),
-            Some(Request::Describe { token }) => {
+            Some(Request::Describe { token, intent }) => {
                 let described =
-                    self.local.describe(token, env.settings(), self.supervisor.is_some());
-                let described =
-                    described.ok_or(Refusal::Early).and_then(|it| it.map_err(Refusal::Because));
-                described.map(|it| encoded(|to| it.put(to)))
+                    self.local.describe(token, env.settings(), || self.trial(env, intent));
+                described.ok_or(Refusal::Early).and_then(|it| it.map_err(Refusal::Because))
+            }
+            // The leader orders such a write as a read if its client may not operate.
+            _ if FOR_OPERATORS
+                .iter()
+                .any(|&(first, it)| env.version() >= first && request.starts_with(it)) =>
+            {
+                Err(NEEDS_OPERATOR.into())
             }
             Some(_) => return Err(ChangesState),
             None if request == OutsideData::REQUEST => self.outside_data(),

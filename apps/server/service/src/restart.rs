@@ -10,6 +10,12 @@ use crate::wire::{Put, RestartOptions, Take};
 /// The last exit of a server that did not follow its stop signal.
 pub(crate) const KILLED: &str = "killed after the grace period";
 
+/// The beginning of the refusal of a restart.
+pub(crate) const NOT_RESTARTED: &str = "the server was not restarted. ";
+
+pub(crate) const UNKNOWN: &str =
+    "It was started before version 3 of the service, so the files that it has changed are unknown";
+
 const HOW_TO_KEEP: &str = "To keep them, set `data` to a directory that contains all files to keep, and run \
                            `hovercraft-ctl settings apply`";
 
@@ -30,7 +36,7 @@ impl OutsideData {
     /// The read that returns them. It is not part of the status, because it visits all the server's files.
     pub(crate) const REQUEST: &[u8] = b"SRV\x01\x08";
 
-    fn new(all: &[String]) -> Self {
+    pub(crate) fn new(all: &[String]) -> Self {
         let paths = all.iter().take(SHOWN_MAX).map(|path| format!("{path:.200}")).collect();
         Self { paths, omitted: all.len().saturating_sub(SHOWN_MAX) as u64 }
     }
@@ -58,7 +64,6 @@ impl OutsideData {
 
 /// The plan for a server whose changed files are unknown. Either data directory may hold its data.
 fn plan_unknown([old, new]: [&str; 2], options: &RestartOptions) -> Result<Keep, String> {
-    const UNKNOWN: &str = "It was started before version 3 of the service, so the files that it has changed are unknown";
     let is_old = |path: &str| Path::new(path) == Path::new(old);
     if is_old(new) {
         let refusal = || format!("{UNKNOWN}. Add `--discard /` to keep only those in {old}");
@@ -84,6 +89,8 @@ pub(crate) struct Restarts {
     pub(crate) pending: Option<RestartOptions>,
     /// Why the last restart went back to the old server, or nothing.
     pub(crate) cancellation: String,
+    /// The Unix time of the first start in microseconds, or 0 if that was before version 3.
+    pub(crate) imported_us: u64,
 }
 
 impl Restarts {
@@ -127,6 +134,7 @@ impl Restarts {
         to.extend([self.knows_files, self.pending.is_some()].map(u8::from));
         self.pending.iter().for_each(|options| options.put(to));
         to.put_bytes(self.cancellation.as_bytes());
+        to.put_u64(self.imported_us);
     }
 
     pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
@@ -134,6 +142,7 @@ impl Restarts {
             knows_files: from.u8()? != 0,
             pending: if from.u8()? == 0 { None } else { Some(RestartOptions::take(from)?) },
             cancellation: from.text()?,
+            imported_us: from.u64()?,
         })
     }
 }

@@ -131,7 +131,10 @@ pub(crate) fn restore(
     if matches!(input.read(&mut [0]), Ok(0)) { Ok(()) } else { Err(input.error()) }
 }
 
-fn read_front(version: u16, input: &mut SnapshotInput<'_>) -> Option<(Proxies, Option<State>)> {
+pub(crate) fn read_front(
+    version: u16,
+    input: &mut SnapshotInput<'_>,
+) -> Option<(Proxies, Option<State>)> {
     let (mut head, mut bytes) = ([0; MAGIC.len() + 8], Vec::new());
     input.read_exact(&mut head).ok()?;
     let len = head.strip_prefix(&MAGIC)?.u64()?;

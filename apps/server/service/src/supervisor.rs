@@ -7,12 +7,12 @@
 
 use core::cell::RefCell;
 
-use server_host::{Cpu, Exit, Input, Instance, Keep, Origin, Output, Program};
+use server_host::{Attributes, Cpu, Exit, Input, Instance, Keep, Origin, Output, Program};
 use tracing::{info, warn};
 
 use crate::local::Local;
 use crate::proxies::Proxies;
-use crate::restart::{KILLED, Restarts};
+use crate::restart::{KILLED, NOT_RESTARTED, Restarts};
 use crate::secret::{DIFFERS, derive};
 use crate::wire::{Launch, Phase, Put, Record, RestartOptions, Take};
 use crate::{Env, ServerSettings, or_exit, program};
@@ -198,7 +198,9 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     pub(crate) fn start(env: &Env, local: &Local, launch: &Launch) -> Self {
         let mut state = State::agreed(env, local, launch);
-        let origin = state.begin(env);
+        state.restarts.imported_us = if env.version() >= 3 { launch.date_us } else { 0 };
+        let mut origin = state.begin(env);
+        origin.keeps = launch.description.manifest.attributes();
         local.begin_step(env);
         let instance = or_exit(Instance::start(&state.program, &origin, &or_exit(local.options())));
         local.end_step(env, instance.step());
@@ -264,7 +266,7 @@ impl Supervisor {
             let (restarts, new) = (&mut self.state.restarts, program(&env.settings().server));
             restarts
                 .plan(self.instance.get_mut(), [&self.state.program, &new], &options)
-                .map_err(|why| format!("the server was not restarted. {why}"))?;
+                .map_err(|why| format!("{NOT_RESTARTED}{why}"))?;
             (restarts.pending, restarts.cancellation) = (Some(options), String::new());
         }
         if let Err(why) = local.prepare(env, &launch) {
@@ -419,7 +421,8 @@ impl Supervisor {
         match planned {
             Ok(keep) => {
                 next.date_us = next.date_us.wrapping_add(env.log_time_us());
-                let agreed = State::agreed(env, local, next);
+                let mut agreed = State::agreed(env, local, next);
+                agreed.restarts.imported_us = state.restarts.imported_us;
                 let last_exit = core::mem::take(&mut state.last_exit);
                 *state =
                     State { starts: state.starts, crashes: state.crashes, last_exit, ..agreed };
@@ -434,8 +437,11 @@ impl Supervisor {
     }
 
     fn restart(&mut self, env: &Env, local: &Local) {
+        // Before version 3, some nodes may run the old server in a runtime that cannot report exact times.
+        let keeps = Attributes::new(self.state.restarts.knows_files, env.version() >= 3);
         let keep = self.switch_program(env, local);
-        let origin = self.state.begin(env);
+        let mut origin = self.state.begin(env);
+        origin.keeps = keeps;
         let instance = self.instance.get_mut();
         local.begin_step(env);
         or_exit(instance.restart(&self.state.program, &origin, keep));

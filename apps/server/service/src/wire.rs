@@ -14,12 +14,14 @@
 
 mod codec;
 mod launch;
+mod operations;
 mod records;
 mod status;
 
 pub(crate) use codec::{Put, Take};
 pub use launch::RestartOptions;
-pub(crate) use launch::{Description, Launch};
+pub(crate) use launch::{Description, Intent, Launch};
+pub(crate) use operations::{FOR_OPERATORS, Operation};
 pub use records::Record;
 pub use status::{Phase, Status};
 
@@ -71,7 +73,10 @@ pub(crate) enum Request<'a> {
     /// Asks for a node's [`Description`]. A new token begins a new trial start.
     Describe {
         token: u64,
+        /// Only version 3 of the service accepts it.
+        intent: Option<Intent>,
     },
+    Operation(Operation<'a>),
     Start(Launch),
     Restart {
         grace_us: u64,
@@ -89,7 +94,11 @@ impl<'a> Request<'a> {
         (bytes.array()? == MAGIC).then_some(())?;
         let request = match bytes.u8()? {
             1 => Self::Status,
-            2 => Self::Describe { token: bytes.u64()? },
+            2 => Self::Describe { token: bytes.u64()?, intent: None },
+            15 => Self::Describe { token: bytes.u64()?, intent: Some(Intent::take(&mut bytes)?) },
+            kind @ (operations::SIGNAL | operations::PUT) => {
+                Self::Operation(Operation::take(kind, &mut bytes)?)
+            }
             3 => Self::Start(Launch::take(&mut bytes)?),
             4 => Self::Restart {
                 grace_us: bytes.u64()?,
@@ -116,17 +125,25 @@ impl<'a> Request<'a> {
 
     /// Parses a request as this version of the service does.
     pub(crate) fn parse_in(version: u16, bytes: &'a [u8]) -> Option<Self> {
-        Self::parse(bytes)
-            .filter(|it| version >= 3 || !matches!(it, Self::Restart { options: Some(_), .. }))
+        let is_new = |it: &Self| {
+            matches!(
+                it,
+                Self::Restart { options: Some(_), .. }
+                    | Self::Describe { intent: Some(_), .. }
+                    | Self::Operation(_)
+            )
+        };
+        Self::parse(bytes).filter(|it| version >= 3 || !is_new(it))
     }
 
     fn begin(kind: u8) -> Vec<u8> {
         [&MAGIC[..], &[kind]].concat()
     }
 
-    pub(crate) fn describe(token: u64) -> Vec<u8> {
-        let mut request = Self::begin(2);
+    pub(crate) fn describe(token: u64, intent: Option<&Intent>) -> Vec<u8> {
+        let mut request = Self::begin(if intent.is_some() { 15 } else { 2 });
         request.put_u64(token);
+        intent.into_iter().for_each(|intent| intent.put(&mut request));
         request
     }
 

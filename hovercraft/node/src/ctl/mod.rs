@@ -72,8 +72,8 @@ Options may come before or after the command. With --json, a failure prints one 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 struct Args {
-    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show`, `storage` and
-    /// `server try` do not need one
+    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show`, `storage`,
+    /// `server try` and `server export --from` do not need one
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
@@ -120,7 +120,7 @@ enum Command {
     /// Show or change the settings of the service
     #[command(subcommand)]
     Settings(service::SettingsCommand),
-    /// Inspect or restart a replicated server, or test whether a server is deterministic
+    /// Inspect, restart, change or export a replicated server, or test whether a server is deterministic
     #[cfg(feature = "tools")]
     #[command(subcommand)]
     Server(server::ServerCommand),
@@ -239,6 +239,12 @@ fn program(args: Args) -> ExitCode {
     #[cfg(feature = "tools")]
     if let Command::Server(server::ServerCommand::Try(trial)) = &args.command {
         return ExitCode::from(server::trial::run(trial, args.json));
+    }
+    #[cfg(feature = "tools")]
+    if let Command::Server(server::ServerCommand::Export(export)) = &args.command
+        && let Some(backup) = &export.from
+    {
+        return ExitCode::from(server::export::from_backup(backup, export, args.json));
     }
     let file = cluster_file(args.config.as_deref());
     let cluster = match file.and_then(|file| Cluster::load(&file)) {

@@ -3,7 +3,9 @@
 //! The server and its clients choose the text of its log, so all such text passes through [`printable`].
 
 mod clients;
+pub(super) mod export;
 mod instances;
+mod operations;
 mod outcome;
 pub(super) mod trial;
 mod usage;
@@ -30,9 +32,10 @@ pub(super) enum ServerCommand {
     Status,
     /// Restart the server on all members, with their installed packages and the settings in force
     ///
-    /// All connections close, and only the server's data directory survives. Nothing changes if a running member has
-    /// other files or cannot start the server, or if the server has written files elsewhere. The command returns when
-    /// the new server listens. Once the old server has its signal, the restart continues without the command.
+    /// All connections close, and only the server's data directory survives. Each member first tries the restart on a
+    /// copy of the server. Nothing changes if that fails, if a member has other files, or if the server has written
+    /// files elsewhere. The command returns when the new server listens. Once the old server has its signal, the
+    /// restart continues without the command.
     Restart {
         /// How long the old server may take to exit after the signal, before it is killed
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
@@ -44,6 +47,24 @@ pub(super) enum ServerCommand {
         #[arg(long, value_name = "PATH", value_parser = absolute)]
         discard: Vec<String>,
     },
+    /// Create or replace a file in the server's data directory, on all members
+    ///
+    /// The file is replaced as by a rename. It must fit in one request. Most servers read it only after a signal or a
+    /// restart.
+    Put(operations::PutArgs),
+    /// Send a signal to the server's first process, on all members
+    ///
+    /// If the server exits, that counts as a crash, and it starts again on its files.
+    Signal {
+        /// HUP, INT, QUIT, USR1, USR2, TERM or WINCH
+        #[arg(value_name = "NAME", value_parser = signal)]
+        signal: u8,
+    },
+    /// Write the server's data directory as an ordinary directory, from the cluster or from a backup
+    ///
+    /// The cluster keeps running. The directory must not exist, and appears only when it is complete. Its file system
+    /// must allow execution, because the command runs programs from the snapshot.
+    Export(export::ExportArgs),
     /// Test on this machine whether a server runs deterministically. It needs no cluster
     ///
     /// Three instances of the server get the same input from your client. The third is restored from its checkpoint now
@@ -99,13 +120,32 @@ pub(super) fn run(cli: &Context<'_>, cluster: &Cluster, command: &ServerCommand)
             (options.signal, options.discard) = (*signal, discard.clone());
             restart(cli, &target, *grace, &options)
         }
+        ServerCommand::Put(args) => operations::put(cli, &target, args),
+        ServerCommand::Signal { signal } => operations::signal(cli, &target, *signal),
+        ServerCommand::Export(args) => export::from_cluster(cli, args),
         // It ran before a cluster file was read.
         ServerCommand::Try(_) => Ok(WRONG),
     });
-    done.unwrap_or_else(|(code, why)| {
-        eprintln!("{}", printable_lines(why.lines()).join("\n"));
-        code
-    })
+    done.unwrap_or_else(fail)
+}
+
+/// Prints the message of a failure, and returns its exit code.
+fn fail((code, why): Failure) -> u8 {
+    eprintln!("{}", printable_lines(why.lines()).join("\n"));
+    code
+}
+
+/// Prints the result of a command, and returns its exit code. `report` gets the warnings.
+fn succeed(is_json: bool, mut report: Value, text: &str, warnings: Vec<String>) -> u8 {
+    let warnings = printable_lines(warnings);
+    if is_json {
+        report["warnings"] = warnings.into();
+        say(&format!("{report}\n"));
+    } else {
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        say(&format!("{text}\n"));
+    }
+    0
 }
 
 /// The group with its current members, which may differ from those in the file.
@@ -130,6 +170,21 @@ impl Target {
         let options = Options { group, connect_timeout, request_timeout, ..Options::default() };
         Control::new(&self.cluster, &options).map_err(|error| error.to_string())
     }
+
+    /// A client for a command that goes through the log.
+    fn operator(&self, cli: &Context<'_>) -> Result<Control, Failure> {
+        let (leader, _) = self.seen.leader().ok_or_else(|| super::no_leader(&self.seen))?;
+        // A request may have to wait for an election, or for a step of the starting server.
+        let control = self.control(cli.timeout.max(Duration::from_secs(15)));
+        let control = control.map_err(|why| (WRONG, why))?;
+        control.status_of(leader).map_err(|error| {
+            (
+                REFUSED,
+                format!("cannot read the server's status: {error}. Run `hovercraft-ctl health`"),
+            )
+        })?;
+        Ok(control)
+    }
 }
 
 fn restart(
@@ -138,23 +193,14 @@ fn restart(
     grace: Duration,
     options: &RestartOptions,
 ) -> Result<u8, Failure> {
-    let (leader, _) = target.seen.leader().ok_or_else(|| super::no_leader(&target.seen))?;
-    // A request may have to wait for an election, or for a step of the starting server.
-    let control = target.control(cli.timeout.max(Duration::from_secs(15)));
-    let mut control = control.map_err(|why| (WRONG, why))?;
-    control.status_of(leader).map_err(|error| {
-        (REFUSED, format!("cannot read the server's status: {error}. Run `hovercraft-ctl health`"))
-    })?;
-    let warnings =
-        control.restart_with(grace, options).map_err(|error| (REFUSED, error.to_string()))?;
-    let warnings = printable_lines(warnings);
-    if cli.json {
-        say(&format!("{}\n", json!({"restarted": true, "warnings": warnings})));
-    } else {
-        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-        say("the server was restarted, and listens\n");
-    }
-    Ok(0)
+    let restarted = target.operator(cli)?.restart_with(grace, options);
+    let warnings = restarted.map_err(|error| (REFUSED, error.to_string()))?;
+    Ok(succeed(
+        cli.json,
+        json!({"restarted": true}),
+        "the server was restarted, and listens",
+        warnings,
+    ))
 }
 
 /// A member's status, and the files outside `data` if they are known.

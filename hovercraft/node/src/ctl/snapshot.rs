@@ -127,6 +127,17 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
     )
 }
 
+/// Saves a backup from any member. Returns its summary, and a warning about writes that may be missing.
+#[cfg(feature = "tools")]
+pub(super) fn save_any(
+    cli: &Context<'_>,
+    file: &Path,
+) -> Result<(Summary, Option<String>), Failure> {
+    let done =
+        save(cli, file, (None, None), false, Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout))?;
+    Ok((done.summary, done.caveat))
+}
+
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     let Done { node, summary, kept, caveat } = match done {
         Ok(done) => done,

@@ -126,10 +126,17 @@ fn a_server_is_inspected_and_restarted() {
     status_with(&site, "last_exit", "was killed by signal 11");
     health_says(&site, "restarted after a crash");
 
+    // The server ignores this signal, and spoils its data after the trial.
+    let mut command = site.command(CTL, "server restart --signal WINCH --grace 10m");
+    let late = thread::spawn(move || run(&mut command));
+    status_with(&site, "phase", "stopping");
     assert_eq!(ask(&connect(proxy.address), "P"), "");
+    let late = late.join().unwrap().warns("the new server has exited");
     site.advises(0, "server", "hovercraft-ctl server restart");
-    let err = site.ctl("server restart").exits(1).warns("the new server has exited").stderr;
-    assert!(err.contains("started  [2J") && !err.contains(['\x1b', '\x07']), "{err:?}");
+    for output in [late, site.ctl("server restart").warns("cannot run the server")] {
+        let err = output.exits(1).stderr;
+        assert!(err.contains("started  [2J") && !err.contains(['\x1b', '\x07']), "{err:?}");
+    }
     site.edit(r#"["./server"]"#, r#"["sh", "-c", "rm -f poison; exec ./server"]"#);
     site.ctl("settings apply").succeeds();
     status_with(&site, "needs_restart", true);

@@ -108,3 +108,27 @@ impl RestartOptions {
         Some(Self { signal: from.u8()?, discard: from.list(Take::text)? })
     }
 }
+
+/// The restart that a trial rehearses. A first start ignores its content.
+#[derive(Clone, Debug)]
+pub(crate) struct Intent {
+    pub(crate) grace_us: u64,
+    pub(crate) options: RestartOptions,
+}
+
+impl Default for Intent {
+    fn default() -> Self {
+        Self { grace_us: 10_000_000, options: RestartOptions::default() }
+    }
+}
+
+impl Intent {
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.put_u64(self.grace_us);
+        self.options.put(to);
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        Some(Self { grace_us: from.u64()?, options: RestartOptions::take(from)? })
+    }
+}

@@ -85,6 +85,10 @@ pub struct Status {
 }
 
 impl Status {
+    pub(crate) fn has_version_3(&self) -> bool {
+        self.cancellation.is_some()
+    }
+
     pub(crate) fn put(&self, to: &mut Vec<u8>) {
         to.extend([self.phase as u8, self.checks_before.into(), self.needs_restart.into()]);
         let Self { starts, crashes, started_index, uptime_us, date_us, connections, .. } = *self;

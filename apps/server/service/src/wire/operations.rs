@@ -1,0 +1,42 @@
+//! The requests that change a server from outside. They exist from version 3 of the service on.
+
+use super::{Put, Request, Take};
+
+pub(super) const SIGNAL: u8 = 13;
+pub(super) const PUT: u8 = 14;
+
+/// The beginnings of the requests that need the permission `operate`: a restart, a signal and a new file.
+pub(crate) const FOR_OPERATORS: &[(u16, &[u8])] =
+    &[(3, b"SRV\x01\x04"), (3, &[b'S', b'R', b'V', 1, SIGNAL]), (3, &[b'S', b'R', b'V', 1, PUT])];
+
+#[derive(Debug)]
+pub(crate) enum Operation<'a> {
+    /// A signal for the server's first process. Signal 0 only tests the permission.
+    Signal(u8),
+    /// Creates or replaces a file in `data`. The reply is 1 if the file existed, and otherwise 0.
+    Put { path: &'a str, mode: Option<u32>, content: &'a [u8] },
+}
+
+impl<'a> Operation<'a> {
+    pub(super) fn take(kind: u8, from: &mut &'a [u8]) -> Option<Self> {
+        if kind == SIGNAL {
+            return from.u8().map(Self::Signal);
+        }
+        let path = str::from_utf8(from.sized()?).ok()?;
+        let mode = Some(from.u32()?).filter(|&mode| mode != u32::MAX);
+        Some(Self::Put { path, mode, content: from.sized()? })
+    }
+
+    pub(crate) fn to_request(&self) -> Vec<u8> {
+        match *self {
+            Self::Signal(signal) => [Request::begin(SIGNAL), vec![signal]].concat(),
+            Self::Put { path, mode, content } => {
+                let mut request = Request::begin(PUT);
+                request.put_bytes(path.as_bytes());
+                request.put_u32(mode.unwrap_or(u32::MAX));
+                request.put_bytes(content);
+                request
+            }
+        }
+    }
+}
