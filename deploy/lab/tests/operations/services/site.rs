@@ -31,7 +31,7 @@ impl Site {
         let fields = match service {
             "book" => r#"settings: "lot = 10""#,
             "server" => {
-                r#"server: (command: ["memcached", "-u", "root", "-t", "1"], ports: [11211], work_dir: "{directory}")"#
+                r#"server: (command: ["sh", "-c", "echo kept >saved; exec memcached -u root -t 1"], ports: [11211], work_dir: "{directory}")"#
             }
             _ => "",
         };
@@ -243,6 +243,14 @@ impl Site {
         self.crash_all();
     }
 
+    /// The server's start has written `saved`. The runtime that exports it is the one in the backup.
+    fn export_stored(&self) {
+        for options in ["", "--signal INT"] {
+            self.ctl(&format!("server export exported --from stored/backup {options}")).succeeds();
+            self.shell(r#"test "$(cat exported/saved)" = kept; rm -r exported"#);
+        }
+    }
+
     /// Checks everything that [`Self::store`] wrote.
     pub(super) fn open_stored(&mut self, release: &Path) {
         // No member runs, so the observer's state can only come from its directory.
@@ -255,6 +263,9 @@ impl Site {
             self.cluster.admin(OBSERVER)
         ))
         .succeeds();
+        if self.service == "server" {
+            self.export_stored();
+        }
 
         self.start_cluster(release, "--config outdated.ron");
         assert_eq!(self.client_keys(), self.kept("clients"));
