@@ -6,6 +6,7 @@
 
 mod cluster;
 mod load;
+mod page;
 mod runtime;
 mod servers;
 mod site;
