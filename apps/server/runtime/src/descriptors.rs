@@ -49,6 +49,11 @@ pub(crate) enum Kind {
     Path {
         inode: InodeId,
     },
+    /// `had_partner` says whether the other end has been open since this one was opened.
+    Fifo {
+        inode: InodeId,
+        had_partner: bool,
+    },
     Device(Device),
     /// Pipes are sockets too.
     Socket(Box<Socket>),
@@ -69,12 +74,18 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(crate) fn inode(&self) -> Option<InodeId> {
-        let (Self::File { inode, .. } | Self::Directory { inode, .. } | Self::Path { inode }) =
-            *self
+        let (Self::File { inode, .. }
+        | Self::Directory { inode, .. }
+        | Self::Path { inode }
+        | Self::Fifo { inode, .. }) = *self
         else {
             return None;
         };
         Some(inode)
+    }
+
+    pub(crate) fn is_pipe(&self) -> bool {
+        matches!(self, Self::Fifo { .. }) || matches!(self, Self::Socket(it) if it.is_pipe())
     }
 }
 
@@ -160,6 +171,9 @@ impl Kernel {
                 self.clock.set(Timer::Descriptor(id), &mut period, Period::default())
             }
             kind => {
+                if let Some(Kind::Fifo { inode, .. }) = kind {
+                    self.close_fifo(inode, id);
+                }
                 if let Some(inode) = kind.and_then(|kind| kind.inode()) {
                     self.unlock_description(inode, id);
                     self.fs.release(inode);
@@ -241,11 +255,14 @@ impl Kernel {
             (0x5450 | 0x5451, _) => self.descriptor(fd)?.closes_on_exec = request & 1 != 0,
             (0x5452, _) => {}
             // FIONREAD and SIOCOUTQ
-            (0x541b, Kind::Socket(socket)) => {
-                return write_u32(argument, socket.input.len() as u32);
+            (0x541b, Kind::Socket(_)) => return write_u32(argument, self.unread(id)? as u32),
+            (0x541b, Kind::Fifo { inode, .. }) => {
+                return write_u32(argument, self.fifos[inode].bytes.len() as u32);
             }
             (0x541b, &mut Kind::File { inode, offset }) => {
-                return write_u32(argument, self.fs[inode].size.saturating_sub(offset) as u32);
+                let offset =
+                    if self.is_corrected { offset } else { offset.min(self.fs[inode].size) };
+                return write_u32(argument, self.fs[inode].size.wrapping_sub(offset) as u32);
             }
             (0x5411, Kind::Socket(_)) => return write_u32(argument, 0),
             // SIOCGIFCONF lists no interfaces.

@@ -16,7 +16,7 @@ use crate::process::{FIRST_ID, VFORK};
 use crate::sys::{read_words, write_u32, write_user, write_words};
 use crate::time::{Period, SECOND, split};
 
-type Arguments = [u64; 6];
+pub(crate) type Arguments = [u64; 6];
 
 impl Kernel {
     /// Names what the runtime does not support in the node's log, and fails.
@@ -27,14 +27,20 @@ impl Kernel {
         Err(error)
     }
 
+    /// The access mode of a timerfd or a signalfd.
+    fn anonymous_mode(&self) -> u64 {
+        if self.is_corrected { O_RDWR } else { 0 }
+    }
+
     pub(crate) fn dispatch(&mut self, number: u64, arguments: Arguments) -> Result {
         match call_names::syscall(number) {
+            Some(call) if self.is_corrected => self.corrected_call(call, arguments),
             Some(call) => self.transfer_call(call, arguments),
             None => self.unsupported(format_args!("system call {number}"), ENOSYS),
         }
     }
 
-    fn transfer_call(&mut self, call: S, all @ [a, b, c, d, e, f]: Arguments) -> Result {
+    pub(crate) fn transfer_call(&mut self, call: S, all @ [a, b, c, d, e, f]: Arguments) -> Result {
         let one = [[b, c]];
         let one = Buffers::User(&one);
         match call {
@@ -121,11 +127,14 @@ impl Kernel {
                 let kind = Kind::Event { count: (a as u32).into(), is_semaphore: flags & 1 != 0 };
                 self.open_description(kind, flags & !1 | O_RDWR)
             }
-            S::timerfd_create => self
-                .open_description(Kind::Timer { period: Period::default(), count: 0, clock: a }, b),
-            S::signalfd4 if a as i32 == -1 => {
-                self.open_description(Kind::Signals { mask: read_words::<1>(b)?[0] }, d)
+            S::timerfd_create => {
+                let kind = Kind::Timer { period: Period::default(), count: 0, clock: a };
+                self.open_description(kind, b | self.anonymous_mode())
             }
+            S::signalfd4 if a as i32 == -1 => self.open_description(
+                Kind::Signals { mask: read_words::<1>(b)?[0] },
+                d | self.anonymous_mode(),
+            ),
             S::signalfd4 => {
                 let id = self.description(a)?;
                 let Kind::Signals { mask } = &mut self.descriptions[id].kind else {
@@ -179,8 +188,8 @@ impl Kernel {
             S::lstat => self.stat(CWD, a, b, AT_SYMLINK_NOFOLLOW),
             S::fstat => self.stat(a, 0, b, 0),
             S::newfstatat => self.stat(a, b, c, d),
-            S::statfs => self.inode_at(CWD, a, 0).and_then(|_| Self::statfs(b)),
-            S::fstatfs => self.description(a).and_then(|_| Self::statfs(b)),
+            S::statfs => self.inode_at(CWD, a, 0).and_then(|_| self.statfs(b)),
+            S::fstatfs => self.description(a).and_then(|_| self.statfs(b)),
             S::access => self.access(CWD, a, b, 0),
             S::faccessat => self.access(a, b, c, 0),
             S::faccessat2 => self.access(a, b, c, d),

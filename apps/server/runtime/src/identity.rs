@@ -9,10 +9,10 @@ use crate::sys::ffi::{self, USER_END};
 use crate::sys::{read_words, write_user, write_words};
 use crate::time::{SECOND, split};
 
-/// The memory that the machine reports. It is not a limit.
-pub(crate) const MEMORY: u64 = 8 << 30;
+/// The memory that the machine reports if the server has no limit.
+const MEMORY: u64 = 8 << 30;
 /// The hard limit on open files.
-const FILES_MAX: u64 = 1 << 16;
+pub(crate) const FILES_MAX: u64 = 1 << 16;
 
 pub(crate) fn uname(at: u64) -> Result {
     let mut fields = [[0; 65]; 6];
@@ -30,11 +30,17 @@ pub(crate) fn set_ids(ids: &[u64]) -> Result {
 }
 
 impl Kernel {
+    /// The total and the free memory of the machine.
+    pub(crate) fn reported_memory(&self) -> [u64; 2] {
+        match self.limits.memory {
+            0 => [MEMORY, MEMORY / 2],
+            limit => [limit, limit.saturating_sub(self.used_memory())],
+        }
+    }
+
     pub(crate) fn sysinfo(&mut self, at: u64) -> Result {
-        write_words(
-            at,
-            [self.clock.read() / SECOND, 0, 0, 0, MEMORY, MEMORY / 2, 0, 0, 0, 0, 1, 0, 0, 1],
-        )
+        let [total, free] = self.reported_memory();
+        write_words(at, [self.clock.read() / SECOND, 0, 0, 0, total, free, 0, 0, 0, 0, 1, 0, 0, 1])
     }
 
     pub(crate) fn getrusage(&mut self, at: u64) -> Result {

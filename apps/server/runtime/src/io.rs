@@ -6,7 +6,7 @@ use crate::abi::{
     EAGAIN, EBADF, EINVAL, EISDIR, ESPIPE, O_ACCMODE, O_APPEND, O_NONBLOCK, O_PATH, O_RDONLY,
     O_WRONLY, Result, Stop, ensure,
 };
-use crate::descriptors::{DescriptionId, Device, Kind};
+use crate::descriptors::{Description, DescriptionId, Device, Kind};
 use crate::fs::{InodeId, content};
 use crate::kernel::Kernel;
 use crate::protocol::{self as p, put, word};
@@ -116,7 +116,9 @@ impl Kernel {
     pub(crate) fn read(&mut self, fd: u64, to: Buffers<'_>, position: Option<u64>) -> Result {
         let (id, len) = (self.usable(fd, O_WRONLY, position)?, to.len());
         match &mut self.descriptions[id].kind {
+            Kind::Socket(_) if len == 0 && self.is_corrected => Ok(0),
             Kind::Socket(_) => self.receive_bytes(id, to, 0, &mut Vec::new()),
+            &mut Kind::Fifo { inode, .. } => self.read_fifo(id, inode, to),
             Kind::File { inode, offset } => {
                 let start = position.unwrap_or(*offset);
                 let len = len.min(self.fs[*inode].size.saturating_sub(start));
@@ -138,23 +140,32 @@ impl Kernel {
             }
             Kind::Event { count, is_semaphore: true } => {
                 *count -= 1;
+                self.notify_writers(id);
                 to.scatter(0, &1_u64.to_le_bytes())
             }
             Kind::Event { count, .. } | Kind::Timer { count, .. } => {
-                to.scatter(0, &core::mem::take(count).to_le_bytes())
+                let count = core::mem::take(count);
+                self.notify_writers(id);
+                to.scatter(0, &count.to_le_bytes())
             }
             &mut Kind::Signals { mask } if len >= 128 => {
-                let Some(info) = self.take_signal(mask) else {
-                    return Err(self.wait_for(id, false, NEVER));
-                };
-                let mut fields = [0_u32; 32];
-                [fields[0], fields[2], fields[10]] =
-                    [info.signal.into(), info.code as u32, info.status];
-                [fields[3], fields[4]] = [info.source as u32, (info.source >> 32) as u32];
-                to.scatter(0, fields.map(u32::to_le_bytes).as_flattened())
+                let (most, mut done) = (if self.is_corrected { len } else { 128 }, 0);
+                while done + 128 <= most
+                    && let Some(info) = self.take_signal(mask)
+                {
+                    done += to.scatter(done, info.fields().map(u32::to_le_bytes).as_flattened())?;
+                }
+                if done > 0 { Ok(done) } else { Err(self.wait_for(id, false, NEVER)) }
             }
             Kind::Directory { .. } => Err(EISDIR),
             _ => Err(EINVAL),
+        }
+    }
+
+    /// An eventfd that was read has room again.
+    fn notify_writers(&mut self, id: DescriptionId) {
+        if self.is_corrected {
+            self.notify(id);
         }
     }
 
@@ -172,15 +183,20 @@ impl Kernel {
         let (id, len) = (self.usable(fd, O_RDONLY, position)?, from.len());
         let appends = self.descriptions[id].flags & O_APPEND != 0;
         match &mut self.descriptions[id].kind {
+            kind if len == 0 && self.is_corrected && (kind.is_pipe() || kind.inode().is_some()) => {
+                Ok(0)
+            }
             Kind::Socket(_) => self.send_bytes(id, from, 0, &[]),
-            Kind::File { inode, offset } => {
-                let start =
-                    if appends { self.fs[*inode].size } else { position.unwrap_or(*offset) };
+            &mut Kind::Fifo { inode, .. } => self.write_fifo(id, inode, from),
+            &mut Kind::File { inode, offset } => {
+                let start = if appends { self.fs[inode].size } else { position.unwrap_or(offset) };
+                let len = self.fit_write(inode, start, len)?;
                 for done in (0..len).step_by(PART as usize) {
                     let bytes = from.gather(done, PART.min(len - done), &mut self.spare_bytes)?;
-                    self.fs.write(*inode, start + done, bytes, self.clock.date())?;
+                    self.fs.write(inode, start + done, bytes, self.clock.date())?;
                 }
-                *offset = position.map_or(start + len, |_| *offset);
+                let offset = position.map_or(start + len, |_| offset);
+                self.descriptions[id].kind = Kind::File { inode, offset };
                 Ok(len)
             }
             Kind::Device(Device::Log) => {
@@ -192,7 +208,12 @@ impl Kernel {
             }
             Kind::Device(_) => Ok(len),
             Kind::Event { count, .. } if len >= 8 => {
-                *count = count.saturating_add(word(from.gather(0, 8, &mut self.spare_bytes)?));
+                let added = word(from.gather(0, 8, &mut self.spare_bytes)?);
+                if self.is_corrected && count.saturating_add(added) == u64::MAX {
+                    ensure(added != u64::MAX, EINVAL)?;
+                    return Err(self.wait_for(id, false, NEVER));
+                }
+                *count = count.saturating_add(added);
                 self.notify(id);
                 Ok(8)
             }
@@ -204,6 +225,14 @@ impl Kernel {
         let id = self.usable(from, O_WRONLY, None)?;
         let Kind::File { inode, offset } = self.descriptions[id].kind else { return Err(EINVAL) };
         let [offset] = if position_at == 0 { [offset] } else { read_words(position_at)? };
+        if self.is_corrected {
+            let target = self.usable(to, O_RDONLY, None)?;
+            let Description { flags, kind, .. } = &self.descriptions[target];
+            ensure(
+                offset as i64 >= 0 && (flags & O_APPEND == 0 || !matches!(kind, Kind::File { .. })),
+                EINVAL,
+            )?;
+        }
         let len = count.min(self.fs[inode].size.saturating_sub(offset)).min(0x7fff_f000);
         let sent = self.write(to, Buffers::File { inode, offset, len }, None)?;
         if position_at == 0 {

@@ -92,6 +92,9 @@ pub(crate) struct Kernel {
     pub(crate) exit: Option<u32>,
     pub(crate) cpu_features: u64,
     pub(crate) is_cpu_native: bool,
+    /// Whether the corrected rules are in force (D6).
+    pub(crate) is_corrected: bool,
+    pub(crate) limits: crate::limits::Limits,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
 
@@ -120,6 +123,8 @@ pub(crate) struct Kernel {
     pub(crate) last_port: u16,
     pub(crate) fs: FileSystem,
     pub(crate) segments: BTreeMap<u64, Segment>,
+    pub(crate) semaphores: crate::semaphores::Semaphores,
+    pub(crate) fifos: BTreeMap<u64, crate::fs::Fifo>,
     /// A buffer that calls reuse.
     pub(crate) spare_bytes: Vec<u8>,
 }
@@ -203,6 +208,8 @@ impl Kernel {
                 (self.reply.has_calls, self.reply.has_facts) = (a != 0, b != 0);
                 self.reply.has_queries = bytes == [1];
             }
+            p::RULES => self.is_corrected = a == p::RULES_CORRECTED,
+            p::LIMITS if self.is_corrected => (self.limits.memory, self.limits.disk) = (a, b),
             p::SEED => self.random = Random::new(bytes),
             p::DATE => self.clock.set_date(a),
             _ if self.exit.is_some() => {}
@@ -228,11 +235,13 @@ impl Kernel {
         let flags = self.exit.map_or(0, |status| p::HAS_EXITED | u64::from(status) << 8);
         let flags = flags | p::LISTS_CHANGED;
         self.report_ports();
+        let (memory, disk) = (self.used_memory(), self.fs.usage.disk);
         let Reply { clients, others, output_hash, call_hash, .. } = &mut self.reply;
         if !clients.is_empty() {
             *output_hash = mix_bytes(*output_hash, clients);
         }
-        let words = [*output_hash, *call_hash, self.host_process_id].map(u64::to_le_bytes);
+        let words = [*output_hash, *call_hash, self.host_process_id, memory, disk];
+        let words = &words.map(u64::to_le_bytes)[..if self.is_corrected { 5 } else { 3 }];
         put(others, p::DONE, next_us, flags | u64::from(is_listening), words.as_flattened());
         let out = &mut self.spare_bytes;
         out.clear();

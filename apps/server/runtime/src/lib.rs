@@ -12,6 +12,8 @@
 //!   memory are the whole state.
 //! - D4. A failure of this machine, such as a full disk, ends the runtime. The server never sees it.
 //! - D5. Nothing is written outside the work directory.
+//! - D6. Under the original rules, a server observes exactly what it does in release 0.2.0. That includes the number of
+//!   clock readings and of inodes. A correction therefore applies only if `Kernel::is_corrected` is set.
 //!
 //! The runtime is not a sandbox. The server can overwrite the runtime's memory.
 #![cfg(all(any(standalone, clippy), target_arch = "x86_64"))]
@@ -29,6 +31,7 @@ extern crate alloc;
 mod abi;
 mod call_names;
 mod checkpoint;
+mod corrected;
 mod cpu;
 mod descriptors;
 mod dispatch;
@@ -38,15 +41,19 @@ mod futex;
 mod identity;
 mod io;
 mod kernel;
+mod limits;
 mod loader;
 mod memory;
 mod net;
 mod patch;
 mod poll;
+mod posix_timers;
 mod process;
 mod protocol;
 mod random;
 mod scheduler;
+mod semaphores;
+mod sessions;
 mod shared_memory;
 mod signal_frames;
 mod signals;

@@ -14,6 +14,7 @@ use crate::kernel::Kernel;
 use crate::memory::Backing;
 use crate::process::{FIRST_ID, Process};
 use crate::protocol::word;
+use crate::sessions::initial_limits;
 use crate::signals::{Action, IGNORE};
 use crate::sys::ffi::{ExtendedState, USER_END, is_user};
 use crate::sys::{read_path, read_string, read_words, until_nul, write_user};
@@ -119,6 +120,7 @@ impl Kernel {
         let mut process = Process::default();
         (process.id, process.group, process.umask, process.files_max) =
             (FIRST_ID, FIRST_ID, 0o022, 16_384);
+        (process.session, process.resource_limits) = (1, initial_limits(process.files_max));
         (process.directory, process.actions) = (crate::fs::ROOT, vec![Action::default(); 64]);
         self.process = self.processes.insert(process);
         self.thread = self.add_thread(self.process, Registers::ZERO);
@@ -129,6 +131,7 @@ impl Kernel {
             self.reply.notice(format_args!("{reason}"));
             self.end_server(127 << 8);
         }
+        self.fs.account_all();
     }
 
     fn execute_command(&mut self) -> core::result::Result<(), String> {
@@ -176,7 +179,9 @@ impl Kernel {
     fn open_program(&mut self, path: &[u8]) -> Result<(InodeId, u64, Vec<u8>)> {
         let (inode, real_path) = self.real_path(path)?;
         ensure(self.fs[inode].is_file() && self.fs[inode].mode & 0o111 != 0, EACCES)?;
-        self.import(inode).map(|()| (inode, self.fs[inode].size, real_path))
+        self.import(inode)?;
+        self.fs.account(inode);
+        Ok((inode, self.fs[inode].size, real_path))
     }
 
     fn execute_program(
@@ -224,6 +229,7 @@ impl Kernel {
         self.close_where(|_, descriptor| descriptor.closes_on_exec);
         self.unmap_all();
         self.end_vfork();
+        self.delete_timers();
         let process = &mut self.processes[self.process];
         for action in &mut process.actions {
             *action = Action { handler: u64::from(action.handler == IGNORE), ..Action::default() };

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use crate::abi::{
     EACCES, EEXIST, EFAULT, EINVAL, ENODEV, ENOMEM, MAP_ANONYMOUS, MAP_FIXED, MAP_NORESERVE,
-    MAP_PRIVATE, MAP_SHARED, O_ACCMODE, O_RDWR, PAGE, PROT_READ, PROT_WRITE, Result, ensure,
-    page_up,
+    MAP_PRIVATE, MAP_SHARED, O_ACCMODE, O_RDWR, PAGE, PROT_EXEC, PROT_READ, PROT_WRITE, Result,
+    ensure, page_up,
 };
 use crate::descriptors::{Device, Kind};
 use crate::entry;
@@ -59,6 +59,19 @@ pub(crate) struct Region {
     pub(crate) was_writable: bool,
 }
 
+impl Region {
+    /// Whether it counts as the process's own memory. Code does not, although the runtime patches some of its pages.
+    fn is_charged(&self) -> bool {
+        match self.backing {
+            Backing::Anonymous => self.was_writable,
+            Backing::Private { .. } => {
+                self.was_writable && self.protection != PROT_READ | PROT_EXEC
+            }
+            Backing::Shared { .. } => false,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memory {
     pub(crate) regions: BTreeMap<u64, Region>,
@@ -67,6 +80,8 @@ pub(crate) struct Memory {
     /// The start and the end of the `brk` area.
     pub(crate) heap: (u64, u64),
     pub(crate) stubs: Stubs,
+    /// The bytes of the regions that count as its own memory.
+    pub(crate) charged: u64,
 }
 
 impl Memory {
@@ -137,10 +152,21 @@ impl Memory {
     fn take(&mut self, start: u64, end: u64) -> Vec<(u64, Region)> {
         self.split(start);
         self.split(end);
+        self.charged -= self.bytes_within(start, end, Region::is_charged);
         self.regions.extract_if(start..end, |_, _| true).collect()
     }
 
+    /// The bytes of a range that are in the selected regions.
+    fn bytes_within(&self, start: u64, end: u64, is_selected: impl Fn(&Region) -> bool) -> u64 {
+        let touched = self.regions.range(..end).rev().take_while(|(_, it)| it.end > start);
+        touched
+            .filter(|(_, it)| is_selected(it))
+            .map(|(&at, it)| it.end.min(end) - at.max(start))
+            .sum()
+    }
+
     fn insert(&mut self, start: u64, region: Region) {
+        self.charged += if region.is_charged() { region.end - start } else { 0 };
         self.regions.insert(start, region);
         self.join(region.end);
         self.join(start);
@@ -267,6 +293,10 @@ impl Kernel {
         } else {
             memory.place(len)?
         };
+        if !is_shared && protection & PROT_WRITE != 0 {
+            let replaced = memory.bytes_within(start, start + len, Region::is_charged);
+            self.reserve_memory(len - replaced)?;
+        }
         let file = (flags & MAP_ANONYMOUS == 0).then(|| self.description(fd)).transpose()?;
         let backing = match file
             .map(|id| (&self.descriptions[id].kind, self.descriptions[id].flags))
@@ -297,6 +327,14 @@ impl Kernel {
         let is_read_only =
             |region: &Region| matches!(region.backing, Backing::Shared { is_writable: false, .. });
         ensure(!writes || !touched.any(|(_, region)| is_read_only(region)), EACCES)?;
+        let is_new = |it: &Region| {
+            !it.is_charged()
+                && Region { protection, was_writable: it.was_writable || writes, ..*it }
+                    .is_charged()
+        };
+        let growth = memory.bytes_within(start, end, is_new);
+        self.reserve_memory(growth)?;
+        let memory = self.memory();
         for (at, region) in memory.take(start, end) {
             memory.insert(
                 at,
@@ -326,6 +364,11 @@ impl Kernel {
             checked_range(target, new_len)?.0
         };
         ensure(target >= LOWEST && (target >= end || target + new_len <= start), EINVAL)?;
+        self.reserve_memory(if region.is_charged() {
+            new_len.saturating_sub(end - start)
+        } else {
+            0
+        })?;
         move_region(start, new_len.min(end - start), target, new_len);
         must("unmap memory", memory_call(MemoryCall::Unmap, start, end - start, [0; 4]));
         self.forget(target, target + new_len);
@@ -338,7 +381,9 @@ impl Kernel {
     pub(crate) fn brk(&mut self, wanted: u64) -> u64 {
         let (start, end) = self.memory().heap;
         let (old, new) = (page_up(end), page_up(wanted));
-        if wanted < start || (new > old && !self.memory().is_free(old, new - old)) {
+        let is_refused = new > old
+            && (!self.memory().is_free(old, new - old) || self.reserve_memory(new - old).is_err());
+        if wanted < start || is_refused {
             return end;
         } else if new > old {
             self.map(old, new - old, PROT_READ | PROT_WRITE, Backing::Anonymous);

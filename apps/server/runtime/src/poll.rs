@@ -3,7 +3,8 @@
 use alloc::collections::BTreeMap;
 
 use crate::abi::{
-    EEXIST, EINVAL, ENOENT, EPERM, ETIMEDOUT, POLLERR, POLLHUP, POLLIN, POLLOUT, Result, ensure,
+    EBADF, EEXIST, EINVAL, ELOOP, ENOENT, EPERM, ETIMEDOUT, O_PATH, POLLERR, POLLHUP, POLLIN,
+    POLLOUT, Result, ensure,
 };
 use crate::descriptors::{DescriptionId, Kind};
 use crate::kernel::Kernel;
@@ -45,7 +46,11 @@ impl Kernel {
         let readable = |is_readable: bool| if is_readable { POLLIN } else { 0 };
         let events = match &self.descriptions[id].kind {
             Kind::Socket(socket) => self.socket_readiness(socket),
+            Kind::Event { count, .. } if self.is_corrected && *count == u64::MAX - 1 => POLLIN,
             Kind::Event { count, .. } => readable(*count > 0) | POLLOUT,
+            &Kind::Fifo { inode, had_partner } => {
+                self.fifo_readiness(inode, had_partner, self.descriptions[id].flags)
+            }
             Kind::Timer { count, .. } => readable(*count > 0),
             Kind::Signals { mask } => readable(self.pending() & mask != 0),
             Kind::Epoll(epoll) => {
@@ -136,6 +141,12 @@ impl Kernel {
         }
     }
 
+    fn is_watched_by(&self, id: DescriptionId, epoll: DescriptionId, depth: u32) -> bool {
+        let mut watchers = self.descriptions[id].watchers.iter();
+        depth > 0
+            && watchers.any(|&(it, _)| it == epoll || self.is_watched_by(it, epoll, depth - 1))
+    }
+
     pub(crate) fn epoll_ctl(
         &mut self,
         epoll_fd: u64,
@@ -145,8 +156,15 @@ impl Kernel {
     ) -> Result {
         let (id, key) = (self.description(epoll_fd)?, (self.description(fd)?, fd as u32));
         let kind = &self.descriptions[key.0].kind;
-        ensure(kind.inode().is_none() && !matches!(kind, Kind::Device(_)), EPERM)?;
+        ensure(
+            kind.is_pipe() || (kind.inode().is_none() && !matches!(kind, Kind::Device(_))),
+            EPERM,
+        )?;
         ensure(id != key.0, EINVAL)?;
+        if self.is_corrected && operation as u32 == 1 {
+            self.epoll(id)?;
+            ensure(!self.is_watched_by(id, key.0, DEPTH_MAX), ELOOP)?;
+        }
         if operation as u32 == 2 {
             return self.remove_interest(id, key);
         }
@@ -208,6 +226,7 @@ impl Kernel {
     /// The events of a descriptor among those wanted. Without any, the thread wakes at the descriptor's next change.
     fn poll_one(&mut self, fd: u64, wanted: u32) -> Result<u32> {
         let id = self.description(fd)?;
+        ensure(!self.is_corrected || self.descriptions[id].flags & O_PATH == 0, EBADF)?;
         let events = self.readiness(id) & wanted;
         if events == 0 {
             self.watch(id);

@@ -8,7 +8,9 @@ use crate::entry;
 use crate::fs::InodeId;
 use crate::kernel::Kernel;
 use crate::memory::Memory;
+use crate::posix_timers::PosixTimers;
 use crate::scheduler::ThreadId;
+use crate::sessions::ResourceLimits;
 use crate::signals::{Action, IGNORE, Info};
 use crate::sys::ffi::USER_END;
 use crate::sys::{write_u32, write_words};
@@ -27,6 +29,8 @@ const CLONE_SETTLS: u64 = 0x8_0000;
 const CLONE_PARENT_SETTID: u64 = 0x10_0000;
 const CLONE_CHILD_CLEARTID: u64 = 0x20_0000;
 const CLONE_CHILD_SETTID: u64 = 0x100_0000;
+/// An option of a wait for stopped children only, beyond those of Linux.
+const NO_EXITS: u64 = 1 << 32;
 /// The flags of `vfork`.
 pub(crate) const VFORK: u64 = CLONE_VM | CLONE_VFORK;
 
@@ -61,6 +65,11 @@ pub(crate) struct Process {
     pub(crate) cpu_time: u64,
     /// The soft limit on open files.
     pub(crate) files_max: u64,
+    pub(crate) resource_limits: ResourceLimits,
+    pub(crate) session: u32,
+    /// The signal that it gets when its parent ends, or 0.
+    pub(crate) parent_death_signal: u8,
+    pub(crate) timers: PosixTimers,
 }
 
 impl Kernel {
@@ -85,6 +94,9 @@ impl Kernel {
             return self.unsupported(format_args!("clone with the flags {flags:#x}"), EINVAL);
         }
         ensure(is_thread || self.processes.len() < PROCESSES_MAX, EAGAIN)?;
+        if !is_thread && flags & CLONE_VFORK == 0 {
+            self.reserve_memory(self.processes[self.process].memory.charged)?;
+        }
         self.choose_id();
         let process = if is_thread { self.process } else { self.fork() };
         let (components, parent) = (self.components(), self.me());
@@ -142,6 +154,8 @@ impl Kernel {
             loaded: None,
             pending: Vec::new(),
             alarm: Period::default(),
+            parent_death_signal: 0,
+            timers: PosixTimers::default(),
             ..self.processes[self.process].clone()
         };
         for descriptor in child.descriptors.iter().flatten() {
@@ -182,9 +196,14 @@ impl Kernel {
         self.close_where(|_, _| true);
         self.end_vfork();
         self.clock.set(Timer::Alarm(me), &mut self.processes[me].alarm, Period::default());
+        self.delete_timers();
+        self.undo_semaphores(self.processes[me].id);
         self.fs.needs_collection = true;
         for child in self.processes.select(|it| it.parent == Some(me)) {
             self.processes[child].parent = None;
+            if let signal @ 1.. = self.processes[child].parent_death_signal {
+                self.signal_process(child, Info::sent(signal, 0, self.processes[me].id));
+            }
             self.processes[child].status.inspect(|_| drop(self.processes.remove(child)));
         }
         let process = &mut self.processes[me];
@@ -215,7 +234,7 @@ impl Kernel {
             Default::default();
         (self.descriptions, self.connections, self.listeners, self.waiting, self.segments) =
             Default::default();
-        self.fs.locks = Default::default();
+        (self.fs.locks, self.semaphores, self.fifos) = Default::default();
         (self.exit, self.have_listeners_changed) = (Some(status), true);
     }
 
@@ -228,7 +247,12 @@ impl Kernel {
         let is_target = |it: &Process| {
             if target > 0 { it.id == group } else { target == -1 || it.group == group }
         };
-        let children = self.processes.select(|it| it.parent == Some(self.process) && is_target(it));
+        let mut children =
+            self.processes.select(|it| it.parent == Some(self.process) && is_target(it));
+        if self.is_corrected {
+            children.retain(|&it| options & NO_EXITS == 0 || self.processes[it].status.is_none());
+            children.sort_by_key(|&it| self.processes[it].id);
+        }
         ensure(!children.is_empty(), ECHILD)?;
         for child in children {
             if let Process { id, status: Some(status), .. } = self.processes[child] {
@@ -251,19 +275,23 @@ impl Kernel {
         options: u64,
         usage_at: u64,
     ) -> Result {
-        let Some((id, status)) = self.await_child(target as i32, options)? else { return Ok(0) };
+        let Some((id, status)) = self.await_child(target as i32, options & !NO_EXITS)? else {
+            return Ok(0);
+        };
         write_u32(status_at, status).and(write_words(usage_at, [0; 18])).map(|_| id.into())
     }
 
     pub(crate) fn waitid(&mut self, kind: u64, id: u64, info_at: u64, options: u64) -> Result {
         let target =
             *[-1, id as i32, (id as i32).wrapping_neg()].get(kind as u32 as usize).ok_or(EINVAL)?;
-        let child = self.await_child(target, options)?;
+        let lacks_exits = self.is_corrected && options & 4 == 0;
+        let child = self
+            .await_child(target, options as u32 as u64 | if lacks_exits { NO_EXITS } else { 0 })?;
         write_words(info_at, child.map_or([0; 16], |(id, status)| child_info(id, status).words()))
     }
 }
 
 fn child_info(id: u32, status: u32) -> Info {
     let (code, status) = if status & 0x7f == 0 { (1, status >> 8) } else { (2, status) };
-    Info { status, ..Info::sent(SIGCHLD, code, id) }
+    Info { status: status.into(), ..Info::sent(SIGCHLD, code, id) }
 }

@@ -47,6 +47,8 @@ fn is_restartable(number: u64) -> bool {
                 | S::accept4
                 | S::wait4
                 | S::waitid
+                | S::open
+                | S::openat
                 | S::flock
                 | S::fcntl
         )

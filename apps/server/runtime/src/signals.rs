@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::abi::{EAGAIN, EINVAL, ESRCH, ETIMEDOUT, Result, SIGCHLD, SIGKILL, USER, ensure};
+use crate::abi::{EAGAIN, EINVAL, EPERM, ESRCH, ETIMEDOUT, Result, SIGCHLD, SIGKILL, USER, ensure};
 use crate::descriptors::Kind;
 use crate::kernel::Kernel;
 use crate::process::ProcessId;
@@ -28,7 +28,8 @@ pub(crate) struct Info {
     pub(crate) code: i32,
     /// The sender and its user, or the address of a fault.
     pub(crate) source: u64,
-    pub(crate) status: u32,
+    /// A child's status, or the value of a queued signal.
+    pub(crate) status: u64,
 }
 
 impl Info {
@@ -47,9 +48,26 @@ impl Info {
             self.signal.into(),
             (self.code as u32).into(),
             self.source,
-            self.status.into(),
+            self.status,
         ]);
         words
+    }
+
+    /// As `signalfd_siginfo`.
+    pub(crate) fn fields(self) -> [u32; 32] {
+        let mut fields = [0; 32];
+        let ([low, high], value) =
+            ([self.source as u32, (self.source >> 32) as u32], self.status as u32);
+        [fields[0], fields[2]] = [self.signal.into(), self.code as u32];
+        // SI_TIMER has the timer and its overrun.
+        let [first, second] = if self.code == -2 { [6, 8] } else { [3, 4] };
+        [fields[first], fields[second]] = [low, high];
+        if self.code < 0 {
+            [fields[11], fields[12], fields[13]] = [value, value, (self.status >> 32) as u32];
+        } else {
+            fields[10] = value;
+        }
+        fields
     }
 }
 
@@ -69,7 +87,7 @@ pub(crate) struct ThreadSignals {
     pub(crate) saved_mask: Option<u64>,
     /// The signals for which it waits in `sigtimedwait`.
     awaited: u64,
-    pending: Vec<Info>,
+    pub(crate) pending: Vec<Info>,
     /// The start and the size of the alternate stack.
     pub(crate) stack: (u64, u64),
     /// The extended state of each interrupted context, by the address of its frame.
@@ -87,7 +105,7 @@ impl Kernel {
         handler == IGNORE || (handler == 0 && matches!(signal, SIGCHLD..=23 | 28))
     }
 
-    fn send(&mut self, process: ProcessId, to: Option<ThreadId>, info: Info) {
+    pub(crate) fn send(&mut self, process: ProcessId, to: Option<ThreadId>, info: Info) {
         let bit = bit(info.signal);
         let is_addressed = |id, of| of == process && to.is_none_or(|to| to == id);
         let taker = self
@@ -188,6 +206,22 @@ impl Kernel {
         ensure(!targets.is_empty(), ESRCH).map(|()| 0)
     }
 
+    /// `rt_sigqueueinfo`. Only the kernel may send the codes from 0 on to another process.
+    pub(crate) fn queue_signal(&mut self, target: u64, signal: u64, info_at: u64) -> Result {
+        let [_, code, source, status] = read_words(info_at)?;
+        let process = self.processes.find(|it| it.id == target as u32).ok_or(ESRCH)?;
+        ensure((code as i32) < 0 || process == self.process, EPERM)?;
+        ensure(signal as u32 <= 64, EINVAL)?;
+        if signal as u32 != 0 {
+            self.send(
+                process,
+                None,
+                Info { signal: signal as u8, code: code as i32, source, status },
+            );
+        }
+        Ok(0)
+    }
+
     pub(crate) fn tkill(&mut self, target: u64, signal: u64) -> Result {
         ensure(signal as u32 <= 64, EINVAL)?;
         let thread = self.threads.find(|it| it.id == target as u32).ok_or(ESRCH)?;
@@ -198,13 +232,24 @@ impl Kernel {
         Ok(0)
     }
 
+    fn discard_signal(&mut self, signal: u8) {
+        self.processes[self.process].pending.retain(|it| it.signal != signal);
+        for thread in self.threads.select(|it| it.process == self.process) {
+            self.threads[thread].signals.pending.retain(|it| it.signal != signal);
+        }
+    }
+
     pub(crate) fn sigaction(&mut self, signal: u64, new_at: u64, old_at: u64) -> Result {
         ensure((1..=64).contains(&(signal as u32)), EINVAL)?;
         let old = *self.action(signal as u8);
         if new_at != 0 {
             ensure(bit(signal as u8) & UNBLOCKABLE == 0, EINVAL)?;
             let [handler, flags, restorer, mask] = read_words(new_at)?;
+            let mask = if self.is_corrected { mask & !UNBLOCKABLE } else { mask };
             *self.action(signal as u8) = Action { handler, flags, restorer, mask };
+            if self.is_corrected && self.is_ignored(self.process, signal as u8) {
+                self.discard_signal(signal as u8);
+            }
         }
         write_words(old_at, [old.handler, old.flags, old.restorer, old.mask])
     }

@@ -24,6 +24,7 @@ pub(crate) enum Timer {
     Thread(ThreadId),
     Alarm(ProcessId),
     Descriptor(DescriptionId),
+    Posix(ProcessId, u32),
 }
 
 /// The setting of an alarm or a timerfd. A deadline of 0 disarms it.
@@ -108,7 +109,7 @@ impl Clock {
     }
 
     /// Rearms a timer that has fired. Returns the number of its expirations.
-    fn repeat(&mut self, timer: Timer, period: &mut Period) -> u64 {
+    pub(crate) fn repeat(&mut self, timer: Timer, period: &mut Period) -> u64 {
         let Period { deadline, interval } = *period;
         let count = (self.now - deadline).checked_div(interval).map_or(1, |missed| missed + 1);
         let deadline = if interval == 0 { 0 } else { deadline.saturating_add(count * interval) };
@@ -117,7 +118,7 @@ impl Clock {
     }
 
     /// The interval and the remaining time, as `itimerspec` or `itimerval`.
-    fn describe(&self, period: Period, unit: u64) -> [u64; 4] {
+    pub(crate) fn describe(&self, period: Period, unit: u64) -> [u64; 4] {
         let left = if period.deadline == 0 {
             0
         } else {
@@ -128,7 +129,7 @@ impl Clock {
     }
 
     /// Reads an `itimerspec` or `itimerval`. `absolute` has the clock of an absolute time.
-    fn period(&self, address: u64, unit: u64, absolute: Option<u64>) -> Result<Period> {
+    pub(crate) fn period(&self, address: u64, unit: u64, absolute: Option<u64>) -> Result<Period> {
         let [a, b, c, d] = read_words(address)?;
         let deadline = match (duration([c, d], unit)?, absolute) {
             (0, _) => 0,
@@ -161,6 +162,7 @@ impl Kernel {
                     self.clock.repeat(timer, &mut self.processes[process].alarm);
                     self.signal_process(process, Info::kernel(SIGALRM));
                 }
+                Timer::Posix(process, id) => self.fire_posix_timer(process, id),
                 Timer::Descriptor(id) => {
                     if let Kind::Timer { period, count, .. } = &mut self.descriptions[id].kind {
                         *count += self.clock.repeat(timer, period);
@@ -225,7 +227,13 @@ impl Kernel {
             self.clock.after(u64::from(seconds as u32) * SECOND)
         };
         let alarm = &mut self.processes[self.process].alarm;
-        let left = alarm.deadline.saturating_sub(self.clock.now).div_ceil(SECOND);
+        let left = alarm.deadline.saturating_sub(self.clock.now);
+        let is_rounded = self.is_corrected && left > SECOND;
+        let left = if is_rounded {
+            left.saturating_add(SECOND / 2) / SECOND
+        } else {
+            left.div_ceil(SECOND)
+        };
         self.clock.set(Timer::Alarm(self.process), alarm, Period { deadline, interval: 0 });
         left
     }

@@ -54,3 +54,21 @@ impl Supervisor {
         has_limits
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hovercraft_machine::Settings as _;
+
+    use super::*;
+
+    #[test]
+    fn earlier_versions_keep_the_original_rules_and_reject_limits() {
+        let rules = |version, fields| {
+            let text = format!(r#"(command: ["a"], ports: [1]{fields})"#);
+            ServerSettings::parse(version, &text).map(|it| it.next_program().platform.rules)
+        };
+        assert_eq!([rules(2, ""), rules(3, "")], [Ok(Rules::Original), Ok(Rules::Corrected)]);
+        assert!(rules(2, r#", disk_max: "1GiB""#).unwrap_err().contains("hovercraft-ctl upgrade"));
+        assert_eq!(rules(3, r#", disk_max: "1GiB""#), Ok(Rules::Corrected));
+    }
+}

@@ -6,19 +6,31 @@ use super::{Body, InodeId};
 use crate::abi::{
     AT_EMPTY_PATH, AT_SYMLINK_NOFOLLOW, EACCES, EBADF, EEXIST, EINVAL, EISDIR, ELOOP, ENOENT,
     ENOTDIR, ENXIO, EOPNOTSUPP, ESPIPE, O_ACCMODE, O_CREAT, O_DIRECTORY, O_EXCL, O_NOFOLLOW,
-    O_PATH, O_RDONLY, O_TMPFILE, O_TRUNC, Result, S_IFCHR, S_IFIFO, S_IFMT, S_IFREG, S_IFSOCK,
-    USER, ensure,
+    O_PATH, O_RDONLY, O_TMPFILE, O_TRUNC, PAGE, Result, S_IFCHR, S_IFIFO, S_IFMT, S_IFREG,
+    S_IFSOCK, USER, ensure, page_up,
 };
 use crate::descriptors::Kind;
 use crate::kernel::Kernel;
 use crate::sys::{read_path, read_words, write_words};
 use crate::time::{SECOND, split};
 
+const O_LARGEFILE: u64 = 0o100_000;
+/// The flags of `open` that only `F_GETFL` needs. The first two are `O_SYNC` and `O_NOATIME`.
+const SHOWN_FLAGS: u64 = 0o4_010_000 | 0o1_000_000 | O_DIRECTORY | O_NOFOLLOW | O_TMPFILE;
+
 impl Kernel {
     pub(crate) fn open(&mut self, fd: u64, path: u64, flags: u64, mode: u64) -> Result {
+        if let Some(opened) = self.call().progress.checked_sub(1) {
+            return self.await_partner(opened);
+        }
+        let path = read_path(path)?;
+        let flags = if self.is_corrected { self.open_flags(fd, &path, flags)? } else { flags };
         let is_exclusive = flags & (O_CREAT | O_EXCL) == O_CREAT | O_EXCL;
-        let place = self.place(fd, &read_path(path)?, flags & O_NOFOLLOW == 0 && !is_exclusive)?;
+        let place = self.place(fd, &path, flags & O_NOFOLLOW == 0 && !is_exclusive)?;
         self.free_descriptor(0)?;
+        if let Some(id) = place.inode.filter(|_| self.is_corrected && !is_exclusive) {
+            self.check_opened(id, flags)?;
+        }
         let mode = S_IFREG | self.masked(mode);
         let inode = match place.inode {
             Some(_) if flags & O_TMPFILE != 0 => {
@@ -30,10 +42,21 @@ impl Kernel {
             }
             Some(id) => id,
             None if flags & O_CREAT != 0 => {
+                self.reserve_disk(PAGE)?;
                 self.link_new(&place, |fs, now| fs.create(mode, Body::File { hash: 0 }, now))?
             }
             None => return Err(ENOENT),
         };
+        let fd = self.open_inode(inode, flags)?;
+        if self.is_corrected {
+            let id = self.description(fd)?;
+            self.descriptions[id].flags |=
+                flags & SHOWN_FLAGS | if flags & O_PATH == 0 { O_LARGEFILE } else { 0 };
+        }
+        Ok(fd)
+    }
+
+    fn open_inode(&mut self, inode: InodeId, flags: u64) -> Result {
         let kind = match self.fs[inode].body {
             Body::Directory(_)
                 if flags & (O_ACCMODE | O_CREAT) != O_RDONLY && flags & O_PATH == 0 =>
@@ -48,10 +71,15 @@ impl Kernel {
                 } else {
                     self.fs.resize(inode, 0, self.clock.date())
                 }?;
+                self.fs.account(inode);
                 Kind::File { inode, offset: 0 }
             }
             Body::Device(device) => Kind::Device(device),
-            Body::Symlink(_) | Body::Executable => return Err(ELOOP),
+            Body::Fifo => return self.open_fifo(inode, flags),
+            Body::Descriptor(fd) if flags & O_NOFOLLOW == 0 => {
+                return self.description(fd.into()).and_then(|id| self.reopen(id, flags));
+            }
+            Body::Symlink(_) | Body::Executable | Body::Descriptor(_) => return Err(ELOOP),
             Body::Socket => return Err(ENXIO),
         };
         self.open_description(kind, flags)
@@ -73,16 +101,19 @@ impl Kernel {
             .description(fd)
             .ok()
             .filter(|&id| names_descriptor && self.descriptions[id].kind.inode().is_none());
-        let (device, number, links, mode, size, modified) = if let Some(id) = special {
-            let kind = match &self.descriptions[id].kind {
-                Kind::Socket(socket) if socket.is_pipe() => S_IFIFO,
-                Kind::Socket(_) => S_IFSOCK,
-                Kind::Device(_) => S_IFCHR,
-                _ => 0,
+        let id = if special.is_some() { 0 } else { self.inode_at(fd, path, flags)? };
+        let special = special
+            .or_else(|| self.linked_description(id).filter(|_| flags & AT_SYMLINK_NOFOLLOW == 0));
+        let (device, number, links, mode, size, times) = if let Some(id) = special {
+            let (kind, permissions) = match &self.descriptions[id].kind {
+                Kind::Socket(socket) if socket.is_pipe() => (S_IFIFO, 0o600),
+                Kind::Socket(_) => (S_IFSOCK, 0o777),
+                Kind::Device(_) => (S_IFCHR, 0o666),
+                _ => (0, 0o600),
             };
-            (2, id as u64 + 1, 1, kind | 0o666, 0, self.fs.started)
+            let mode = kind | if self.is_corrected { permissions } else { 0o666 };
+            (2, id as u64 + 1, 1, mode, 0, [self.fs.started; 3])
         } else {
-            let id = self.inode_at(fd, path, flags)?;
             let inode = &self.fs[id];
             (
                 1,
@@ -90,57 +121,39 @@ impl Kernel {
                 inode.links,
                 inode.mode,
                 if inode.is_directory() { 4_096 } else { inode.size },
-                inode.modified,
+                if self.is_corrected {
+                    [inode.accessed, inode.modified, inode.status_changed]
+                } else {
+                    [inode.modified; 3]
+                },
             )
         };
-        let ([s, ns], owner, blocks) =
-            (split(modified, 1), u64::from(mode) | USER << 32, size.div_ceil(4_096) * 8);
-        write_words(
-            at,
-            [
-                device,
-                number,
-                links.into(),
-                owner,
-                USER,
-                0,
-                size,
-                4_096,
-                blocks,
-                s,
-                ns,
-                s,
-                ns,
-                s,
-                ns,
-                0,
-                0,
-                0,
-            ],
-        )
+        let (owner, blocks) = (u64::from(mode) | USER << 32, size.div_ceil(4_096) * 8);
+        let mut words = [0; 18];
+        words[..9].copy_from_slice(&[
+            device,
+            number,
+            links.into(),
+            owner,
+            USER,
+            0,
+            size,
+            4_096,
+            blocks,
+        ]);
+        words[9..15].copy_from_slice(times.map(|time| split(time, 1)).as_flattened());
+        write_words(at, words)
     }
 
-    /// The file system always has 1 TiB, of which half is free.
-    pub(crate) fn statfs(at: u64) -> Result {
+    /// Without a limit, the file system has 1 TiB, of which half is free.
+    pub(crate) fn statfs(&self, at: u64) -> Result {
+        let [total, free] = match self.limits.disk {
+            0 => [1 << 28, 1 << 27],
+            limit => [limit, limit.saturating_sub(self.fs.usage.disk)].map(|bytes| bytes / 4_096),
+        };
         write_words(
             at,
-            [
-                0xef53,
-                4_096,
-                1 << 28,
-                1 << 27,
-                1 << 27,
-                1 << 26,
-                1 << 25,
-                0,
-                255,
-                4_096,
-                0x20,
-                0,
-                0,
-                0,
-                0,
-            ],
+            [0xef53, 4_096, total, free, free, 1 << 26, 1 << 25, 0, 255, 4_096, 0x20, 0, 0, 0, 0],
         )
     }
 
@@ -155,10 +168,11 @@ impl Kernel {
         }
         let id = self.inode_at(fd, path, 0)?;
         self.fs[id].mode = self.fs[id].mode & S_IFMT | mode as u32 & 0o7777;
+        self.renew_status(id);
         Ok(0)
     }
 
-    /// Sets the modification time. `unit` is that of the fraction, or 0 for the times of `utime`.
+    /// The original rules set only the modification time. `unit` is that of the fraction, or 0 for the times of `utime`.
     pub(crate) fn set_times(
         &mut self,
         fd: u64,
@@ -187,8 +201,11 @@ impl Kernel {
     }
 
     pub(crate) fn truncate(&mut self, id: InodeId, size: u64) -> Result {
+        ensure(!self.is_corrected || !self.fs[id].is_directory(), EISDIR)?;
         ensure(self.fs[id].is_file() && size as i64 >= 0, EINVAL)?;
         self.import(id)?;
+        self.fs.account(id);
+        self.reserve_disk(page_up(size).saturating_sub(self.fs[id].charge))?;
         self.fs.resize(id, size, self.clock.date()).map(|()| 0)
     }
 
@@ -236,7 +253,8 @@ impl Kernel {
                 Ok(distance)
             }
             Kind::Device(_) => Ok(0),
-            _ => Err(ESPIPE),
+            Kind::Socket(_) | Kind::Fifo { .. } => Err(ESPIPE),
+            _ => ensure(self.is_corrected, ESPIPE).map(|()| 0),
         }
     }
 }

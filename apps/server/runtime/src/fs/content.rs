@@ -154,8 +154,14 @@ impl FileSystem {
         ensure(end <= SIZE_MAX, EFBIG)?;
         self.prepare_write(inode, offset, end);
         sys::write_at(host_fd(inode), offset, bytes);
-        (self[inode].size, self[inode].modified) = (self[inode].size.max(end), now);
+        self.set_size(inode, self[inode].size.max(end), now);
         Ok(())
+    }
+
+    fn set_size(&mut self, inode: InodeId, size: u64, now: u64) {
+        self[inode].size = size;
+        self[inode].touch(now);
+        self.account(inode);
     }
 
     pub(super) fn resize(&mut self, inode: InodeId, size: u64, now: u64) -> Result<()> {
@@ -163,7 +169,7 @@ impl FileSystem {
         let old = self[inode].size;
         self.prepare_write(inode, size.min(old), old);
         sys::truncate(host_fd(inode), size);
-        (self[inode].size, self[inode].modified) = (size, now);
+        self.set_size(inode, size, now);
         Ok(())
     }
 }

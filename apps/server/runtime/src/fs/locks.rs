@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::InodeId;
-use crate::abi::{EAGAIN, EBADF, EINVAL, Result, ensure};
+use crate::abi::{EAGAIN, EBADF, EINVAL, O_ACCMODE, O_RDONLY, O_WRONLY, Result, ensure};
 use crate::descriptors::{DescriptionId, Kind};
 use crate::kernel::Kernel;
 use crate::scheduler::ThreadId;
@@ -44,6 +44,24 @@ pub(crate) struct Locks {
     waiters: Vec<ThreadId>,
 }
 
+impl Locks {
+    /// Adds a lock, joined with its owner's like neighbors. An owner's locks stay together, in ascending order.
+    fn merge(&mut self, mut new: Lock) {
+        let Lock { inode, owner, start, end, is_exclusive } = new;
+        let is_own = |it: &Lock| (it.inode, it.owner) == (inode, owner);
+        let at = self.held.iter().position(is_own).unwrap_or(self.held.len());
+        let mut own: Vec<Lock> = self.held.extract_if(.., |it| is_own(it)).collect();
+        let touches =
+            |it: &mut Lock| it.is_exclusive == is_exclusive && (it.end == start || it.start == end);
+        for neighbor in own.extract_if(.., touches) {
+            (new.start, new.end) = (new.start.min(neighbor.start), new.end.max(neighbor.end));
+        }
+        own.push(new);
+        own.sort_by_key(|it| it.start);
+        self.held.splice(at..at, own);
+    }
+}
+
 impl Kernel {
     fn conflict(&self, wanted: &Lock) -> Option<Lock> {
         let is_flock = |lock: &Lock| matches!(lock.owner, Owner::Flock(_));
@@ -58,12 +76,14 @@ impl Kernel {
 
     fn unlock(&mut self, range: Lock) {
         let held = &mut self.fs.locks.held;
+        let at = held.iter().position(|it| it.owner == range.owner && it.overlaps(&range));
         let cut: Vec<Lock> =
             held.extract_if(.., |it| it.owner == range.owner && it.overlaps(&range)).collect();
         let rests = cut
             .iter()
             .flat_map(|&it| [Lock { end: range.start, ..it }, Lock { start: range.end, ..it }]);
-        held.extend(rests.filter(|rest| rest.start < rest.end));
+        let at = at.filter(|_| self.is_corrected).unwrap_or(held.len());
+        held.splice(at..at, rests.filter(|rest| rest.start < rest.end));
         if !cut.is_empty() {
             core::mem::take(&mut self.fs.locks.waiters)
                 .into_iter()
@@ -78,7 +98,11 @@ impl Kernel {
             return Err(self.block(NEVER));
         }
         self.unlock(wanted);
-        self.fs.locks.held.push(wanted);
+        if self.is_corrected {
+            self.fs.locks.merge(wanted);
+        } else {
+            self.fs.locks.held.push(wanted);
+        }
         Ok(0)
     }
 
@@ -115,6 +139,13 @@ impl Kernel {
             5..=7 => (Owner::Process(self.processes[self.process].id), command - 5),
             _ => (Owner::Description(id), command - 36),
         };
+        if self.is_corrected {
+            let is_negative = (start as i64) < 0 || (len != 0 && (other as i64) < 0);
+            ensure(!is_negative && kind <= UNLOCK && (command, kind) != (5, UNLOCK), EINVAL)?;
+            let wrong_mode = [O_WRONLY, O_RDONLY, u64::MAX][usize::from(kind)];
+            ensure(action == 0 || self.descriptions[id].flags & O_ACCMODE != wrong_mode, EBADF)?;
+            ensure(command < 36 || rest as u32 == 0, EINVAL)?;
+        }
         let wanted = Lock {
             inode,
             owner,

@@ -9,7 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
-use crate::abi::{EEXIST, ENOTDIR, Result, S_IFDIR, S_IFREG, ensure};
+use crate::abi::{EEXIST, ENOTDIR, PAGE, Result, S_IFDIR, S_IFREG, ensure};
 use crate::descriptors::Device;
 use crate::kernel::Kernel;
 
@@ -17,12 +17,19 @@ mod calls;
 mod changes;
 pub(crate) mod content;
 mod data;
+mod descriptor_links;
+mod entries;
+mod fifos;
 mod host;
 mod locks;
 mod names;
 mod paths;
 mod source;
 mod synthetic;
+mod times;
+mod usage;
+
+pub(crate) use fifos::Fifo;
 
 /// Inode numbers are never reused.
 pub(crate) type InodeId = u64;
@@ -63,8 +70,11 @@ enum Body {
     Symlink(Vec<u8>),
     /// The link /proc/self/exe.
     Executable,
+    /// A link in /proc/self/fd.
+    Descriptor(u32),
     Device(Device),
     Socket,
+    Fifo,
 }
 
 #[derive(Debug)]
@@ -74,6 +84,12 @@ pub(crate) struct Inode {
     pub(crate) size: u64,
     /// The time of the last change, in nanoseconds since 1970.
     modified: u64,
+    /// The other two times. The original rules show `modified` instead.
+    accessed: u64,
+    status_changed: u64,
+    /// The bytes that it counts for, as shared memory or else as disk space.
+    charge: u64,
+    is_memory: bool,
     body: Body,
     /// The host does not have it in this form or place. For a directory, that holds for everything below it.
     is_changed: bool,
@@ -82,6 +98,10 @@ pub(crate) struct Inode {
 impl Inode {
     pub(crate) fn is_file(&self) -> bool {
         matches!(self.body, Body::HostFile(_) | Body::File { .. })
+    }
+
+    fn touch(&mut self, now: u64) {
+        (self.modified, self.status_changed) = (now, now);
     }
 
     fn is_directory(&self) -> bool {
@@ -101,6 +121,9 @@ pub(crate) struct FileSystem {
     started: u64,
     /// Names that were never looked up count as missing, so that resolving a path has no effect.
     is_host_hidden: bool,
+    /// The directory /proc/self/fd. It is [`MISSING`] under the original rules.
+    descriptor_links: InodeId,
+    pub(crate) usage: usage::Usage,
     pub(crate) frozen: content::Frozen,
     pub(crate) locks: locks::Locks,
 }
@@ -131,7 +154,21 @@ impl FileSystem {
             content::host_fd(id);
         }
         let size = if let Body::Symlink(target) = &body { target.len() as u64 } else { 0 };
-        self.inodes.insert(id, Inode { mode, links: 0, size, modified, body, is_changed: false });
+        self.inodes.insert(
+            id,
+            Inode {
+                mode,
+                links: 0,
+                size,
+                modified,
+                accessed: modified,
+                status_changed: modified,
+                charge: 0,
+                is_memory: false,
+                body,
+                is_changed: false,
+            },
+        );
         id
     }
 
@@ -192,10 +229,12 @@ impl FileSystem {
 }
 
 impl Kernel {
-    /// Creates a regular file without a name. It lasts while something uses it.
+    /// Creates a regular file without a name. It lasts while something uses it. With a size, it is shared memory.
     pub(crate) fn create_unnamed(&mut self, size: u64) -> Result<InodeId> {
+        if size > 0 { self.reserve_memory(size) } else { self.reserve_disk(PAGE) }?;
         let now = self.clock.date();
         let id = self.fs.create(S_IFREG | 0o600, Body::File { hash: 0 }, now);
+        self.fs[id].is_memory = size > 0;
         self.fs.orphan(id);
         self.fs.resize(id, size, now).map(|()| id)
     }
@@ -207,11 +246,13 @@ impl Kernel {
         make: impl FnOnce(&mut FileSystem, u64) -> InodeId,
     ) -> Result<InodeId> {
         ensure(place.inode.is_none(), EEXIST)?;
-        ensure(self.fs[place.parent].links > 0, crate::abi::ENOENT)?;
+        let is_open = self.fs[place.parent].links > 0 && place.parent != self.fs.descriptor_links;
+        ensure(is_open, crate::abi::ENOENT)?;
         let now = self.clock.date();
         let id = make(&mut self.fs, now);
-        self.fs[id].is_changed = true;
-        self.fs[place.parent].modified = now;
+        (self.fs[id].is_changed, self.fs[id].status_changed) = (true, now);
+        self.fs.account(id);
+        self.fs[place.parent].touch(now);
         self.fs.set_entry(place.parent, &place.name, id).map(|()| id)
     }
 
@@ -236,10 +277,12 @@ impl Kernel {
                 if self.fs[id].links > 0 {
                 } else if is_used {
                     self.fs.orphans.push(id);
-                } else if let Some(Inode { body: Body::File { .. }, .. }) =
-                    self.fs.inodes.remove(&id)
-                {
-                    self.fs.frozen.doomed.push(id);
+                } else {
+                    self.fs.set_charge(id, 0);
+                    if let Some(Inode { body: Body::File { .. }, .. }) = self.fs.inodes.remove(&id)
+                    {
+                        self.fs.frozen.doomed.push(id);
+                    }
                 }
             }
         }

@@ -23,17 +23,21 @@ impl Kernel {
     }
 
     pub(crate) fn mkdir(&mut self, fd: u64, path: u64, mode: u64) -> Result {
-        let (place, mode) = (self.place_at(fd, path)?, self.masked(mode));
+        let (place, mode) = (self.vacancy(fd, &read_path(path)?, true)?, self.masked(mode));
+        // Linux ignores the set-ID bits.
+        let mode = if self.is_corrected { mode & 0o1777 } else { mode };
         self.link_new(&place, |fs, now| fs.create_directory(mode, None, now)).map(|_| 0)
     }
 
     pub(crate) fn create_socket_file(&mut self, path: &[u8]) -> Result<InodeId> {
-        let (place, mode) = (self.place(AT_FDCWD, path, false)?, self.masked(0o777));
+        let (place, mode) = (self.vacancy(AT_FDCWD, path, false)?, self.masked(0o777));
         self.link_new(&place, |fs, now| fs.create(S_IFSOCK | mode, Body::Socket, now))
     }
 
     pub(crate) fn symlink(&mut self, target: u64, fd: u64, path: u64) -> Result {
-        let (target, place) = (read_path(target)?, self.place_at(fd, path)?);
+        let target = read_path(target)?;
+        ensure(!target.is_empty() || !self.is_corrected, ENOENT)?;
+        let place = self.vacancy(fd, &read_path(path)?, false)?;
         ensure(!target.is_empty(), ENOENT)?;
         self.link_new(&place, |fs, now| fs.create(S_IFLNK | 0o777, Body::Symlink(target), now))
             .map(|_| 0)
@@ -42,13 +46,19 @@ impl Kernel {
     pub(crate) fn link(&mut self, [from_fd, from, to_fd, to]: [u64; 4], flags: u64) -> Result {
         // The flag 0x400 follows a symbolic link.
         let id = self.inode_at(from_fd, from, flags | !flags >> 2 & 0x100)?;
-        ensure(!self.fs[id].is_directory(), EPERM)?;
-        let place = self.place_at(to_fd, to)?;
+        ensure(self.is_corrected || !self.fs[id].is_directory(), EPERM)?;
+        let place = self.vacancy(to_fd, &read_path(to)?, false)?;
+        ensure(!self.fs[id].is_directory() && self.linked_description(id).is_none(), EPERM)?;
         self.link_new(&place, |_, _| id).map(|_| 0)
     }
 
     /// Checks that an inode can be removed as a directory, or as another file.
-    fn check_removal(&mut self, place: &Place, id: InodeId, as_directory: bool) -> Result<()> {
+    pub(super) fn check_removal(
+        &mut self,
+        place: &Place,
+        id: InodeId,
+        as_directory: bool,
+    ) -> Result<()> {
         ensure(place.name != b"." && place.name != b"..", EINVAL)?;
         if !as_directory {
             return ensure(!self.fs[id].is_directory(), EISDIR);
@@ -57,17 +67,23 @@ impl Kernel {
         ensure(self.fs.directory(id)?.entries.values().all(|&entry| entry == MISSING), ENOTEMPTY)
     }
 
-    fn change_entry(&mut self, place: &Place, id: InodeId) -> Result {
-        self.fs[place.parent].modified = self.clock.date();
+    pub(super) fn change_entry(&mut self, place: &Place, id: InodeId) -> Result {
+        ensure(place.parent != self.fs.descriptor_links, EPERM)?;
+        let now = self.clock.date();
+        self.fs[place.parent].touch(now);
+        for affected in place.inode.into_iter().chain([id]).filter(|&it| it != MISSING) {
+            self.fs[affected].status_changed = now;
+        }
         self.fs.set_entry(place.parent, &place.name, id).map(|()| 0)
     }
 
     pub(crate) fn unlink(&mut self, fd: u64, path: u64, flags: u64) -> Result {
-        let place = self.place_at(fd, path)?;
+        let place = self.victim(fd, &read_path(path)?, flags & AT_REMOVEDIR != 0)?;
         self.check_removal(&place, place.inode.ok_or(ENOENT)?, flags & AT_REMOVEDIR != 0)?;
         self.change_entry(&place, MISSING)
     }
 
+    /// The original rules. The corrected ones have [`Self::move_entry`].
     pub(crate) fn rename(&mut self, [from_fd, from, to_fd, to]: [u64; 4], flags: u64) -> Result {
         let (from, to) = (self.place_at(from_fd, from)?, self.place_at(to_fd, to)?);
         let id = from.inode.filter(|_| self.fs[to.parent].links > 0).ok_or(ENOENT)?;
@@ -89,7 +105,8 @@ impl Kernel {
 
     pub(crate) fn readlink(&mut self, fd: u64, path: u64, at: u64, size: u64) -> Result {
         let id = self.place_at(fd, path)?.inode.ok_or(ENOENT)?;
-        let target = self.link_target(id).ok_or(EINVAL)?;
+        let described = self.linked_description(id).map(|it| self.describe_link(it));
+        let target = described.as_deref().or(self.link_target(id)).ok_or(EINVAL)?;
         let len = target.len().min(size as usize);
         write_user(at, &target[..len]).map(|()| len as u64)
     }
@@ -111,6 +128,10 @@ impl Kernel {
     pub(crate) fn getdents(&mut self, fd: u64, at: u64, size: u64) -> Result {
         let id = self.description(fd)?;
         let Kind::Directory { inode, .. } = self.descriptions[id].kind else { return Err(ENOTDIR) };
+        ensure(self.fs[inode].links > 0 || !self.is_corrected, ENOENT)?;
+        if inode == self.fs.descriptor_links {
+            self.look_up_all_descriptors();
+        }
         self.complete(inode)?;
         let (Kind::Directory { last, count, .. }, Body::Directory(directory)) =
             (&mut self.descriptions[id].kind, &self.fs[inode].body)
@@ -121,8 +142,10 @@ impl Kernel {
             [(&b"."[..], inode), (b"..", directory.parent)].into_iter().skip(*count as usize);
         let named = directory.entries.range((Bound::Excluded(last.clone()), Bound::Unbounded));
         let mut out = Vec::new();
+        let exists =
+            |id| id != MISSING && self.fs[id].body.exists_for(self.processes.get(self.process));
         for (name, entry) in
-            dots.chain(named.map(|(name, &entry)| (&name[..], entry))).filter(|it| it.1 != MISSING)
+            dots.chain(named.map(|(name, &entry)| (&name[..], entry))).filter(|it| exists(it.1))
         {
             let (start, len) = (out.len(), (20 + name.len()).next_multiple_of(8));
             if start + len > size as u32 as usize {

@@ -21,6 +21,9 @@ pub(super) struct Place {
 impl Kernel {
     pub(super) fn look_up(&mut self, parent: InodeId, name: &[u8]) -> Result<Option<InodeId>> {
         ensure(name.len() <= 255, ENAMETOOLONG)?;
+        if parent == self.fs.descriptor_links && !name.starts_with(b".") {
+            return Ok(self.look_up_descriptor(name));
+        }
         let is_host_hidden = self.fs.is_host_hidden;
         let directory = self.fs.directory(parent)?;
         let id = match (name, directory.entries.get(name), &directory.lower) {
@@ -94,6 +97,10 @@ impl Kernel {
                 ensure(*links <= LINKS_MAX, ELOOP)?;
                 let target = target.to_vec();
                 place = self.place_from(parent, &target, true, links)?;
+            } else if is_followed && parent == self.fs.descriptor_links {
+                let linked = place.inode.and_then(|id| self.linked_description(id));
+                place.inode =
+                    linked.and_then(|it| self.descriptions[it].kind.inode()).or(place.inode);
             }
         }
         ensure(

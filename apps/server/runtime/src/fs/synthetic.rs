@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use super::{Body, InodeId, Lower, MISSING, ROOT};
 use crate::abi::{AT_FDCWD, Result, S_IFCHR, S_IFLNK, S_IFREG};
 use crate::descriptors::Device;
-use crate::identity::MEMORY;
 use crate::kernel::Kernel;
 use crate::loader::STACK_SIZE;
 use crate::process::FIRST_ID;
@@ -111,7 +110,8 @@ impl Kernel {
         let users =
             b"root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\nserver:x:1000:1000::";
         self.put_text("/etc/passwd", &[&users[..], &self.program.data, b":/bin/sh\n"].concat());
-        let (total, free, stack) = (MEMORY >> 10, MEMORY >> 11, USER_END - STACK_SIZE);
+        let ([total, free], stack) =
+            (self.reported_memory().map(|it| it >> 10), USER_END - STACK_SIZE);
         let times = "0 0 0 0 0 0 0 0 20 0 1 0 1 102400000 10000 0 0 0";
         for (path, text) in [
             (
@@ -131,7 +131,33 @@ impl Kernel {
         ] {
             self.put_text(path, text.as_bytes());
         }
+        if self.is_corrected {
+            self.build_corrected_files();
+        }
         self.show_named_temporary_files();
+    }
+
+    fn build_corrected_files(&mut self) {
+        let now = self.fs.started;
+        let links = self.fs.create_directory(0o500, None, now);
+        self.put_at("/proc/self/fd", links);
+        self.fs.descriptor_links = links;
+        for (path, target) in [("/dev/fd", "/proc/self/fd"), ("/dev/stdin", "/proc/self/fd/0")] {
+            let id = self.fs.create(S_IFLNK | 0o777, Body::Symlink(target.into()), now);
+            self.put_at(path, id);
+        }
+        // The host's users differ between nodes. These names are the server's own user, so it can switch to them.
+        let named = self.program.environment.iter().filter_map(|it| it.strip_prefix(b"USER="));
+        let named =
+            named.filter(|it| !it.is_empty() && !it.contains(&b':') && !it.contains(&b'\n'));
+        let aliases: Vec<Vec<u8>> = named.chain([&b"www-data"[..]]).map(<[u8]>::to_vec).collect();
+        let user = [b":x:1000:1000::", &self.program.data[..], b":/bin/sh\n"].concat();
+        for (path, rest) in [("/etc/passwd", &user[..]), ("/etc/group", b":x:1000:\n")] {
+            let lines: Vec<u8> = aliases.iter().flat_map(|name| [name, rest].concat()).collect();
+            if let Ok(id) = self.resolve(AT_FDCWD, path.as_bytes(), true) {
+                let _ = self.fs.write(id, self.fs[id].size, &lines, now);
+            }
+        }
     }
 
     /// The host's temporary files are hidden, except for those that the server's description names.

@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use super::{AF_INET, AF_INET6, AF_UNIX, ATOMIC, Address, Client, SOCK_STREAM, Socket, State};
+use crate::abi::ECONNRESET;
 use crate::descriptors::DescriptionId;
 use crate::kernel::Kernel;
 use crate::protocol::{self as p, Record, WINDOW, put};
@@ -33,7 +34,7 @@ impl Kernel {
                 socket.input.extend(bytes)
             }
             p::DATA | p::CLOSED => return self.reset(id, connection),
-            p::END => socket.is_ended = true,
+            p::END => socket.receive_end(),
             p::OFFSET => {
                 let was_full = client.taken + WINDOW - client.sent < ATOMIC as u64;
                 client.taken = b.clamp(client.taken, client.sent);
@@ -65,8 +66,12 @@ impl Kernel {
     fn reset(&mut self, id: DescriptionId, connection: u64) {
         self.connections.remove(&connection);
         put(&mut self.reply.clients, p::CLOSED, connection, 0, &[]);
-        self.socket_at(id).is_reset = true;
-        self.abandon(id);
+        if self.is_corrected {
+            self.lose_peer(id, true);
+        } else {
+            self.socket_at(id).error = Some(ECONNRESET);
+            self.abandon(id);
+        }
         if let Some(index) = self.waiting.iter().position(|&waiting| waiting == id) {
             self.waiting.remove(index);
             return self.release(id);
@@ -100,7 +105,12 @@ impl Kernel {
         let Some(&listener) = found.first() else { return false };
         self.listeners.retain(|&other| other != listener);
         self.listeners.push(listener);
-        self.socket_at(id).domain = self.socket_ref(listener).domain;
+        let &Socket { domain, options, .. } = self.socket_ref(listener);
+        let socket = self.socket_at(id);
+        socket.domain = domain;
+        if socket.is_tcp() {
+            socket.options = options;
+        }
         if let State::Listening(backlog) = &mut self.socket_at(listener).state {
             backlog.push_back(id);
         }

@@ -6,7 +6,9 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::abi::{ENOTSOCK, O_RDWR, POLLERR, POLLHUP, POLLIN, POLLOUT, POLLRDHUP, Result};
+use crate::abi::{
+    EINVAL, ENOTSOCK, O_RDWR, POLLERR, POLLHUP, POLLIN, POLLOUT, POLLRDHUP, Result, Stop,
+};
 use crate::descriptors::{DescriptionId, Kind};
 use crate::kernel::Kernel;
 use crate::protocol::{self as p, WINDOW, put};
@@ -14,6 +16,8 @@ use crate::time::NEVER;
 
 mod address;
 mod clients;
+mod endings;
+mod options;
 mod setup;
 mod transfer;
 
@@ -23,7 +27,7 @@ pub(crate) use clients::Waiting;
 /// The most unread bytes of a pipe, or of a socket between the server's own threads.
 pub(crate) const LOCAL_CAPACITY: usize = 256 << 10;
 /// A write of up to this size is never split, as for a pipe.
-const ATOMIC: usize = 4_096;
+pub(crate) const ATOMIC: usize = 4_096;
 
 const AF_UNIX: u16 = 1;
 const AF_INET: u16 = 2;
@@ -68,15 +72,21 @@ pub(crate) struct Socket {
     local: Address,
     remote: Address,
     state: State,
-    pub(crate) input: VecDeque<u8>,
+    input: VecDeque<u8>,
     consumed: u64,
     messages: VecDeque<Message>,
     /// No more input will arrive.
     is_ended: bool,
     /// No more output may be sent.
     is_shut: bool,
-    /// The client has reset the connection, and no call has reported it yet.
-    is_reset: bool,
+    /// The peer has reset the connection, and no call has reported it yet.
+    error: Option<Stop>,
+    /// How the peer has ended the connection. Only the corrected rules use these.
+    has_peer_ended: bool,
+    was_reset: bool,
+    /// Its listener has closed before it was accepted.
+    is_refused: bool,
+    options: options::Options,
     reuses_port: bool,
     /// The timeouts for receiving and sending.
     timeouts: [u64; 2],
@@ -95,7 +105,11 @@ impl Socket {
             messages: VecDeque::new(),
             is_ended: false,
             is_shut: false,
-            is_reset: false,
+            error: None,
+            has_peer_ended: false,
+            was_reset: false,
+            is_refused: false,
+            options: options::Options::default(),
             reuses_port: false,
             timeouts: [NEVER; 2],
         }
@@ -162,13 +176,29 @@ impl Kernel {
                 when(socket.has_input(), POLLIN)
                     | writable
                     | when(socket.is_ended, POLLIN | POLLRDHUP)
-                    | when(is_abandoned || (socket.is_ended && socket.is_shut), POLLHUP)
-                    | when(socket.is_reset, POLLERR)
+                    | when(is_abandoned && !self.is_corrected, POLLHUP)
+                    | when(socket.is_ended && socket.is_shut, POLLHUP)
+                    | when(socket.error.is_some(), POLLERR)
+                    | when(self.is_corrected, socket.idle_events())
             }
         }
     }
 
-    /// Tells a socket that its peer is gone.
+    /// `FIONREAD`.
+    pub(crate) fn unread(&self, id: DescriptionId) -> Result<usize> {
+        let socket = self.socket_ref(id);
+        Ok(match socket.state {
+            _ if !self.is_corrected => socket.input.len(),
+            State::Listening(_) => return Err(EINVAL),
+            State::Local(reader) if socket.is_pipe() && !socket.is_shut => {
+                self.socket_ref(reader).input.len()
+            }
+            _ if socket.style == SOCK_DGRAM => socket.messages.front().map_or(0, |it| it.len),
+            _ => socket.input.len(),
+        })
+    }
+
+    /// Tells a socket that its peer is gone. The corrected rules use it only for pipes.
     fn abandon(&mut self, id: DescriptionId) {
         let socket = self.socket_at(id);
         (socket.state, socket.is_ended) = (State::Abandoned, true);
@@ -176,15 +206,23 @@ impl Kernel {
     }
 
     pub(crate) fn close_socket(&mut self, id: DescriptionId, socket: Socket) {
+        let (is_corrected, is_abort) = (self.is_corrected && !socket.is_pipe(), socket.aborts());
         match socket.state {
             State::Listening(backlog) => {
                 self.listeners.retain(|&listener| listener != id);
                 self.have_listeners_changed = true;
-                backlog.into_iter().for_each(|connection| self.release(connection));
+                for connection in backlog {
+                    self.socket_at(connection).is_refused = true;
+                    self.release(connection);
+                }
             }
+            State::Local(peer) if is_corrected => self.lose_peer(peer, is_abort),
             State::Local(peer) => self.abandon(peer),
             State::Client(Client { connection, .. }) => {
                 self.connections.remove(&connection);
+                if is_corrected && is_abort {
+                    put(&mut self.reply.clients, p::RESET, connection, 0, &[]);
+                }
                 put(&mut self.reply.clients, p::CLOSED, connection, 0, &[]);
             }
             State::Unconnected | State::Abandoned => {}

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::abi::{
     AT_FDCWD, EADDRINUSE, EAFNOSUPPORT, ECONNREFUSED, EEXIST, EINVAL, EISCONN, ENETUNREACH,
-    ENOPROTOOPT, ENOTCONN, EOPNOTSUPP, O_NONBLOCK, O_RDONLY, O_RDWR, O_WRONLY, Result, USER,
-    ensure,
+    ENOPROTOOPT, ENOTCONN, EOPNOTSUPP, EPROTOTYPE, O_NONBLOCK, O_RDONLY, O_RDWR, O_WRONLY, Result,
+    Stop, USER, ensure,
 };
 use crate::descriptors::Kind;
 use crate::kernel::Kernel;
@@ -65,6 +65,8 @@ impl Kernel {
         let id = self.socket_id(fd)?;
         let &Socket { domain, style, reuses_port, .. } = self.socket_ref(id);
         let mut address = Address::read(domain, at, len)?;
+        let local = &self.socket_ref(id).local;
+        ensure(!self.is_corrected || (local.port == 0 && local.name.is_empty()), EINVAL)?;
         if domain != AF_UNIX && address.port == 0 {
             address.port = self.ephemeral_port();
         } else if address.name.first().is_some_and(|&first| first != 0) {
@@ -94,6 +96,10 @@ impl Kernel {
             return Ok(0);
         }
         ensure(matches!(socket.state, State::Unconnected), EINVAL)?;
+        ensure(
+            !self.is_corrected || socket.domain != AF_UNIX || !socket.local.name.is_empty(),
+            EINVAL,
+        )?;
         if socket.domain != AF_UNIX && socket.local.port == 0 {
             self.socket_at(id).local.port = self.ephemeral_port();
         }
@@ -109,6 +115,7 @@ impl Kernel {
     pub(crate) fn accept(&mut self, fd: u64, at: u64, len_at: u64, flags: u64) -> Result {
         let listener = self.socket_id(fd)?;
         self.free_descriptor(0)?;
+        ensure(!self.is_corrected || self.socket_ref(listener).style != SOCK_DGRAM, EOPNOTSUPP)?;
         let Socket { state: State::Listening(backlog), timeouts, .. } = self.socket_at(listener)
         else {
             return Err(EINVAL);
@@ -123,17 +130,36 @@ impl Kernel {
         socket.remote.write(socket.domain, at, len_at).map(|_| fd)
     }
 
+    fn style_of_listener(&self, address: &Address) -> Option<u8> {
+        let mut listeners = self.listeners.iter().map(|&id| self.socket_ref(id));
+        let is_it = |it: &Address| {
+            if address.inode == 0 { it.name == address.name } else { it.inode == address.inode }
+        };
+        listeners.find(|it| it.domain == AF_UNIX && is_it(&it.local)).map(|it| it.style)
+    }
+
     /// A server can connect only to itself.
     pub(crate) fn connect(&mut self, fd: u64, at: u64, len: u64) -> Result {
         let id = self.socket_id(fd)?;
         let &Socket { domain, style, ref state, .. } = self.socket_ref(id);
-        ensure(matches!(state, State::Unconnected), EISCONN)?;
+        // Linux first looks for the listener of a Unix socket.
+        let is_late = self.is_corrected && domain == AF_UNIX;
+        let verdict = match state {
+            State::Unconnected => Ok(()),
+            State::Listening(_) if is_late => Err(EINVAL),
+            _ => Err(EISCONN),
+        };
+        verdict.or_else(|stop| ensure(is_late, stop))?;
         let mut remote = Address::read(domain, at, len)?;
         if remote.name.first().is_some_and(|&first| first != 0) {
             remote.inode = self.resolve(AT_FDCWD, &remote.name, true)?;
         }
+        if is_late && let Some(listening) = self.style_of_listener(&remote) {
+            ensure(listening == style, if remote.inode == 0 { ECONNREFUSED } else { EPROTOTYPE })?;
+            verdict?;
+        }
         let is_local = remote.ip.is_none_or(|ip| ip.is_loopback() || ip.is_unspecified());
-        if is_local && style != SOCK_DGRAM {
+        if is_local && style != SOCK_DGRAM && verdict.is_ok() {
             let mut local = self.socket_ref(id).local.clone();
             if domain != AF_UNIX && local.port == 0 {
                 local = Address { port: self.ephemeral_port(), ..remote.clone() };
@@ -172,11 +198,15 @@ impl Kernel {
             !is_remote || !matches!(socket.state, State::Unconnected | State::Listening(_)),
             ENOTCONN,
         )?;
+        ensure(!(is_remote && self.is_corrected && socket.is_over()), ENOTCONN)?;
         if is_remote { &socket.remote } else { &socket.local }.write(socket.domain, at, len_at)
     }
 
     pub(crate) fn shutdown(&mut self, fd: u64, how: u64) -> Result {
         let id = self.socket_id(fd)?;
+        if self.is_corrected && self.prepare_shutdown(id, how as u32)? {
+            return Ok(0);
+        }
         let socket = self.socket_at(id);
         ensure(!matches!(socket.state, State::Unconnected), ENOTCONN)?;
         let shuts = how as u32 != 0 && !socket.is_shut;
@@ -187,7 +217,7 @@ impl Kernel {
                 put(&mut self.reply.clients, p::END, client.connection, 0, &[])
             }
             State::Local(peer) if shuts => {
-                self.socket_at(peer).is_ended = true;
+                self.socket_at(peer).receive_end();
                 self.notify(peer);
             }
             State::Listening(_) => {
@@ -234,7 +264,11 @@ impl Kernel {
         let mut len = 4;
         match (level as u32, name as u32) {
             (SOL_SOCKET, 3) => words[0] = socket.style.into(),
-            (SOL_SOCKET, 4) => words[0] = 104 * u32::from(core::mem::take(&mut socket.is_reset)),
+            (SOL_SOCKET, 4) => {
+                if let Some(Stop::Error(error)) = socket.error.take() {
+                    words[0] = error.into();
+                }
+            }
             (SOL_SOCKET, 7 | 8) => words[0] = LOCAL_CAPACITY as u32,
             (SOL_SOCKET, SO_REUSEPORT) => words[0] = socket.reuses_port.into(),
             (SOL_SOCKET, 30) => words[0] = matches!(socket.state, State::Listening(_)).into(),

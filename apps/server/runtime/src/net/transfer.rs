@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::{ATOMIC, Client, LOCAL_CAPACITY, Message, SOCK_DGRAM, SOCK_STREAM, State};
 use crate::abi::{
-    ECONNRESET, EINVAL, EMSGSIZE, ENETUNREACH, ENOTCONN, EOPNOTSUPP, EPIPE, O_CLOEXEC, Result,
-    SIGPIPE, Stop, ensure,
+    EAGAIN, EINVAL, EMSGSIZE, ENETUNREACH, ENOTCONN, EOPNOTSUPP, EPIPE, O_CLOEXEC, O_NONBLOCK,
+    Result, SIGPIPE, Stop, ensure,
 };
 use crate::descriptors::{DescriptionId, Kind};
 use crate::io::{Buffers, read_vectors};
@@ -15,6 +15,7 @@ use crate::sys::{read_u32, read_words, write_u32, write_words};
 
 const MSG_OOB: u64 = 1;
 const MSG_PEEK: u64 = 2;
+const MSG_TRUNC: u64 = 0x20;
 const MSG_DONTWAIT: u64 = 0x40;
 const MSG_WAITALL: u64 = 0x100;
 const MSG_NOSIGNAL: u64 = 0x4000;
@@ -47,10 +48,21 @@ impl Kernel {
         if done > 0 && done >= to.len() {
             return Ok(done);
         }
+        let is_corrected = self.is_corrected;
+        if is_corrected
+            && done == 0
+            && let Some(result) = self.check_receive(id)
+        {
+            return result;
+        }
+        let waits = flags & MSG_DONTWAIT == 0 && self.descriptions[id].flags & O_NONBLOCK == 0;
         let socket = self.socket_at(id);
         if !socket.has_input() {
+            if let Some(error) = socket.error.take_if(|_| done == 0) {
+                return Err(error);
+            }
             return match socket.state {
-                _ if done == 0 && core::mem::take(&mut socket.is_reset) => Err(ECONNRESET),
+                _ if is_corrected && socket.style == SOCK_DGRAM && !waits => Err(EAGAIN),
                 State::Unconnected | State::Listening(_) if socket.style != SOCK_DGRAM => {
                     Err(ENOTCONN)
                 }
@@ -115,7 +127,14 @@ impl Kernel {
         rights: &[DescriptionId],
     ) -> Result {
         ensure(flags & MSG_OOB == 0, EOPNOTSUPP)?;
-        let (done, total, socket) = (self.call().progress, from.len(), self.socket_ref(id));
+        let (done, total) = (self.call().progress, from.len());
+        if self.is_corrected
+            && done == 0
+            && let Some(result) = self.check_send(id, total, flags & MSG_NOSIGNAL == 0)
+        {
+            return result;
+        }
+        let socket = self.socket_ref(id);
         let (room, is_stream) = (self.room(socket) as u64, socket.style == SOCK_STREAM);
         match socket.state {
             // The file of a blocked `sendfile` may have shrunk.
@@ -125,7 +144,7 @@ impl Kernel {
             _ if done > 0 => return Ok(done),
             State::Unconnected | State::Listening(_) => return Err(ENOTCONN),
             _ => {
-                ensure(!core::mem::take(&mut self.socket_at(id).is_reset), ECONNRESET)?;
+                self.socket_at(id).error.take().map_or(Ok(()), Err)?;
                 (flags & MSG_NOSIGNAL == 0).then(|| self.signal_me(SIGPIPE));
                 return Err(EPIPE);
             }
@@ -173,6 +192,23 @@ impl Kernel {
         self.send_bytes(id, from, flags, &[])
     }
 
+    /// Returns the result of a receiving call, and `MSG_TRUNC` if a datagram did not fit.
+    fn receive_message(
+        &mut self,
+        id: DescriptionId,
+        to: Buffers<'_>,
+        flags: u64,
+        rights: &mut Vec<DescriptionId>,
+    ) -> Result<(u64, u32)> {
+        let socket = self.socket_ref(id);
+        let next =
+            socket.messages.front().filter(|_| self.is_corrected && socket.style != SOCK_STREAM);
+        let whole = next.map_or(0, |it| it.len as u64);
+        let len = self.receive_bytes(id, to, flags, rights)?;
+        let result = if flags & MSG_TRUNC == 0 { len } else { len.max(whole) };
+        Ok((result, if len < whole { MSG_TRUNC as u32 } else { 0 }))
+    }
+
     pub(crate) fn recvfrom(
         &mut self,
         fd: u64,
@@ -181,7 +217,7 @@ impl Kernel {
         address_len_at: u64,
     ) -> Result {
         let id = self.socket_id(fd)?;
-        let len = self.receive_bytes(id, to, flags, &mut Vec::new())?;
+        let (len, _) = self.receive_message(id, to, flags, &mut Vec::new())?;
         write_u32(address_len_at, 0).map(|_| len)
     }
 
@@ -206,13 +242,13 @@ impl Kernel {
         let (id, [_, _, vectors, count, control, control_len]) =
             (self.socket_id(fd)?, read_words(at)?);
         let mut rights = Vec::with_capacity(1);
-        let len = self.receive_bytes(
+        let (len, mut result_flags) = self.receive_message(
             id,
             Buffers::User(&read_vectors(vectors, count)?),
             flags,
             &mut rights,
         )?;
-        let (mut used, mut result_flags) = (16, 0);
+        let mut used = 16;
         for right in rights {
             if used + 4 > control_len {
                 self.release(right);
@@ -223,7 +259,7 @@ impl Kernel {
                 used += 4;
                 continue;
             }
-            result_flags = TRUNCATED_CONTROL;
+            result_flags |= TRUNCATED_CONTROL;
         }
         if used > 16 {
             write_words(control, [used, RIGHTS])?;
