@@ -19,7 +19,7 @@ jobs:
           - only: search-*
           - only: sanitize-*,libfuzzer*,bpf-planted
           - only: quickstart*
-          - only: lab-*,wheel,redis-*,release-instructions
+          - only: lab-*,wheel,redis-*,postgresql-suite,release-instructions
           - only: ops-*,soak
           - only: chaos-*
           - only: nics-*,debian13

@@ -42,7 +42,7 @@ cargo_tool() {
 # The servers and clients of the long tests in apps/server/tests. Each test reports its own skip.
 install_servers() {
     ! may_install || install beanstalkd mosquitto mosquitto-clients nginx apache2-utils slapd ldap-utils clamav-daemon clamdscan \
-        mariadb-server mariadb-client postgresql python3 nodejs openjdk-17-jdk-headless golang-go
+        mariadb-server mariadb-client postgresql python3 nodejs openjdk-17-jdk-headless golang-go gunicorn apache2
 }
 
 # Downloads the source of Debian's Redis, and prints its directory.

@@ -9,7 +9,7 @@ use hovercraft_testkit::{Builder, TestCluster};
 use crate::load::{Connection, Load};
 use crate::site::{Site, free_ports, local};
 
-fn builder(site: &Site) -> Builder {
+pub(crate) fn builder(site: &Site) -> Builder {
     let (command, ports, data, check) =
         (site.command(), &site.ports, &site.data, site.server.check);
     // A killed node leaves its work directory behind.
@@ -19,13 +19,13 @@ fn builder(site: &Site) -> Builder {
     TestCluster::processes(built("hovercraft-node")).service("server").config(server)
 }
 
-fn start_nodes(cluster: &TestCluster, arguments: &str) {
+pub(crate) fn start_nodes(cluster: &TestCluster, arguments: &str) {
     cluster.start_all_with(arguments);
     ctl(cluster, "health");
 }
 
 /// Returns the proxies and their ports.
-fn start_proxies(site: &Site, cluster: &TestCluster) -> (Vec<Process>, Vec<u16>) {
+pub(crate) fn start_proxies(site: &Site, cluster: &TestCluster) -> (Vec<Process>, Vec<u16>) {
     let ports = free_ports(site.ports.len());
     let start = |(&port, server_port)| {
         let line = format!("--config cluster.ron --listen {} --port {server_port}", local(port));
@@ -39,13 +39,13 @@ fn start_proxies(site: &Site, cluster: &TestCluster) -> (Vec<Process>, Vec<u16>)
 
 /// Repeats a command of `hovercraft-ctl` until it succeeds.
 #[track_caller]
-fn ctl(cluster: &TestCluster, line: &str) {
+pub(crate) fn ctl(cluster: &TestCluster, line: &str) {
     cluster.ctl_until(line, |output| output.is_success());
 }
 
 /// Replicas that differ fail the test at once.
 #[track_caller]
-fn assert_equal(cluster: &TestCluster) {
+pub(crate) fn assert_equal(cluster: &TestCluster) {
     let verdict = cluster.ctl_until("compare", |it| matches!(it.code, Some(0 | 1))).succeeds();
     assert!(verdict.stdout.ends_with("nodes 1, 2, 3\nequal\n"), "{verdict}");
 }

@@ -5,8 +5,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
+mod defaults;
+mod limits;
+mod linux;
 mod load;
 mod page;
+mod postgresql_suite;
 mod runtime;
 mod servers;
 mod site;
@@ -40,8 +44,19 @@ levels!(memcached: MEMCACHED, redis: REDIS);
 mod more_servers {
     levels!(
         beanstalkd: BEANSTALKD, mosquitto: MOSQUITTO, nginx: NGINX, openldap: OPENLDAP, clamav: CLAMAV,
-        mariadb: MARIADB, postgresql: POSTGRESQL, python: PYTHON, nodejs: NODEJS, java: JAVA, go: GO
+        mariadb: MARIADB, postgresql: POSTGRESQL, python: PYTHON, nodejs: NODEJS, java: JAVA, go: GO,
+        gunicorn: GUNICORN, apache: APACHE
     );
+
+    #[test]
+    fn gunicorn_keeps_its_worker() {
+        crate::site::with(&crate::servers::GUNICORN, crate::defaults::gunicorn_keeps_its_worker);
+    }
+
+    #[test]
+    fn apache_serves_the_default_site() {
+        crate::site::with(&crate::servers::APACHE, crate::defaults::apache_serves_the_default_site);
+    }
 }
 
 #[test]

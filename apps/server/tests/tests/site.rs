@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use hovercraft_testkit::os::{Process, run, wait_for};
@@ -53,14 +53,24 @@ pub(crate) fn with(server: &'static Server, test: fn(&Site)) {
     let directory = TempDir::new().unwrap();
     let site = Site { server, data: directory.path().join("data"), directory, ports };
     fs::create_dir_all(&site.data).unwrap();
-    if geteuid().is_root() {
-        std::os::unix::fs::chown(&site.data, Some(NOBODY), Some(NOBODY)).unwrap();
-    }
+    give_away(&site.data);
     for (name, content) in server.files {
         fs::write(site.data.join(name), site.expand(content)).unwrap();
     }
     run(&mut site.unprivileged(shell(&site.expand(server.prepare)))).succeeds();
     test(&site);
+}
+
+/// Root runs commands as `nobody`.
+pub(crate) fn run_unprivileged(command: &mut Command) -> &mut Command {
+    if geteuid().is_root() { command.uid(NOBODY).gid(NOBODY) } else { command }
+}
+
+/// Gives a file to the user of [`run_unprivileged`].
+pub(crate) fn give_away(path: &Path) {
+    if geteuid().is_root() {
+        std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
+    }
 }
 
 fn is_installed(package: &str) -> bool {
@@ -91,15 +101,19 @@ pub(crate) fn with_ports(text: &str, ports: &[u16]) -> String {
     names.fold(text.to_owned(), |text, (name, port)| text.replace(name, &port.to_string()))
 }
 
+/// The directory of the newest installed version.
+pub(crate) fn postgresql_directory() -> PathBuf {
+    let versions = fs::read_dir("/usr/lib/postgresql").unwrap();
+    versions.map(|entry| entry.unwrap().path()).max().unwrap()
+}
+
 impl Site {
     fn expand(&self, text: &str) -> String {
         let text = with_ports(text, &self.ports).replace("@DATA", self.data.to_str().unwrap());
         if !text.contains("@PG") {
             return text;
         }
-        let versions = fs::read_dir("/usr/lib/postgresql").unwrap();
-        let newest = versions.map(|entry| entry.unwrap().path()).max().unwrap();
-        text.replace("@PG", newest.join("bin").to_str().unwrap())
+        text.replace("@PG", postgresql_directory().join("bin").to_str().unwrap())
     }
 
     pub(crate) fn command(&self) -> Vec<String> {
@@ -108,10 +122,7 @@ impl Site {
 
     /// Several servers refuse to run as root.
     fn unprivileged(&self, mut command: Command) -> Command {
-        if geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        command.current_dir(&self.data).env_clear().env("PATH", PATH);
+        run_unprivileged(&mut command).current_dir(&self.data).env_clear().env("PATH", PATH);
         command
     }
 }

@@ -113,6 +113,8 @@ pub(super) const STEPS: &[Step] = &[
     release("ops-restart", r#"deploy/tests/restart.sh 1024 32 "$RELEASE""#).only_with(&[DPDK]),
     release("wheel", r#"deploy/tests/wheel.sh "$RELEASE""#).only_with(&[PYTHON]),
     release("redis-clients", r#"deploy/tests/redis-clients.sh "$RELEASE""#).only_with(&[PYTHON]).programs("redis-server"),
+    release("postgresql-suite", "HOVERCRAFT_PROGRAMS=$RELEASE nextest debug -P background --run-ignored only -E 'test(postgresql_suite::)'")
+        .after("build build-release").only_with(&[X86]).programs("pg_ctlcluster:postgresql bzip2"),
     release("redis-suite-1", "redis_suite 1 3").programs("redis-server tclsh:tcl"),
     release("redis-suite-2", "redis_suite 2 3").programs("redis-server tclsh:tcl"),
     release("redis-suite-3", "redis_suite 3 3").programs("redis-server tclsh:tcl"),

@@ -9,7 +9,7 @@ mod web;
 
 pub(crate) use databases::{MARIADB, OPENLDAP, POSTGRESQL};
 pub(crate) use stores::{BEANSTALKD, CLAMAV, MEMCACHED, MOSQUITTO, REDIS};
-pub(crate) use web::{GO, JAVA, NGINX, NODEJS, PYTHON};
+pub(crate) use web::{APACHE, GO, GUNICORN, JAVA, NGINX, NODEJS, PYTHON};
 
 use crate::site::Server;
 
@@ -22,6 +22,14 @@ const DEFAULT: Server = Server {
     setup: "",
     check: "later",
     clients: &[],
+};
+
+/// The server of tests/limits.rs.
+pub(crate) static GREEDY: Server = Server {
+    files: &[("greedy.c", include_str!("../../programs/greedy.c"))],
+    prepare: "TMPDIR=. cc greedy.c -o greedy",
+    command: "@DATA/greedy @PORT",
+    ..DEFAULT
 };
 
 /// A value that no other round uses. Some are larger than the flow control window.

@@ -1,4 +1,4 @@
-//! nginx, and the HTTP servers in `programs`.
+//! nginx, Apache, gunicorn, and the HTTP servers in `programs`.
 //!
 //! Those programs answer `PUT /NAME` by appending the body's length to a list, and `GET /NAME` with that list's size
 //! and sum. The second line of each reply has values that depend on the process.
@@ -70,6 +70,37 @@ fn nginx(client: &Client, mut server: Connection) {
         assert!(http(&mut server, "GET", &path, "") == value(round), "wrong file in round {round}");
         let state = http(&mut server, "GET", "/", "");
         assert!(state.starts_with(&format!("{} ", 3 * round)), "round {round}: {state}");
+    });
+}
+
+/// Debian's configuration, with another port and directories that any user can write.
+pub(crate) static APACHE: Server = Server {
+    packages: &["apache2", "apache2-utils", "curl"],
+    prepare: "cp -r /etc/apache2 conf; mkdir -p apache2/socks; echo 'Listen 127.0.0.1:@PORT' >conf/ports.conf
+              sed -i -E 's,=/var/(run|lock|log)/,=@DATA/,' conf/envvars; grep -q USER=www-data conf/envvars",
+    command: "env APACHE_CONFDIR=@DATA/conf apache2ctl -D FOREGROUND",
+    // That configuration closes an idle connection after 5 s, so no client keeps one.
+    clients: &[
+        |client| client.repeat_script("curl -fsS --compressed http://127.0.0.1:@PORT/", "It works"),
+        |client| client.repeat_script("curl -fsS http://127.0.0.1:@PORT/server-status", "Server uptime"),
+        benchmark,
+    ],
+    ..DEFAULT
+};
+
+pub(crate) static GUNICORN: Server = Server {
+    packages: &["gunicorn", "apache2-utils"],
+    files: &[("visits.py", include_str!("../../programs/visits.py"))],
+    command: "gunicorn --bind 127.0.0.1:@PORT --workers 2 visits:app",
+    clients: &[visits, visits, benchmark],
+    ..DEFAULT
+};
+
+/// gunicorn's default workers close the connection after each request.
+fn visits(client: &Client) {
+    client.repeat(|round| {
+        let reply = http(&mut client.connect(), "GET", &format!("/{}", client.number), "");
+        assert!(reply.starts_with(&format!("{round}\n")), "round {round}: {reply}");
     });
 }
 
