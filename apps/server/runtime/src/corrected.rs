@@ -1,6 +1,6 @@
 //! The corrected rules: the checks of arguments that the original ones lack, and the calls that they add or replace.
 //!
-//! Logs of release 0.2.0 need the original rules (D6). Smaller corrections test `Kernel::is_corrected` where they apply.
+//! Logs of release 0.2.0 need the original rules (D6). Smaller corrections test `Kernel::is_corrected` in place.
 
 use crate::abi::{
     AT_FDCWD as CWD, AT_REMOVEDIR, AT_SYMLINK_NOFOLLOW, EBADF, EINVAL, EISDIR, ENODEV, EOPNOTSUPP,

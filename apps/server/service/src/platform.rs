@@ -1,7 +1,7 @@
 //! Chooses the runtime's rules, and passes the limits of the settings to it.
 //!
-//! A server that starts under version 3 of the service gets the corrected rules and the limits. Every other server keeps
-//! the rules of release 0.2.0, because its log was written under them and nodes of that release may execute it too.
+//! A server that starts under version 3 of the service gets the corrected rules and the limits. Any other keeps the
+//! rules of release 0.2.0, because its log was written under them and nodes of that release may execute it too.
 
 use server_host::{Input, Limits, Platform, Program, Rules};
 

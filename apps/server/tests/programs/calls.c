@@ -5,7 +5,7 @@
 //   begin            Runs the lines up to the next `begin` in a new process and directory.
 //   slow             Pauses after each later call, so that Linux finishes what it does in the background.
 //   NUMBER ARG...    Makes a call. With `=` before it, later lines can use its result as `it`.
-//   {                Forks, and waits until the child has reached its `}`. After `{&` nobody waits, and the child is silent.
+//   {                Forks, and waits until the child has reached its `}`. After `{&` it runs alongside, silently.
 //   } STATUS         Ends the child. With `stay` as the status, it lives as long as its parent.
 //
 // An argument is a number, `"TEXT` with `%D` for the byte D, `[ ARG... ]` for an array of words, `>SIZE` for a buffer,
@@ -82,7 +82,8 @@ static void *allocate(long size) {
 // A child that was reaped gets an impossible ID, because its own may belong to another process by now.
 static long child(long index) {
     int info[32];
-    return children[index] > 0 && call(__NR_waitid, 1, children[index], info, 0x1000005) == 0 ? children[index] : 1 << 30;
+    long id = children[index];
+    return id > 0 && call(__NR_waitid, 1, id, info, 0x1000005) == 0 ? id : 1 << 30;
 }
 
 static long argument(void) {

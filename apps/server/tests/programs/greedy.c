@@ -35,7 +35,8 @@ int main(int count, char **arguments) {
                 write(client, reply, sprintf(reply, "%d %s\n", count, strerror(errno)));
                 continue;
             }
-            if (command == 'r') setsockopt(client, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0}, sizeof(struct linger));
+            struct linger linger = {.l_onoff = command == 'r'};
+            setsockopt(client, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
             write(client, "half", 4);
             break;
         }

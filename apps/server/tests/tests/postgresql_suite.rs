@@ -1,7 +1,7 @@
 //! PostgreSQL's own regression suite, through the proxy, while leaders are killed.
 //!
-//! The suite comes from Debian's source package of the installed version. `SUITE_TESTS` names tests to run instead of the
-//! schedule, such as `test_setup copy`. The differences of a failed run stay in the build's temporary directory.
+//! The suite comes from Debian's source package of the installed version. `SUITE_TESTS` names tests to run instead of
+//! the schedule, such as `test_setup copy`. The differences of a failed run stay in the build's temporary directory.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -136,7 +136,8 @@ fn run_suite(site: &Site) {
     // The server sees this directory, because its data directory is beside it.
     let (original, files) = (suite(&installed), site.directory.path().join("regress"));
     run(Command::new("cp").arg("-r").arg(&original).arg(&files)).succeeds();
-    let cluster = &builder(site).steady().create();
+    // On a loaded machine, one query can take minutes.
+    let cluster = &builder(site).steady().config(r#"limits: (session_expiry: "1h")"#).create();
     start_nodes(cluster, "");
     let (_proxies, ports) = start_proxies(site, cluster);
     let selected = std::env::var("SUITE_TESTS").ok();

@@ -172,7 +172,7 @@ impl Kernel {
         Ok(0)
     }
 
-    /// The original rules set only the modification time. `unit` is that of the fraction, or 0 for the times of `utime`.
+    /// The original rules set only the modification time. `unit` is that of the fraction, or 0 for `utime`.
     pub(crate) fn set_times(
         &mut self,
         fd: u64,

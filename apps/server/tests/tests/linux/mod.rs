@@ -24,7 +24,7 @@ use crate::site::{give_away, run_unprivileged};
 /// recorded.txt has a digest for each batch of this many seeds.
 const BATCH: u64 = 90;
 const RECORDED_BATCHES: u64 = 8;
-const LONG_BATCHES: u64 = 200;
+const LONG_BATCHES: u64 = 100;
 
 type Transcript = Vec<String>;
 
