@@ -73,8 +73,7 @@ impl Instance {
         origin.cpu.check_host()?;
         let mut instance = Self::new(spawn(options)?, origin.cpu.clone(), options);
         instance.is_trial = is_trial;
-        let source = if program.data.is_some() { p::DATA_FROM_HOST } else { p::DATA_EMPTY };
-        instance.launch(program, origin, source, &instance.host_layout(program, origin)?)?;
+        instance.launch_first(program, origin)?;
         Ok(instance)
     }
 

@@ -30,6 +30,7 @@ mod protocol;
 mod query;
 mod recording;
 mod restore;
+mod stage;
 mod tree;
 
 pub use checkpoint::{Checkpoint, Digest};
@@ -91,15 +92,15 @@ pub struct Origin {
     pub log_time_us: u64,
     /// The CPU that the server sees.
     pub cpu: Cpu,
-    /// What the data directory keeps.
-    pub keeps: Attributes,
+    /// What the data directory keeps. With `None`, the runtime imports it as release 0.2.0 does, whose logs need that.
+    pub keeps: Option<Attributes>,
 }
 
 impl Origin {
     /// Creates a value that keeps no [`Attributes`].
     #[must_use]
     pub fn new(seed: [u8; 32], date_us: u64, log_time_us: u64, cpu: Cpu) -> Self {
-        Self { seed, date_us, log_time_us, cpu, keeps: Attributes::default() }
+        Self { seed, date_us, log_time_us, cpu, keeps: None }
     }
 }
 

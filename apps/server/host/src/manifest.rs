@@ -19,10 +19,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
 const OPTIONAL: [(u64, &str); 2] = [(FACT_TIMES, "modification times"), (FACT_LINKS, "hard links")];
 
 /// With a fixed seed, equal machines see the same files.
-pub(crate) fn trial_origin() -> Origin {
+pub(crate) fn trial_origin(keeps: Option<Attributes>) -> Origin {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let origin = Origin::new([0; 32], now.as_secs() * 1_000_000, 0, Cpu::of_host());
-    Origin { keeps: Attributes::ALL, ..origin }
+    Origin { keeps, ..origin }
 }
 
 /// Ends an instance after [`PATIENCE`], unless the result is dropped first.
@@ -56,7 +56,7 @@ impl Manifest {
     ///
     /// If the server exits or never listens. The text ends with the last lines of its log.
     pub fn probe(program: &Program, options: &Options) -> Result<Self, Error> {
-        Self::of_start(Instance::start_as(true, program, &trial_origin(), options)?, program)
+        Self::of_start(Instance::start_as(true, program, &trial_origin(None), options)?, program)
     }
 
     /// Runs a trial instance that was just loaded.
@@ -113,7 +113,7 @@ impl Manifest {
         for ((path, kind), &hash) in &self.facts {
             let query = Query { path: path.into(), kind: *kind };
             if *kind == FACT_TREE {
-                let copied = tree::hash(path, |query| to.add(query, query.read_host()?));
+                let copied = tree::traverse(path, |it| to.add(it, it.read_host()?), |_, _| Ok(()));
                 copied.map_err(|error| Error::copying(&query, &error))?;
                 continue;
             }
@@ -176,30 +176,30 @@ impl Manifest {
         })
     }
 
-    /// Replaces all facts about the files in a data directory by one hash, and adds its [`Attributes`]. Nodes of release
-    /// 0.2.0 cannot check the result.
+    /// Like [`Self::probe`], with one hash for the files in the data directory, and with its [`Attributes`]. Nodes of
+    /// release 0.2.0 cannot check the result.
     ///
     /// # Errors
     ///
-    /// If this machine fails to read the directory.
-    pub fn with_tree(mut self, data: &str) -> Result<Self, Error> {
-        let data = Path::new(data);
-        self.facts.retain(|(path, kind), _| {
-            !path.starts_with(data) || (path == data && *kind == p::FACT_METADATA)
-        });
+    /// As [`Self::probe`].
+    pub fn probe_tree(program: &Program, options: &Options) -> Result<Self, Error> {
+        let origin = trial_origin(Some(Attributes::ALL));
+        let mut manifest =
+            Self::of_start(Instance::start_as(true, program, &origin, options)?, program)?;
+        let Some(data) = program.data.as_deref().map(Path::new) else { return Ok(manifest) };
         for kind in [FACT_TREE, FACT_TIMES, FACT_LINKS] {
             let query = Query::new(data, kind);
             let hash = fact(&query, Query::read_host).map_err(|it| Error::copying(&query, &it))?;
-            self.facts.insert((data.to_owned(), kind), hash);
+            manifest.facts.insert((data.to_owned(), kind), hash);
         }
-        Ok(self)
+        Ok(manifest)
     }
 
-    /// Those of the data directory that the manifest covers, and that a first start can therefore keep.
+    /// The [`Origin::keeps`] of a first start with this manifest.
     #[must_use]
-    pub fn attributes(&self) -> Attributes {
+    pub fn attributes(&self) -> Option<Attributes> {
         let has = |wanted| self.facts.keys().any(|(_, kind)| *kind == wanted);
-        Attributes::new(has(FACT_TIMES), has(FACT_LINKS))
+        has(FACT_TREE).then(|| Attributes::new(has(FACT_TIMES), has(FACT_LINKS)))
     }
 
     /// Removes the [`Attributes`] that another machine does not share, and returns their names.

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FileType, RawMode};
 
 use crate::protocol::{self as p, mix, mix_bytes, put, word};
+use crate::query::read_chunks;
 use crate::{Answer, Query};
 
 /// The result of [`hash`]. No query has this kind.
@@ -51,38 +52,69 @@ pub(crate) fn below(top: &Path, path: &[u8]) -> PathBuf {
     OsString::from_vec([top.as_os_str().as_bytes(), path].concat()).into()
 }
 
-fn whole(answer: Answer) -> io::Result<Vec<u8>> {
+pub(crate) fn whole(answer: Answer) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     answer.map_or(Ok(0), |mut it| it.read_to_end(&mut bytes)).map(|_| bytes)
 }
 
-/// Hashes the answers to all queries with which the runtime imports a directory.
-pub(crate) fn hash(
+/// A part of a data directory. `None` means that it is unreadable.
+pub(crate) enum Item<'a> {
+    /// Its listing.
+    Directory(Option<&'a [u8]>),
+    /// Its mode and its content.
+    File(u32, Answer),
+    /// Its target.
+    Symlink(&'a [u8]),
+}
+
+/// Reads a directory from the answers of `ask`, and visits each part with its path for [`below`]. A directory comes
+/// before its entries. Sockets, pipes and devices are left out.
+pub(crate) fn traverse(
     top: &Path,
     mut ask: impl FnMut(&Query) -> io::Result<Answer>,
-) -> io::Result<u64> {
-    let (mut hash, mut pending) = (1, vec![top.to_owned()]);
+    mut visit: impl FnMut(&[u8], Item<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut ask = |path: &[u8], kind| ask(&Query::new(&below(top, path), kind));
+    let mut pending = vec![Vec::new()];
     while let Some(directory) = pending.pop() {
-        let answer = ask(&Query::new(&directory, p::FACT_LISTING))?;
-        hash = mix(hash, answer.is_some().into());
-        let listing = whole(answer)?;
-        hash = mix_bytes(hash, &listing);
-        for name in p::names(&listing) {
-            let path = below(&directory, &[b"/", name].concat());
-            let metadata = whole(ask(&Query::new(&path, p::FACT_METADATA))?)?;
+        let listing = ask(&directory, p::FACT_LISTING)?.map(|it| whole(Some(it))).transpose()?;
+        visit(&directory, Item::Directory(listing.as_deref()))?;
+        for name in p::names(&listing.unwrap_or_default()) {
+            let path = [&directory, &b"/"[..], name].concat();
+            let metadata = whole(ask(&path, p::FACT_METADATA)?)?;
             let mode = RawMode::try_from(word(&metadata)).map_err(io::Error::other)?;
-            let [size, target] = [8, 16].map(|at| metadata.get(at..).unwrap_or_default());
-            hash = mix(hash, p::metadata_hash(mode, word(size), target));
             match FileType::from_raw_mode(mode) {
                 FileType::Directory => pending.push(path),
                 FileType::RegularFile => {
-                    let content = Query::new(&path, p::FACT_CONTENT);
-                    hash = mix(hash, content.fact(ask(&content)?)?);
+                    visit(&path, Item::File(mode, ask(&path, p::FACT_CONTENT)?))?
                 }
+                FileType::Symlink => {
+                    visit(&path, Item::Symlink(metadata.get(16..).unwrap_or_default()))?
+                }
+                // The directory can be listed, but not entered.
+                _ if metadata.is_empty() => visit(&path, Item::File(0, None))?,
                 _ => {}
             }
         }
     }
+    Ok(())
+}
+
+/// Hashes the names, permissions and contents of a directory's files.
+pub(crate) fn hash(top: &Path, ask: impl FnMut(&Query) -> io::Result<Answer>) -> io::Result<u64> {
+    let mut hash = 1;
+    traverse(top, ask, |path, item| {
+        let [kind, value] = match item {
+            Item::Directory(listing) => [1, listing.is_some().into()],
+            Item::Symlink(target) => [2, mix_bytes(1, target)],
+            Item::File(mode, content) => [
+                (mode & 0o170_777).into(),
+                content.map_or(Ok(0), |it| read_chunks(it, |_| Ok(())))?,
+            ],
+        };
+        hash = mix(mix(mix_bytes(hash, path), kind), value);
+        Ok(())
+    })?;
     Ok(hash)
 }
 

@@ -12,6 +12,8 @@ use crate::{Server, origin};
 /// Prints the links, mode and time of the files that [`Site::new`] creates.
 const SHOW: &str = "echo $(stat -c '%h %a %.1Y' a d/b; stat -c '%a %.1Y' d)";
 
+const ALL: Option<Attributes> = Some(Attributes::ALL);
+
 /// A directory with `data`, in which shell scripts run as servers.
 struct Site {
     directory: tempfile::TempDir,
@@ -48,13 +50,13 @@ impl Site {
         program
     }
 
-    fn start(&self, script: &str, keeps: Attributes) -> Instance {
+    fn start(&self, script: &str, keeps: Option<Attributes>) -> Instance {
         let mut origin = origin(0);
         origin.keeps = keeps;
         settled(Instance::start(&self.program(script), &origin, &self.options).unwrap())
     }
 
-    fn restart(&self, mut instance: Instance, script: &str, keeps: Attributes) -> Instance {
+    fn restart(&self, mut instance: Instance, script: &str, keeps: Option<Attributes>) -> Instance {
         let mut origin = origin(0);
         origin.keeps = keeps;
         instance.restart(&self.program(script), &origin, Keep::Data).unwrap();
@@ -81,10 +83,9 @@ fn printed(instance: &Instance) -> &str {
 #[test]
 fn a_first_start_and_a_restart_keep_times_and_hard_links() {
     let site = Site::new();
-    let instance =
-        site.start(&format!("{SHOW}; chmod 444 a; chmod 550 d; touch -d @7.5 a"), Attributes::ALL);
+    let instance = site.start(&format!("{SHOW}; chmod 444 a; chmod 550 d; touch -d @7.5 a"), ALL);
     assert_eq!(printed(&instance), "2 640 1000.0 2 640 1000.0 700 1000.0");
-    let instance = site.restart(instance, SHOW, Attributes::ALL);
+    let instance = site.restart(instance, SHOW, ALL);
     assert_eq!(printed(&instance), "2 444 7.5 2 444 7.5 550 1000.0");
 }
 
@@ -92,26 +93,34 @@ fn a_first_start_and_a_restart_keep_times_and_hard_links() {
 fn the_starts_of_an_earlier_log_keep_neither() {
     let site = Site::new();
     let show = "echo $(stat -c '%h %a %Y' a d/b)";
-    let instance = site.start(
-        &format!("{show}; ln -f a d/b; chmod 444 a; touch -d @7.5 a"),
-        Attributes::default(),
-    );
+    let instance = site.start(&format!("{show}; ln -f a d/b; chmod 444 a; touch -d @7.5 a"), None);
     assert_eq!(printed(&instance), "1 640 1800000000 1 640 1800000000");
-    assert_eq!(printed(&site.restart(instance, show, Attributes::default())), "1 644 7 1 644 7");
+    assert_eq!(printed(&site.restart(instance, show, None)), "1 644 7 1 644 7");
+}
+
+#[test]
+fn a_first_start_without_attributes_has_the_names_modes_and_contents() {
+    let site = Site::new();
+    site.host("cd data; ln -s d/b link; mkfifo pipe; truncate -s 100000 holes; chmod 444 holes");
+    let show = "echo $(ls; cat link; stat -c '%h %a %s %Y' d/b holes)";
+    let instance = site.start(show, Some(Attributes::default()));
+    assert_eq!(printed(&instance), "a d holes link one 1 640 4 1800000000 1 444 100000 1800000000");
+    site.host("rm -r data");
+    let error = Manifest::probe_tree(&site.program(":"), &site.options).unwrap_err();
+    assert!(error.to_string().contains("it does not exist. Create it"), "{error}");
 }
 
 #[test]
 fn a_restart_leaves_the_files_of_an_open_checkpoint_alone() {
     let site = Site::new();
-    let [mut first, second] = [(); 2].map(|()| site.start(":", Attributes::ALL));
+    let [mut first, second] = [(); 2].map(|()| site.start(":", ALL));
     let mut checkpoint = first.checkpoint().unwrap();
-    let [first, second] =
-        [first, second].map(|it| site.restart(it, "echo two 1<>a; cat d/b", Attributes::ALL));
+    let [first, second] = [first, second].map(|it| site.restart(it, "echo two 1<>a; cat d/b", ALL));
     assert_eq!((printed(&first), first.step()), ("two", second.step()));
     let mut bytes = Vec::new();
     checkpoint.read_to_end(&mut bytes).unwrap();
     let restored = Instance::restore(&mut &bytes[..], &site.options).unwrap();
-    assert_eq!(printed(&site.restart(restored, "cat a", Attributes::ALL)), "one");
+    assert_eq!(printed(&site.restart(restored, "cat a", ALL)), "one");
 }
 
 #[test]
@@ -119,15 +128,11 @@ fn one_hash_covers_the_tree_and_only_equal_attributes_are_kept() {
     let (site, server) = (Site::new(), Server::start());
     let mut program = server.program.clone();
     program.data = Some(site.data());
-    let probe =
-        || Manifest::probe(&program, &site.options).unwrap().with_tree(&site.data()).unwrap();
+    let probe = || Manifest::probe_tree(&program, &site.options).unwrap();
     let small = probe();
     site.host("cd data/d; touch $(seq 300); ln -s a link");
     let first = probe();
-    assert_eq!(
-        (first.to_bytes().len(), first.attributes()),
-        (small.to_bytes().len(), Attributes::ALL)
-    );
+    assert_eq!((first.to_bytes().len(), first.attributes()), (small.to_bytes().len(), ALL));
     let mut copies = Recording::create(&site.directory.path().join("copies")).unwrap();
     first.copy(&[], &mut copies).unwrap();
 
@@ -150,7 +155,7 @@ fn one_hash_covers_the_tree_and_only_equal_attributes_are_kept() {
     let mut agreed = first.clone();
     assert_eq!((agreed.difference(&probe()), agreed.check_host().is_ok()), (None, false));
     assert_eq!(agreed.drop_attributes_unlike(&probe()), ["modification times"]);
-    assert_eq!(agreed.attributes(), Attributes::new(false, true));
+    assert_eq!(agreed.attributes(), Some(Attributes::new(false, true)));
     site.host("cd data; cp -p a c; mv c a");
     assert_eq!(agreed.drop_attributes_unlike(&probe()), ["hard links"]);
     agreed.check_host().unwrap();
@@ -159,7 +164,7 @@ fn one_hash_covers_the_tree_and_only_equal_attributes_are_kept() {
 #[test]
 fn a_file_is_put_as_by_a_rename_or_is_refused() {
     let site = Site::new();
-    let mut instance = site.start("ln -s d inner; ln -s /etc outer; ln -s a link", Attributes::ALL);
+    let mut instance = site.start("ln -s d inner; ln -s /etc outer; ln -s a link", ALL);
     let before = instance.step();
     for (names, cause) in [
         (&["inner", "b"][..], "inner is a symbolic link to d"),
@@ -183,10 +188,7 @@ fn a_file_is_put_as_by_a_rename_or_is_refused() {
     assert_eq!(put(&["d", "long"], None, &[7; 200_000]), Ok(false));
     assert_eq!(put(&["empty"], Some(0o755), b""), Ok(false));
     let show = "echo $(cat d/b a) $(stat -c '%a %s %Y' a d/long empty)";
-    assert_eq!(
-        printed(&site.restart(instance, show, Attributes::ALL)),
-        "one new 640 3 5 600 200000 5 755 0 5"
-    );
+    assert_eq!(printed(&site.restart(instance, show, ALL)), "one new 640 3 5 600 200000 5 755 0 5");
 }
 
 #[test]
@@ -194,8 +196,7 @@ fn an_export_is_an_ordinary_tree_of_the_running_or_the_stopped_server() {
     let site = Site::new();
     let script = "chmod 4555 a; ln -s ../a d/in; ln -s ../../x d/out; trap 'echo yes >clean; exit' INT; \
                   while :; do sleep 1; done";
-    let (mut instance, path) =
-        (site.start(script, Attributes::ALL), |name| site.directory.path().join(name));
+    let (mut instance, path) = (site.start(script, ALL), |name| site.directory.path().join(name));
     assert_eq!(
         site.copy(&mut instance, false).export(&path("crashed")).unwrap(),
         [path("crashed/d/out")]
@@ -219,7 +220,7 @@ fn an_export_is_an_ordinary_tree_of_the_running_or_the_stopped_server() {
 #[test]
 fn a_trial_restart_uses_the_current_data_and_finds_edits_on_the_host() {
     let (site, server) = (Site::new(), Server::start());
-    let mut instance = site.start("echo two >a; echo same >same", Attributes::ALL);
+    let mut instance = site.start("echo two >a; echo same >same", ALL);
     site.host("cd data; echo same >same; echo edit >d/new");
     let mut probe = |content| {
         let program =

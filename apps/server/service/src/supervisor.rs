@@ -441,7 +441,7 @@ impl Supervisor {
         let keeps = Attributes::new(self.state.restarts.knows_files, env.version() >= 3);
         let keep = self.switch_program(env, local);
         let mut origin = self.state.begin(env);
-        origin.keeps = keeps;
+        origin.keeps = Some(keeps);
         let instance = self.instance.get_mut();
         local.begin_step(env);
         or_exit(instance.restart(&self.state.program, &origin, keep));

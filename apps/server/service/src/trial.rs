@@ -35,12 +35,12 @@ impl Trial {
         program: &Program,
         options: &Options,
     ) -> Result<(Manifest, OutsideData), Error> {
-        let (manifest, edited) = match (self, &program.data) {
-            (Self::Start { hashes_tree: true }, Some(data)) => {
-                (Manifest::probe(program, options)?.with_tree(data)?, Vec::new())
+        let (manifest, edited) = match self {
+            Self::Start { hashes_tree: true } => {
+                (Manifest::probe_tree(program, options)?, Vec::new())
             }
-            (Self::Start { .. }, _) => (Manifest::probe(program, options)?, Vec::new()),
-            (Self::Restart(rehearsal), _) => {
+            Self::Start { hashes_tree: false } => (Manifest::probe(program, options)?, Vec::new()),
+            Self::Restart(rehearsal) => {
                 let Rehearsal { mut checkpoint, log_time_us, intent, keep, imported } = *rehearsal;
                 let mut copy = Offline::restore(&mut checkpoint, options, true)?;
                 drop(checkpoint);

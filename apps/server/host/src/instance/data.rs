@@ -1,13 +1,13 @@
 //! Carries the data directory into a start, and changes its files.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 use std::{fs, mem};
 
 use super::{Instance, Keep, spawn};
 use crate::protocol::{self as p, put};
-use crate::tree::{self, FACT_LINKS, FACT_TIMES};
-use crate::{Error, Origin, Program, Query};
+use crate::stage::stage;
+use crate::{Error, Origin, Program, Query, tree};
 
 impl Instance {
     /// Creates or replaces a regular file in the data directory, whether or not the server runs. `names` lead from that
@@ -46,22 +46,23 @@ impl Instance {
         })
     }
 
-    /// The records that give a first start the times and hard links of the host's data directory.
-    pub(super) fn host_layout(&self, program: &Program, origin: &Origin) -> Result<Vec<u8>, Error> {
-        let mut layout = Vec::new();
-        for (kind, is_kept) in [(FACT_LINKS, origin.keeps.links), (FACT_TIMES, origin.keeps.times)]
-        {
-            let Some(data) = program.data.as_ref().filter(|_| is_kept) else { continue };
-            let query = Query::new(Path::new(data), kind);
-            let answer = match &self.options.host {
-                Some(host) => host.lock().unwrap_or_else(PoisonError::into_inner).answer(&query),
-                None => query.read_host(),
-            };
-            // The runtime reports a directory that is missing or unreadable.
-            let read = answer.and_then(|it| it.map_or(Ok(0), |mut it| it.read_to_end(&mut layout)));
-            read.map_err(|error| Error::copying(&query, &error))?;
-        }
-        Ok(layout)
+    /// Loads the server for the first time.
+    pub(super) fn launch_first(&mut self, program: &Program, origin: &Origin) -> Result<(), Error> {
+        let Some((data, keeps)) = program.data.as_deref().zip(origin.keeps) else {
+            let source = if program.data.is_some() { p::DATA_FROM_HOST } else { p::DATA_EMPTY };
+            return self.launch(program, origin, source, &[]);
+        };
+        let ask = |query: &Query| match &self.options.host {
+            Some(host) => host.lock().unwrap_or_else(PoisonError::into_inner).answer(query),
+            None => query.read_host(),
+        };
+        let layout = stage([data.as_ref(), &self.exported()], keeps, origin.date_us, ask).map_err(
+            |error| {
+                let to = self.options.directory.display();
+                Error::new(format!("cannot copy the data directory {data} to {to}: {error}"))
+            },
+        )?;
+        self.relaunch(program, origin, &layout)
     }
 
     /// Where [`Self::export`] writes.
@@ -93,10 +94,11 @@ impl Instance {
     ) -> Result<Vec<u8>, Error> {
         origin.cpu.check_host()?;
         let attributes = self.export((keep == Keep::NewData).then(|| program.data_path()))?;
-        let mut layout = if origin.keeps.times { attributes } else { Vec::new() };
+        let keeps = origin.keeps.unwrap_or_default();
+        let mut layout = if keeps.times { attributes } else { Vec::new() };
         let process = spawn(&self.options)?;
         let describe = |error| process.directory.describe(&error);
-        if origin.keeps.links {
+        if keeps.links {
             layout.extend(tree::links(&self.exported()).map_err(describe)?);
             // An open checkpoint still reads these files, so the new server must not write them.
             if Arc::strong_count(&self.process.directory) == 1 {
@@ -110,7 +112,7 @@ impl Instance {
         Ok(layout)
     }
 
-    /// Starts the server on the runtime's files, or on the result of [`Self::replace_runtime`].
+    /// Starts the server on the runtime's files, or on a tree at [`Self::exported`].
     pub(super) fn relaunch(
         &mut self,
         program: &Program,

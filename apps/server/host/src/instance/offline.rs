@@ -12,7 +12,7 @@ use super::{Instance, Keep};
 use crate::manifest::{PATIENCE, trial_origin, watch};
 use crate::protocol::{self as p, records};
 use crate::tree::{below, walk};
-use crate::{Error, Input, Manifest, Options, Program, Query};
+use crate::{Attributes, Error, Input, Manifest, Options, Program, Query};
 
 /// A server that was restored from a [`Checkpoint`](crate::Checkpoint). It logs nothing.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Offline {
         keep: Keep,
         since: SystemTime,
     ) -> Result<(Manifest, Vec<PathBuf>), Error> {
-        let origin = trial_origin();
+        let origin = trial_origin(Some(Attributes::ALL));
         let layout = self.0.replace_runtime(program, &origin, keep)?;
         let edited =
             program.data.iter().flat_map(|it| edits(it.as_ref(), &self.0.exported(), since));

@@ -53,7 +53,7 @@ impl Instances {
     pub(super) fn start(program: &Program) -> Result<Self, Error> {
         let mut origin =
             Origin::new(rand::random(), server_service::wire::date_us(), 0, Cpu::of_host());
-        origin.keeps = server_host::Attributes::ALL;
+        origin.keeps = Some(server_host::Attributes::ALL);
         let mut options = Options::default();
         options.trace = true;
         let start = || Instance::start(program, &origin, &options);
