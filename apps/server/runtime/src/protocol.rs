@@ -75,8 +75,9 @@ pub(crate) const QUERY: u8 = 31;
 pub(crate) const UNREADABLE: u64 = u64::MAX;
 /// The bytes are an absolute path of the server.
 pub(crate) const PATH: u8 = 32;
-/// The mode `a` (or 0) and the modification time `b` in nanoseconds of an entry of the data directory. The bytes are its
-/// path below that directory, which is empty or begins with a slash. [`EXPORT`] returns them, and [`START`] applies them.
+/// The mode `a` (or 0) and the modification time `b` in nanoseconds of an entry of the data directory. The bytes are
+/// its path below that directory, which is empty or begins with a slash. [`EXPORT`] returns them, and [`START`] applies
+/// them.
 pub(crate) const ATTRIBUTES: u8 = 37;
 /// Before [`START`], two such paths that are hard links to one file. The first has the length `a`.
 pub(crate) const LINK: u8 = 38;

@@ -27,7 +27,8 @@ const PREFIX: &str = "hovercraft-server-";
 const LOG_MAX: usize = 2_048;
 const NOTICES_MAX: usize = 16;
 
-/// The result of a trial start, once it has ended: a [`Description`], and the ignored edits in the host's data directory.
+/// The result of a trial start, once it has ended: a [`Description`], and the ignored edits in the host's data
+/// directory.
 type Pending = Arc<OnceLock<Result<Vec<u8>, String>>>;
 
 /// Trial starts whose results are kept, for proxies that start at the same time.

@@ -11,8 +11,8 @@ use crate::{Error, Origin, Program, Query, tree};
 
 impl Instance {
     /// Creates or replaces a regular file in the data directory, whether or not the server runs. `names` lead from that
-    /// directory to the file. Without `mode`, it keeps the old file's mode, or gets 0600. The runtime must not be that of
-    /// release 0.2.0.
+    /// directory to the file. Without `mode`, it keeps the old file's mode, or gets 0600. The runtime must not be that
+    /// of release 0.2.0.
     ///
     /// The inner result is equal on all instances. It tells whether the file existed, or why nothing has changed.
     ///
@@ -70,8 +70,8 @@ impl Instance {
         self.process.directory.path().join(p::EXPORT_DIRECTORY)
     }
 
-    /// Ends the server, and writes a directory of it as an ordinary tree. The default is its data directory. Returns the
-    /// [`p::ATTRIBUTES`], which that tree has only in part.
+    /// Ends the server, and writes a directory of it as an ordinary tree. The default is its data directory. Returns
+    /// the [`p::ATTRIBUTES`], which that tree has only in part.
     pub(super) fn export(&mut self, directory: Option<&str>) -> Result<Vec<u8>, Error> {
         self.message.truncate(4);
         directory

@@ -19,7 +19,8 @@ use crate::{Attributes, Error, Input, Manifest, Options, Program, Query};
 pub struct Offline(Instance);
 
 impl Offline {
-    /// Like [`Instance::restore`]. Without `may_run`, any CPU for x86-64 will do, and [`Self::stop`] must not be called.
+    /// Like [`Instance::restore`]. Without `may_run`, any CPU for x86-64 will do, and [`Self::stop`] must not be
+    /// called.
     ///
     /// # Errors
     ///
@@ -34,8 +35,8 @@ impl Offline {
         Ok(Self(instance))
     }
 
-    /// Sends the server a signal at this log time, and runs it without real delays. Returns whether it has exited within
-    /// the grace period, of which at most five minutes count.
+    /// Sends the server a signal at this log time, and runs it without real delays. Returns whether it has exited
+    /// within the grace period, of which at most five minutes count.
     ///
     /// # Errors
     ///
@@ -86,8 +87,8 @@ impl Offline {
         Ok((program.data.iter().fold(manifest, |all, data| all.outside(data)), edited))
     }
 
-    /// Makes the data directory an ordinary, synced directory at `to`, which must not exist. It must be on the file system
-    /// of [`Options::directory`]. Returns the symbolic links that lead out of it.
+    /// Makes the data directory an ordinary, synced directory at `to`, which must not exist. It must be on the file
+    /// system of [`Options::directory`]. Returns the symbolic links that lead out of it.
     ///
     /// # Errors
     ///
