@@ -73,12 +73,16 @@ fn nginx(client: &Client, mut server: Connection) {
     });
 }
 
+/// Waits for the server's start, which can outlast the timeout of `ab`.
+const FIRST_REPLY: &str = "curl -fsS -o /dev/null http://127.0.0.1:@PORT/";
+
 /// Debian's configuration, with another port and directories that any user can write.
 pub(crate) static APACHE: Server = Server {
     packages: &["apache2", "apache2-utils", "curl"],
     prepare: "cp -r /etc/apache2 conf; mkdir -p apache2/socks; echo 'Listen 127.0.0.1:@PORT' >conf/ports.conf
               sed -i -E 's,=/var/(run|lock|log)/,=@DATA/,' conf/envvars; grep -q USER=www-data conf/envvars",
     command: "env APACHE_CONFDIR=@DATA/conf apache2ctl -D FOREGROUND",
+    setup: FIRST_REPLY,
     // That configuration closes an idle connection after 5 s, so no client keeps one.
     clients: &[
         |client| client.repeat_script("curl -fsS --compressed http://127.0.0.1:@PORT/", "It works"),
@@ -89,9 +93,10 @@ pub(crate) static APACHE: Server = Server {
 };
 
 pub(crate) static GUNICORN: Server = Server {
-    packages: &["gunicorn", "apache2-utils"],
+    packages: &["gunicorn", "apache2-utils", "curl"],
     files: &[("visits.py", include_str!("../../programs/visits.py"))],
     command: "gunicorn --bind 127.0.0.1:@PORT --workers 2 visits:app",
+    setup: FIRST_REPLY,
     clients: &[visits, visits, benchmark],
     ..DEFAULT
 };
