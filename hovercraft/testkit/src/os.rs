@@ -23,9 +23,7 @@ use std::time::Instant;
 use std::{env, thread};
 
 pub use rustix::process::Signal;
-use rustix::process::{
-    Pid, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group, waitid,
-};
+use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 use serde_json::Value;
 
 pub use crate::addresses::reserve_network;
@@ -168,7 +166,8 @@ impl Drop for Process {
         let pid = Pid::from_child(&self.0);
         // After a wait, the ID may belong to another process.
         let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        if waitid(WaitId::Pid(pid), peek).is_ok() && getpgid(Some(pid)) == Ok(pid) {
+        if waitid(WaitId::Pid(pid), peek).is_ok() {
+            // There is no such group unless the process leads it.
             let _ = kill_process_group(pid, Signal::KILL);
         }
         let _ = (self.0.kill(), self.0.wait());
