@@ -88,7 +88,7 @@ struct Checker {
 
 impl Checker {
     fn leads(&self) -> bool {
-        self.handle.boards().network.read().get("role") == Role::Leader as u64
+        self.handle.boards().network.get("role") == Role::Leader as u64
     }
 
     /// HC26d.

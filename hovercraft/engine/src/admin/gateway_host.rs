@@ -79,7 +79,7 @@ impl Host for MemberHost {
         }
         HostStatus {
             cluster: known.cluster,
-            applied: handle.boards().network.read().get("applied"),
+            applied: handle.boards().network.get("applied"),
             members: known.members.iter().map(|member| member.admin).collect(),
             votes: Some(known.members.iter().map(|member| member.voter).collect()),
             defect: trouble(&DEFECTS),

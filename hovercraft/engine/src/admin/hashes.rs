@@ -90,7 +90,7 @@ impl Routes {
             return Err(Answer::text(Status::NotFound, "the service has no output hash"));
         }
         let (view, end) = (self.comparable_view()?, Instant::now() + OUTPUT_TIMEOUT);
-        while self.handle.boards().network.read().get("applied") < index.to_wire() {
+        while self.handle.boards().network.get("applied") < index.to_wire() {
             if Instant::now() > end {
                 return later(&format!(
                     "this node did not reach that index within {OUTPUT_TIMEOUT:?}"

@@ -35,7 +35,7 @@ impl Upkeep {
             return;
         }
         self.asked = Some(Instant::now());
-        let is_behind = handle.boards().network.read().get("caught_up") == 0;
+        let is_behind = handle.boards().network.get("caught_up") == 0;
         if view.status.role == Role::Leader {
             follow_admin_addresses(handle);
         } else if is_behind && handle.boards().disk.is_some() && !self.is_replaced {

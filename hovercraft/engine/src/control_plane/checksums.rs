@@ -56,7 +56,7 @@ pub(crate) fn state_at(
             }
             Err(RecvTimeoutError::Timeout) => {}
         }
-        let applied = handle.boards().network.read().get("applied");
+        let applied = handle.boards().network.get("applied");
         if !is_reached && applied >= index.to_wire() {
             is_reached = true;
             tell(Wanted::Reached(index))?;

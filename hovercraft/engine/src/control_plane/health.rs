@@ -116,7 +116,7 @@ impl Handle {
     /// The checks by which listeners and observers choose a node. A leader with a full disk is current, and all other
     /// disks may be full too.
     pub(crate) fn reader_checks(&self) -> Vec<Check> {
-        let leads = self.boards().network.read().get("role") == Role::Leader as u64;
+        let leads = self.boards().network.get("role") == Role::Leader as u64;
         let mut checks = self.ready_checks();
         checks.retain(|check| !(leads && check.name == "disk-room"));
         checks

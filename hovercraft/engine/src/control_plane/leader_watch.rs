@@ -91,7 +91,7 @@ impl Watcher {
 
     fn leader(&self) -> Option<(Term, SocketAddr)> {
         // The board wakes no other thread.
-        let leader = self.handle.boards().network.read().get("leader");
+        let leader = self.handle.boards().network.get("leader");
         if [0, self.handle.plan().member.id.number().into()].contains(&leader) {
             return None;
         }
@@ -99,7 +99,7 @@ impl Watcher {
     }
 
     fn lasts(&self, term: Term) -> bool {
-        self.is_running() && self.handle.boards().network.read().get("term") <= term.to_wire()
+        self.is_running() && self.handle.boards().network.get("term") <= term.to_wire()
     }
 
     fn election_min(&self) -> Duration {

@@ -121,6 +121,12 @@ impl Board {
         Numbers { names: self.names.clone(), values }
     }
 
+    /// The current value with this name, or 0 if there is none. Unlike [`Self::read`], it copies no other.
+    pub(crate) fn get(&self, name: &str) -> u64 {
+        let place = self.names.iter().position(|&known| known == name);
+        place.map_or(0, |place| self.numbers[place / LINE][place % LINE].load(Ordering::Acquire))
+    }
+
     fn put(&self, from: usize, values: impl Iterator<Item = u64>) {
         fence(Ordering::Release);
         // The values are a long chain of iterators. A `for` loop would walk the chain again for each value.
@@ -290,6 +296,9 @@ mod tests {
         assert_eq!(named.map(|name| numbers.get(name)), [1, 4, 200, 220, 0], "costly: later");
         publisher.turn(ms(101), true, backend(2), || 300..321);
         assert_eq!(board.read().get("received"), 2);
+        for name in ["received", "last", "unknown"] {
+            assert_eq!(board.get(name), board.read().get(name), "{name}");
+        }
     }
 
     #[test]

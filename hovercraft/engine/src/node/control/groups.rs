@@ -58,7 +58,7 @@ impl Groups {
             info!("large packets reach this node again");
         }
         for (failure, is_failing) in switch_failures::ALL.iter().zip(&mut self.switch_failures) {
-            let now_fails = handle.boards().network.read().get(failure.number) != 0;
+            let now_fails = handle.boards().network.get(failure.number) != 0;
             let was_failing = core::mem::replace(is_failing, now_fails);
             if *is_failing && !was_failing {
                 let switches = &handle.plan().group.switches;
