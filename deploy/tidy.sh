@@ -75,6 +75,10 @@ while IFS= read -r manifest; do
     grep -q '^\[package\]' "$manifest" || continue
     grep -q '^license.workspace = true' "$manifest" || complain "$manifest: no license.workspace = true"
     grep -A1 '^\[lints\]' "$manifest" | grep -q 'workspace = true' || complain "$manifest: no [lints] workspace = true"
+    # Cargo does not run the tests of a target with `test = false`, and does not say so.
+    while read -r source; do
+        ! grep -rqsF '#[test]' "${manifest%Cargo.toml}$source" || complain "$manifest: $source has tests, so remove \`test = false\`"
+    done < <(awk -F '"' '/^\[/ { source = "src" } /^path = / { source = $2 } /^test = false/ { print source }' "$manifest")
 done < <(files '*Cargo.toml')
 
 for script in .ci/run deploy/*.sh; do

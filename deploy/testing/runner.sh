@@ -20,6 +20,7 @@ report() {
 for ((attempt = 1; attempt <= attempts; attempt++)); do
     : >"$HOVERCRAFT_TEST_NOTES"
     "$@" || exit
+    [ -s "$HOVERCRAFT_TEST_NOTES" ] || exit 0
     if ! grep -q '^late' "$HOVERCRAFT_TEST_NOTES"; then
         report skipped
         exit 0
