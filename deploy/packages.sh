@@ -141,10 +141,10 @@ has_dpdk() { [ -z "$(absent_for_dpdk)" ]; }
 # Prints those features if this machine can build them.
 available_back_ends() { ! has_dpdk || echo "$ALL_BACK_ENDS"; }
 
-# backend_tests CHECKOUT: builds the program with the tests of the back ends, and prints its path.
-backend_tests() {
-    (cd "$1" && cargo test --locked --workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$ALL_BACK_ENDS" \
-        --test backend_contract --no-run --message-format json) | jq -r 'select(.target.name == "backend_contract").executable'
+# test_program NAME: builds an integration test, and prints its path.
+test_program() {
+    (cd "$deploy_directory/.." && cargo test --locked --workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$ALL_BACK_ENDS" \
+        --test "$1" --no-run --message-format json) | jq -r --arg name "$1" 'select(.target.name == $name).executable'
 }
 
 # document ARGUMENT...: `cargo doc` on top of what `cargo clippy -- -D warnings` has checked, which halves its time.

@@ -9,16 +9,15 @@
 set -euo pipefail
 
 cd "$(dirname "$(readlink -f "$0")")/.."
+. deploy/script.sh
+help_for "${1:-}"
 sanitizer=${1:-thread}
 keep=${2:-}
 case $sanitizer in
 # With the standard library instrumented, an unoptimized request path is too slow for the tests.
 thread) options=(-Zbuild-std --profile quickstart) ;;
 address) options=(--profile quick) ;;
-*)
-    printf 'usage: %s [thread|address] [--keep]\n' "$0" >&2
-    exit 2
-    ;;
+*) wrong "unknown sanitizer $sanitizer" ;;
 esac
 target=$(rustc -vV | sed -n 's/^host: //p')
 folder=target/sanitize/$sanitizer
@@ -51,10 +50,7 @@ run() {
     local tests filter
     tests=$(cargo_test "$1" -- --list)
     for filter in "${@:2}"; do
-        [[ $tests == *"$filter"* ]] || {
-            printf 'sanitize.sh: no test matches %s\n' "$filter" >&2
-            exit 1
-        }
+        [[ $tests == *"$filter"* ]] || missing "no test matches $filter"
     done
     cargo_test "$1" -- --test-threads 1 "${@:2}"
 }

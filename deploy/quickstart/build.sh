@@ -6,10 +6,7 @@ has_option() { [[ $options =~ \ --($1)\  ]]; }
 
 # check_value OPTION VALUES: refuses a mistyped value that would select the wrong build. The lab checks the other options.
 check_value() {
-    if has_option "$1" && ! has_option "$1 ($2)"; then
-        printf 'quickstart.sh: --%s needs one of %s\n' "$1" "${2//\\/}" >&2
-        exit 2
-    fi
+    ! has_option "$1" || has_option "$1 ($2)" || wrong "--$1 needs one of ${2//\\/}"
 }
 
 # Succeeds if the build gets DPDK, which it installs. Otherwise it prints the reason for a fallback.

@@ -47,13 +47,13 @@ spawn() {
     pids[$1]=$!
 }
 
-# stop NAME: the process must exit successfully on SIGTERM.
+# stop NAME [STATUS]: the process must exit with this status on SIGTERM. The default is 0.
 stop() {
     local status=0
     kill "${pids[$1]}"
     wait "${pids[$1]}" || status=$?
     unset "pids[$1]"
-    [ "$status" -eq 0 ] || fail "$1 exited with status $status"
+    [ "$status" -eq "${2:-0}" ] || fail "$1 exited with status $status"
 }
 
 # crash NAME...

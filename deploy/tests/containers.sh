@@ -5,9 +5,9 @@
 #
 # Needs a Docker engine, `docker compose` or `docker-compose`, and Debian's image. Without them the test reports a skip.
 set -euo pipefail
-. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
-
 here=$(dirname "$(readlink -f "$0")")
+. "$here/../testing/checks.sh"
+. "$here/../testing/skip.sh"
 programs=$(realpath "${1:?the directory of the built programs}")
 cd "$here/../.."
 
@@ -29,7 +29,7 @@ docker image inspect debian:12-slim >/dev/null 2>&1 || docker pull --quiet debia
 project=test-$$
 HOVERCRAFT_PROGRAMS=$programs deploy/image.sh >/dev/null
 compose+=(-p "$project" -f deploy/containers/3.yml)
-trap '"${compose[@]}" down --timeout 1 >/dev/null 2>&1' EXIT
+clean_up() { "${compose[@]}" down --timeout 1 >/dev/null 2>&1; }
 "${compose[@]}" up --detach node1 node2 node3 >/dev/null 2>&1
 
 # client PROGRAM ARGUMENT...: runs a program in a container on the nodes' network.
@@ -39,23 +39,11 @@ client() {
     docker run --rm --network "${project}_default" --volume "$PWD/deploy/containers/3.ron:/cluster.ron:ro" \
         --entrypoint "$program" hovercraft --config /cluster.ron "$@"
 }
-# Repeats a command until it succeeds, for at most a minute.
-until_it() {
-    local end=$((SECONDS + 60))
-    until "$@" >/dev/null 2>&1; do
-        if [ "$SECONDS" -gt "$end" ]; then
-            printf 'containers: timed out waiting for: %s\n' "$*" >&2
-            "$@" >&2 || true
-            exit 1
-        fi
-        sleep 0.5
-    done
-}
 container() { docker ps --all --quiet --filter "label=com.docker.compose.project=$project" --filter "label=com.docker.compose.service=node$1"; }
 address() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$(container "$1")"; }
 leader() { client hovercraft-ctl status --json | grep -o '"leader":[0-9]' | head -1 | grep -o '[0-9]$'; }
 
-until_it client hovercraft-ctl health
+eventually client hovercraft-ctl health
 client kvctl put place here >/dev/null
 for fault in kill 'network disconnect --force'; do
     node=$(leader)
@@ -66,7 +54,7 @@ for fault in kill 'network disconnect --force'; do
     else
         docker network disconnect --force "${project}_default" "$(container "$node")"
     fi
-    until_it client kvctl put fault "$fault"
+    eventually client kvctl put fault "$fault"
     [ "$(client kvctl get place)" = here ]
     # Another container takes the node's address.
     docker run --detach --rm --network "${project}_default" --name "$project-$node-$RANDOM" --label "$project" --entrypoint sleep hovercraft 600 >/dev/null
@@ -75,7 +63,7 @@ for fault in kill 'network disconnect --force'; do
     fi
     docker restart --time 1 "$(container "$node")" >/dev/null
     printf 'node %s is back at %s, after %s\n' "$node" "$(address "$node")" "$before"
-    until_it client hovercraft-ctl health
+    eventually client hovercraft-ctl health
     [ "$(client kvctl get fault)" = "$fault" ]
 done
 docker ps --quiet --filter "label=$project" | xargs docker kill >/dev/null

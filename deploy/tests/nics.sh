@@ -45,12 +45,13 @@ for suite; do
     no-iommu) guest --no-iommu -- no_iommu:virtio ;;
     zero-copy) guest --kernel trixie-backports -- zero_copy:igb ;;
     clsact)
-        tests=$(backend_tests "$here/../..")
+        tests=$(test_program backend_contract)
         "$here/../guest.sh" -- "$tests" tc:: copies:: --test-threads 1
         "$here/../guest.sh" -- "$here/nics/clsact.sh" "$programs"
         ;;
     drivers)
-        "$here/../guest.sh" -- "$here/drivers.sh" "$programs" tap_isolation lacp_partner
+        tests=$(test_program labs)
+        "$here/../guest.sh" -- env HOVERCRAFT_PROGRAMS="$programs" "$tests" --ignored drivers::in_guest:: --test-threads 1
         guest -- dpdk:virtio-mq bond:virtio
         ;;
     package) guest --systemd -- package:virtio ;;

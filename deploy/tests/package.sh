@@ -10,44 +10,32 @@
 # DIRECTORY has the package (default: target/package/out). SUITE is a Debian release (default: bullseye, the oldest that is
 # supported). Needs root and debootstrap, which downloads the system from this machine's mirror.
 set -euo pipefail
-. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
-. "$(dirname "$(readlink -f "$0")")/../debian.sh"
+here=$(dirname "$(readlink -f "$0")")
+. "$here/../testing/checks.sh"
+. "$here/../testing/skip.sh"
+. "$here/../debian.sh"
 
 folder=$(readlink -f "${1:-target/package/out}") suite=${2:-bullseye}
-work=$(mktemp -d) space=package-$$ pids=()
-root=$work/root
+space=package-$$ root=$work/root
 
-fail() {
-    printf 'FAILED: %s\n' "$*" >&2
-    exit 1
-}
-
-end() {
-    kill -9 "$@" 2>/dev/null || true
-    wait "$@" 2>/dev/null || true
-}
-
-clean() {
-    [ "${#pids[@]}" -eq 0 ] || end "${pids[@]}"
+clean_up() {
+    crash "${!pids[@]}"
     ip netns delete "$space" 2>/dev/null || true
-    mountpoint -q "$root/proc" && umount "$root/proc"
-    rm -rf --one-file-system "$work"
+    ! mountpoint -q "$root/proc" || umount "$root/proc"
 }
-trap clean EXIT
 
 packages=("$folder"/hovercraft_*.deb)
 if [ "${#packages[@]}" -ne 1 ] || [ ! -e "${packages[0]}" ]; then
     fail "$folder has no package, or several: deploy/package.sh makes one"
 fi
 
-debootstrap --variant=minbase --include=systemd "$suite" "$root" "$(debian_mirror)" >"$work/debootstrap.log" 2>&1 ||
-    fail "debootstrap: $(tail -3 "$work/debootstrap.log")"
+succeeds debootstrap --variant=minbase --include=systemd "$suite" "$root" "$(debian_mirror)"
 mount -t proc proc "$root/proc"
 printf 'Debian %s: %s\n' "$(cat "$root/etc/debian_version")" "$(chroot "$root" ldd --version | head -1)"
 
 inside() { chroot "$root" "$@"; }
 cp "${packages[0]}" "$root/hovercraft.deb"
-install_package() { inside dpkg -i /hovercraft.deb >"$work/dpkg.log" 2>&1 || fail "dpkg: $(tail -3 "$work/dpkg.log")"; }
+install_package() { succeeds inside dpkg -i /hovercraft.deb; }
 
 install_package
 inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service hovercraft-proxy@11211.service \
@@ -73,24 +61,16 @@ inside chmod 600 /etc/hovercraft/cluster.key
 # Runs a tool as a user would.
 tool() { ip netns exec "$space" chroot "$root" "$@"; }
 
-# start NODE: starts a node as its unit does, unprivileged, and stores the PID in pids[NODE].
+# start NODE: starts a node as its unit does, unprivileged.
 start() {
     local line words
     line=$(sed -n 's/^ExecStart=//p' "$root/usr/lib/systemd/system/hovercraft-node@.service")
     read -ra words <<<"${line//%i/$1}"
-    (exec ip netns exec "$space" chroot "$root" setpriv --reuid hovercraft --regid hovercraft --clear-groups --no-new-privs \
-        --bounding-set=-all --inh-caps=-all "${words[@]}" >>"$work/$1.log" 2>&1) &
-    pids[$1]=$!
+    spawn "$1" ip netns exec "$space" chroot "$root" setpriv --reuid hovercraft --regid hovercraft --clear-groups --no-new-privs \
+        --bounding-set=-all --inh-caps=-all "${words[@]}"
 }
 
-# Waits until the cluster is healthy.
-healthy() {
-    local begin=$SECONDS
-    until tool hovercraft-ctl health >"$work/health" 2>&1; do
-        [ $((SECONDS - begin)) -lt 60 ] || fail "not healthy after a minute: $(cat "$work/health")"
-        sleep 0.2
-    done
-}
+healthy() { eventually tool hovercraft-ctl health; }
 leader() { tool hovercraft-ctl status --json | jq '[.. | .leader? | numbers][0]'; }
 
 for node in 1 2 3; do start "$node"; done
@@ -98,12 +78,10 @@ healthy
 tool kvctl put greeting hello >/dev/null
 
 # The load runs until it gets SIGTERM.
-(exec ip netns exec "$space" chroot "$root" lancet --rate 1000 --duration 10m --workload kv --json /tmp/load.json >"$work/load.txt" 2>&1) &
-load=$!
-pids[4]=$load
+spawn load ip netns exec "$space" chroot "$root" lancet --rate 1000 --duration 10m --workload kv --json /tmp/load.json
 sleep 2
 dead=$(leader)
-end "${pids[$dead]}"
+crash "$dead"
 sleep 1
 start "$dead"
 healthy
@@ -113,24 +91,18 @@ for node in 1 2 3; do
     readlink "/proc/${pids[$node]}/exe" | grep -q '(deleted)' || fail "the upgrade stopped node $node, or did not replace its program"
 done
 for node in 1 2 3; do
-    kill "${pids[$node]}"
-    wait "${pids[$node]}" || fail "node $node ended with $?: $(tail -3 "$work/$node.log")"
+    stop "$node"
     start "$node"
     healthy
 done
-kill "$load"
-ended=0
-wait "$load" || ended=$?
-unset 'pids[4]'
-[ "$ended" -eq 143 ] || fail "the load ended with $ended: $(tail -3 "$work/load.txt")"
+stop load 143
 answered=$(jq .total.answered "$root/tmp/load.json")
-[ "$answered" -eq "$(jq .operations "$root/tmp/load.json")" ] || fail "$answered answered: $(tail -3 "$work/load.txt")"
+[ "$answered" -eq "$(jq .operations "$root/tmp/load.json")" ] || fail "only $answered requests were answered"
 # Clients need no key and no privileges.
 [ "$(tool setpriv --reuid nobody --regid nogroup --clear-groups kvctl get greeting)" = hello ] || fail 'an earlier write was lost'
 printf '%d requests answered, while leader %d died, the package was installed again and each node restarted\n' "$answered" "$dead"
 
-end "${pids[@]}"
-pids=()
+crash 1 2 3
 
 # Boots the system. Its last service runs the script and powers off.
 by_systemd() {
@@ -139,7 +111,7 @@ by_systemd() {
         return
     fi
     umount "$root/proc"
-    cp "$(dirname "$(readlink -f "$0")")/units.sh" "$root/units.sh"
+    cp "$here/units.sh" "$root/units.sh"
     printf '%s\n' '[Unit]' 'After=systemd-user-sessions.service' '[Service]' Type=oneshot TimeoutStartSec=300 \
         "ExecStart=/bin/bash -c '/units.sh >/said 2>&1'" 'ExecStopPost=/bin/systemctl poweroff --no-block' >"$root/etc/systemd/system/try.service"
     mkdir -p "$root/etc/systemd/system/multi-user.target.wants"
@@ -157,7 +129,7 @@ by_systemd() {
 by_systemd
 
 for way in --remove --purge; do
-    inside dpkg "$way" hovercraft >"$work/dpkg.log" 2>&1 || fail "dpkg $way: $(tail -3 "$work/dpkg.log")"
+    succeeds inside dpkg "$way" hovercraft
     [ ! -e "$root/usr/bin/hovercraft-node" ] || fail "dpkg $way leaves the programs"
     grep -q 127.0.0.3 "$root/etc/hovercraft/cluster.ron" || fail "dpkg $way removed cluster.ron"
     cmp -s "$work/key" "$root/etc/hovercraft/cluster.key" || fail "dpkg $way removed the key"

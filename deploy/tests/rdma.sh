@@ -40,8 +40,8 @@ instructions() {
 for suite; do
     printf '\nsuite %s\n' "$suite"
     case $suite in
-    contract) guest 6 "$(backend_tests "$here/../..")" --ignored real_rdma ;;
-    cluster) guest 4 "$here/rdma/cluster.sh" "$programs" ;;
+    contract) guest 6 "$(test_program backend_contract)" --ignored real_rdma ;;
+    cluster) guest 4 env HOVERCRAFT_PROGRAMS="$programs" "$(test_program labs)" --ignored operations::rdma:: ;;
     replace) guest 6 "$here/rdma/replace.sh" "$programs" ;;
     chaos-3) guest 5 "$here/rdma/chaos.sh" "$programs" 3 hovercraft ;;
     chaos-5) guest 7 "$here/rdma/chaos.sh" "$programs" 5 raft ;;

@@ -25,8 +25,7 @@ case_headline() {
     succeeds doctor --eal '-l 2-3'
     headline
     serves
-    stop node
-    succeeds host undo
+    off_dpdk
 }
 
 case_dpdk() {

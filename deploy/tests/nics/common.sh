@@ -2,14 +2,16 @@
 # Sourced by cases.sh in the guest: one node, its NIC, and a client behind another NIC.
 
 checkout=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../..")
-. "$checkout/deploy/tests/one-node.sh"
+. "$checkout/deploy/testing/checks.sh"
 # Of the present case: the NIC's PCI address and interface, and the node's unit.
 pci='' interface='' unit=''
 
 diagnose() { [ -z "$unit" ] || journalctl --no-pager -n 30 -u "$unit"; }
 host() { HOVERCRAFT_PROGRAMS=/opt/programs "$checkout/deploy/host.sh" "$@"; }
 client() { ip netns exec client "$@"; }
-beside() { "$@"; }
+logged() { grep -qF -- "$1" "$work/node.log"; }
+health() { hovercraft-ctl --config cluster.ron --timeout 20s health; }
+kv() { client kvctl --config cluster.ron --timeout 25s "$@"; }
 is_ready() { /.guest/busybox wget -qO- http://10.1.0.1:9000/readyz; }
 health_says() { { health || true; } | grep -F -- "$1"; }
 total() { /.guest/busybox wget -qO- http://10.1.0.1:9000/status | grep -oP "\"$1\": *\K[0-9]+" | tail -1; }
@@ -34,16 +36,36 @@ set_up_client() {
 }
 
 # configure [FIELDS [MORE_MEMBERS]]
-configure() { write_cluster 10.0.0.1 10.1.0.1 "$@"; }
+configure() {
+    cat >cluster.ron <<END
+(groups: [(
+  multicast: "239.10.1.1:8000", fan_out: multicast, idle: sleep, stop_wait: "0s", ${1:-}
+  members: [(id: 1, data: "10.0.0.1:8000", admin: "10.1.0.1:9000"), ${2:-}],
+  timing: (heartbeat: "200ms", election_min: "1000ms", election_max: "2000ms"),
+  resources: (log_entries: 4096, in_system_max: 1024, unordered_max: 1024),
+  limits: (plain_ids_max: 1024, sessions_max: 64),
+)])
+END
+    client ip neighbour flush all
+}
+
+# start_node COMMAND...
+start_node() {
+    spawn node "$@"
+    eventually logged 'thread runs'
+}
 
 headline() { start_node hovercraft-node --dpdk -l 2-3 -- --config cluster.ron; }
 
 # Requests by multicast, a value of many full frames, and datagrams of 200 flows.
 serves() {
-    local before
+    local before value
     eventually is_ready
     eventually client ping -c 1 -W 2 -s 1472 10.0.0.1
-    keeps_value 20000
+    value=$(head -c 15000 /dev/urandom | base64 -w0)
+    succeeds kv put key "$value"
+    succeeds kv get key
+    [ "$(<"$work/said")" = "$value" ] || fail 'the value came back changed'
     before=$(total received)
     # Slowly, so that no ring overflows.
     # shellcheck disable=SC2016

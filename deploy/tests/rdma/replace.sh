@@ -50,9 +50,7 @@ RON
     read -r all idle < <(ticks)
     eventually connected
 
-    kill "${pids[lancet]}"
-    exits_with 143 wait "${pids[lancet]}"
-    unset 'pids[lancet]'
+    stop lancet 143
     gap=$(jq -e '.longest_write_gap_ms | round' report.json)
     printf '%s: the replacement took %d s, the processors were %d %% idle, and the longest write gap was %d ms\n' \
         "$wire" "$took" $((100 * (idle - idle_before) / (all - all_before))) "$gap"

@@ -1,8 +1,12 @@
 //! Long tests of operations. The scripts in `deploy/tests` with the same names run them, and pass their arguments in
-//! environment variables.
+//! environment variables. The gate itself runs `drivers`.
 
+mod alerts;
+mod drivers;
 mod firewall;
 mod ipv6;
+mod rdma;
+mod redis_clients;
 mod restart;
 mod rolling;
 mod services;
@@ -10,9 +14,12 @@ mod upgrade;
 
 use std::env;
 use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
 
-use hovercraft_testkit::os::{Signal, meanwhile, run};
-use hovercraft_testkit::{Builder, TestCluster};
+use hovercraft_lab::slowdown;
+use hovercraft_testkit::os::{Signal, meanwhile, run, wait_within};
+use hovercraft_testkit::{Builder, PATIENCE, TestCluster};
 
 use crate::support::{Output, Process, program, programs, wait_for, wait_until};
 
@@ -42,6 +49,17 @@ fn nodes() -> Builder {
 #[track_caller]
 fn healthy(cluster: &TestCluster) -> Output {
     cluster.ctl_until("health", Output::is_success)
+}
+
+/// Like `wait_until`, for a condition that starts a program. It polls less often, and waits longer in an emulated guest.
+#[track_caller]
+pub(super) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_within(PATIENCE * slowdown::factor(), what, || {
+        condition().then_some(()).or_else(|| {
+            sleep(Duration::from_millis(100));
+            None
+        })
+    });
 }
 
 /// The number that a command prints.

@@ -34,9 +34,10 @@ pub(super) const STEPS: &[Step] = &[
     tested("p4-tofino", r#"nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'; deploy/p4-record.sh print tofino >"$TARGET/gate/$0.txt""#)
         .only_with(&[TOFINO]),
     tested("nic", r#"deploy/tests/nics.sh "$DEBUG" headline"#).only_with(GUEST),
-    tested("drivers", r#"deploy/tests/drivers.sh "$DEBUG""#).only_with(&[ROOT, DPDK]).programs("ping:iputils-ping"),
+    tested("drivers", "nextest debug --run-ignored only -E 'test(operations::drivers::) - test(in_guest)'")
+        .only_with(&[ROOT, DPDK]).programs("curl nft:nftables ping:iputils-ping"),
     tested("benchmark", r#"HOVERCRAFT_PROGRAMS=$DEBUG deploy/benchmark.sh --quick --steps operations,end-to-end --output "$TARGET/gate/$0.tar.gz""#)
-        .programs("jq valgrind"),
+        .programs("valgrind"),
 
     // Lints and the API.
     lint("lint", r#"clippy --workspace --features "$FEATURES" --all-targets"#),
@@ -59,7 +60,6 @@ pub(super) const STEPS: &[Step] = &[
     background("instructions", "instructions debug reference-debug.json").after("build").programs("valgrind"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
     background("edited-script", "deploy/tests/edited.sh").programs("git"),
-    background("benchmark-script", "deploy/tests/benchmark.sh").programs("jq"),
     background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
     background("crates", "package_sdk --no-verify --exclude-lockfile"),
     background("workflows", "actionlint .github/workflows/*.yml").only_with(&[ACTIONLINT]),
@@ -134,11 +134,11 @@ pub(super) const STEPS: &[Step] = &[
     guest("nics-no-iommu", r#"deploy/tests/nics.sh "$RELEASE" no-iommu"#),
     guest("nics-zero-copy", r#"deploy/tests/nics.sh "$RELEASE" zero-copy"#),
     guest("nics-clsact", r#"deploy/tests/nics.sh "$RELEASE" clsact"#).after("build build-release"),
-    guest("nics-drivers", r#"deploy/tests/nics.sh "$RELEASE" drivers"#),
+    guest("nics-drivers", r#"deploy/tests/nics.sh "$RELEASE" drivers"#).after("build build-release").programs("nft:nftables"),
     long("debian13", "deploy/tests/debian13.sh").only_with(GUEST),
     guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#),
     guest("rdma-contract", r#"deploy/tests/rdma.sh "$DEBUG" contract"#).after("build"),
-    guest("rdma-cluster", r#"deploy/tests/rdma.sh "$RELEASE" cluster"#),
+    guest("rdma-cluster", r#"deploy/tests/rdma.sh "$RELEASE" cluster"#).after("build build-release"),
     guest("rdma-replace", r#"deploy/tests/rdma.sh "$RELEASE" replace"#),
     guest("rdma-chaos-3", r#"deploy/tests/rdma.sh "$RELEASE" chaos-3"#),
     guest("rdma-chaos-5", r#"deploy/tests/rdma.sh "$RELEASE" chaos-5"#),
@@ -166,7 +166,7 @@ pub(super) const STEPS: &[Step] = &[
     long("dist-instructions-rdma", r#"deploy/tests/rdma.sh "$TARGET/dist" instructions"#).after("dist-build").only_with(&[DPDK]).programs("jq valgrind"),
     long("dist-benchmark-build", "cargo bench --no-run --locked -p hovercraft-node --bench hand_over"),
     release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#)
-        .after("build-release dist-benchmark-build").programs("jq valgrind"),
+        .after("build-release dist-benchmark-build").programs("valgrind"),
     long("package-instrument", "deploy/package.sh --stage instrument").only_with(&[ROOT]),
     long("package-profile", "deploy/package.sh --stage profile").after("package-instrument"),
     long("package-optimize", "deploy/package.sh --stage optimize").after("package-profile"),
