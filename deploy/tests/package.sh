@@ -38,8 +38,8 @@ cp "${packages[0]}" "$root/hovercraft.deb"
 install_package() { succeeds inside dpkg -i /hovercraft.deb; }
 
 install_package
-inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service hovercraft-proxy@11211.service \
-    2>"$work/units" || true
+# This system has no `man`. The loop below looks for the pages.
+inside systemd-analyze verify --man=no hovercraft-{node@1,switch@1,proxy@11211}.service 2>"$work/units" || true
 ! grep hovercraft "$work/units" || fail 'systemd reports problems in the units'
 [ -s "$root/usr/share/hovercraft/server.conf" ] || fail 'the drop-in for the service server is missing'
 for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl; do
