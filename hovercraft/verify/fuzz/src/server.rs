@@ -5,7 +5,8 @@ use std::path::{Component, Path};
 
 use format::{CONTENT, CPU, ENTRY, Item, MAGIC, Reader, TRAILER, checksum};
 use service::wire::{
-    Attach, Attached, Batch, Put as _, Record, Request, STATUS, Status, split_frame,
+    Attach, Attached, Batch, Intent, Operation, Put as _, Record, Request, STATUS, Status,
+    split_frame,
 };
 
 use crate::chunked::Chunked;
@@ -122,7 +123,8 @@ fn request(bytes: &[u8]) -> bool {
 fn encode(request: &Request<'_>) -> Vec<u8> {
     match request {
         Request::Status => STATUS.to_vec(),
-        Request::Describe { token } => Request::describe(*token),
+        Request::Describe { token, intent } => Request::describe(*token, intent.as_ref()),
+        Request::Operation(operation) => operation.to_request(),
         Request::Start(launch) => Request::launch(None, launch),
         Request::Restart { grace_us, launch, options } => {
             Request::restart(*grace_us, launch, options.as_ref())
@@ -166,7 +168,10 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
         .put(&mut status);
     [
         (0, STATUS.to_vec()),
-        (0, Request::describe(7)),
+        (0, Request::describe(7, None)),
+        (0, Request::describe(7, Some(&Intent::default()))),
+        (0, Operation::Signal(1).to_request()),
+        (0, Operation::Put { path: "a/b", mode: Some(0o640), content: b"text" }.to_request()),
         (0, Attach::new([1; 32], 2, 3).to_request()),
         (0, encode(&Request::Batch(Batch::new(1, 2, 3, 4), &frame[8..]))),
         (0, with_launch(b"SRV\x01\x04\0\0\0\0\0\0\0\x09", &launch)),
