@@ -1,4 +1,4 @@
-//! POLYVAL on x86-64, with carry-less multiplication in vectors of 128, 256 or 512 bits.
+//! The tag on x86-64: POLYVAL with carry-less multiplication in vectors of 128, 256 or 512 bits, and then AES-NI.
 //!
 //! The crate `polyval` has only the narrowest form, and reduces after every four blocks. Here each block of a group is
 //! multiplied by its own power of the key, so the products are independent, and a group needs one reduction.
@@ -6,21 +6,24 @@
 //! POLYVAL's product is `m · h · x⁻¹²⁸`. Let `m = m₁x⁶⁴ + m₀`, and let `d = h · x⁻⁶⁴` be precomputed. The product is
 //! then `(m₁h₁ + m₀d₁) + (m₁h₀ + m₀d₀) · x⁻⁶⁴`. Both brackets are summed over a group before the second is shifted.
 //!
+//! The hash stays in a register for its encryption. A call of the crate `aes` would cost as much as a short hash.
+//!
 //! A [`Powers`] exists only on a CPU that has the instructions of its width. All loads go through references to arrays.
 
 use alloc::boxed::Box;
 use core::arch::x86_64::{
-    __m128i, __m256i, __m512i, _mm_clmulepi64_si128, _mm_set_epi64x, _mm_setzero_si128,
-    _mm_shuffle_epi8, _mm_shuffle_epi32, _mm_xor_si128, _mm256_castsi256_si128,
+    __m128i, __m256i, __m512i, _mm_aesenc_si128, _mm_aesenclast_si128, _mm_aeskeygenassist_si128,
+    _mm_and_si128, _mm_clmulepi64_si128, _mm_set_epi64x, _mm_set1_epi32, _mm_setzero_si128,
+    _mm_shuffle_epi8, _mm_shuffle_epi32, _mm_slli_si128, _mm_xor_si128, _mm256_castsi256_si128,
     _mm256_clmulepi64_epi128, _mm256_extracti128_si256, _mm256_setzero_si256, _mm256_xor_si256,
     _mm512_castsi512_si256, _mm512_clmulepi64_epi128, _mm512_extracti64x4_epi64,
     _mm512_setzero_si512, _mm512_xor_si512,
 };
 use core::mem::transmute;
 
-cpufeatures::new!(has_128, "avx", "pclmulqdq");
-cpufeatures::new!(has_256, "avx", "pclmulqdq", "avx2", "vpclmulqdq");
-cpufeatures::new!(has_512, "avx", "pclmulqdq", "avx2", "vpclmulqdq", "avx512f");
+cpufeatures::new!(has_128, "aes", "avx", "pclmulqdq");
+cpufeatures::new!(has_256, "aes", "avx", "pclmulqdq", "avx2", "vpclmulqdq");
+cpufeatures::new!(has_512, "aes", "avx", "pclmulqdq", "avx2", "vpclmulqdq", "avx512f");
 
 /// The size of a vector.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +58,8 @@ const END: usize = START + GROUP - 1;
 pub(crate) struct Powers {
     h: [Block; END + 1],
     d: [Block; END + 1],
+    /// The round keys of AES-128.
+    rounds: [Block; 11],
     width: Width,
 }
 
@@ -66,29 +71,36 @@ struct Sum {
 }
 
 impl Powers {
-    /// Returns `None` if this CPU lacks the instructions.
-    pub(crate) fn new(key: Block, width: Width) -> Option<Box<Self>> {
+    /// Expands the keys of the polynomial and of the cipher. Returns `None` if this CPU lacks the instructions.
+    pub(crate) fn new(keys: [Block; 2], width: Width) -> Option<Box<Self>> {
         let is_supported = match width {
             Width::Bits512 => has_512::get(),
             Width::Bits256 => has_256::get(),
             Width::Bits128 => has_128::get(),
         };
-        // SAFETY: every width includes AVX and PCLMULQDQ.
-        is_supported.then(|| unsafe { Self::expand(key, width) })
+        // SAFETY: every width includes AES, AVX and PCLMULQDQ.
+        is_supported.then(|| unsafe { Self::expand(keys, width) })
+    }
+
+    /// The tag of `bytes`, little endian.
+    #[inline]
+    pub(crate) fn tag(&self, bytes: &[u8]) -> u128 {
+        // SAFETY: `new` has checked the CPU.
+        unsafe { self.hash_and_encrypt(bytes) }
     }
 
     /// The hash of `bytes`, padded with zeros to whole blocks, and of the block `last`.
-    #[inline]
-    pub(crate) fn hash(&self, bytes: &[u8], last: u128) -> Block {
+    #[cfg(test)]
+    pub(crate) fn hash(&self, bytes: &[u8], last: &Block) -> Block {
         // SAFETY: `new` has checked the CPU.
-        store(unsafe { self.hash_groups(bytes, last) })
+        store(unsafe { self.hash_groups(bytes, load(last)) })
     }
 
-    #[target_feature(enable = "avx,pclmulqdq")]
-    fn expand(key: Block, width: Width) -> Box<Self> {
+    #[target_feature(enable = "aes,avx,pclmulqdq")]
+    fn expand([key, cipher_key]: [Block; 2], width: Width) -> Box<Self> {
         let shifted = |power| store(shift(load(&power)));
         let (h, d) = ([key; END + 1], [shifted(key); END + 1]);
-        let mut powers = Box::new(Self { h, d, width });
+        let mut powers = Box::new(Self { h, d, rounds: round_keys(cipher_key), width });
         for at in (0..END).rev() {
             let power = store(powers.add(Sum::new(), load(&powers.h[at + 1]), END).reduce());
             (powers.h[at], powers.d[at]) = (power, shifted(power));
@@ -96,18 +108,37 @@ impl Powers {
         powers
     }
 
-    #[target_feature(enable = "avx,pclmulqdq")]
-    fn hash_groups(&self, bytes: &[u8], last: u128) -> __m128i {
-        // A vector argument would pass through memory, and its load would wait for all earlier stores.
-        #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
-        let last = _mm_set_epi64x((last >> 64) as i64, last as i64);
-        if bytes.len() < 16 * WIDE_FROM {
-            let first = END - bytes.len().div_ceil(16);
-            return self.finish(Sum::new(), bytes, bytes, first, last);
+    /// A vector as an argument or a result would pass through memory, and its load would wait for all earlier stores.
+    #[target_feature(enable = "aes,avx,pclmulqdq")]
+    fn hash_and_encrypt(&self, bytes: &[u8]) -> u128 {
+        let bits = (bytes.len() as u64).wrapping_mul(8).cast_signed();
+        let hash = self.hash_groups(bytes, _mm_set_epi64x(0, bits));
+        let [first, middle @ .., last] = &self.rounds;
+        let mut block =
+            _mm_xor_si128(_mm_and_si128(hash, _mm_set_epi64x(i64::MAX, -1)), load(first));
+        for key in middle {
+            block = _mm_aesenc_si128(block, load(key));
         }
-        self.hash_long(bytes, last)
+        u128::from_le_bytes(store(_mm_aesenclast_si128(block, load(last))))
     }
 
+    #[target_feature(enable = "avx,pclmulqdq")]
+    #[inline]
+    fn hash_groups(&self, bytes: &[u8], last: __m128i) -> __m128i {
+        if !(16..16 * WIDE_FROM).contains(&bytes.len()) {
+            return self.hash_long(bytes, last);
+        }
+        // From the end, so that the powers have constant places and the compiler unrolls the loop.
+        let (blocks, _) = bytes[..bytes.len() - 1].as_chunks();
+        let end = padded_end(bytes, bytes.len() - 16 * blocks.len());
+        let mut sum = self.add(self.add(Sum::new(), last, END), end, END - 1);
+        for (block, at) in blocks.iter().rev().zip(2..=WIDE_FROM) {
+            sum = self.add(sum, load(block), END - at);
+        }
+        sum.reduce()
+    }
+
+    /// For any length.
     #[target_feature(enable = "avx,pclmulqdq")]
     #[inline(never)]
     fn hash_long(&self, bytes: &[u8], last: __m128i) -> __m128i {
@@ -183,6 +214,23 @@ impl Sum {
     }
 }
 
+/// The key schedule of AES-128 (FIPS 197, section 5.2).
+#[target_feature(enable = "aes,avx")]
+fn round_keys(key: Block) -> [Block; 11] {
+    let mut keys = [key; 11];
+    for (round, constant) in (1..).zip([0x01, 0x02, 0x04, 0x08, 0x10, 0x20, 0x40, 0x80, 0x1b, 0x36])
+    {
+        let before = load(&keys[round - 1]);
+        let substituted = _mm_shuffle_epi32::<0xff>(_mm_aeskeygenassist_si128::<0>(before));
+        // Each word is the sum of the words up to it.
+        let sums = _mm_xor_si128(before, _mm_slli_si128::<4>(before));
+        let sums = _mm_xor_si128(sums, _mm_slli_si128::<8>(sums));
+        keys[round] =
+            store(_mm_xor_si128(sums, _mm_xor_si128(substituted, _mm_set1_epi32(constant))));
+    }
+    keys
+}
+
 /// Multiplies by `x⁻⁶⁴`, modulo `x¹²⁸ + x¹²⁷ + x¹²⁶ + x¹²¹ + 1`.
 #[target_feature(enable = "avx,pclmulqdq")]
 #[inline]
@@ -192,7 +240,7 @@ fn shift(value: __m128i) -> __m128i {
     _mm_xor_si128(swapped, _mm_clmulepi64_si128::<0x00>(value, middle_terms))
 }
 
-/// The last `len` bytes, 1 to 15, and zeros.
+/// The last `len` bytes, 1 to 16, and zeros.
 #[target_feature(enable = "avx,pclmulqdq")]
 #[inline]
 fn padded_end(bytes: &[u8], len: usize) -> __m128i {

@@ -30,16 +30,13 @@ use polyval::universal_hash::UniversalHash as _;
 mod ffi;
 
 /// An expanded key. `Debug` does not show it.
-pub struct FastMac {
-    hash: Polyval,
-    cipher: Aes128Enc,
-}
+pub struct FastMac(Keys);
 
-/// The key of the polynomial, in the form that this CPU's code needs.
-enum Polyval {
+/// The keys of the polynomial and of the cipher, in the form that this CPU's code needs.
+enum Keys {
     #[cfg(target_arch = "x86_64")]
     Vector(Box<ffi::Powers>),
-    Portable(Box<polyval::Polyval>),
+    Portable(Box<(polyval::Polyval, Aes128Enc)>),
 }
 
 impl FastMac {
@@ -48,54 +45,41 @@ impl FastMac {
     pub fn new(key: [u8; 16]) -> Self {
         let mut blocks = [0_u128, 1, 2, 3].map(|counter| counter.to_le_bytes().into());
         Aes128Enc::new(&key.into()).encrypt_blocks(&mut blocks);
-        let halves = |first: usize| -> [u8; 16] {
-            core::array::from_fn(|at| blocks[first + at / 8][at % 8])
-        };
-        Self { hash: Polyval::fastest(halves(0)), cipher: Aes128Enc::new(&halves(2).into()) }
+        let keys = [0, 2].map(|first| core::array::from_fn(|at| blocks[first + at / 8][at % 8]));
+        #[cfg(target_arch = "x86_64")]
+        if let Some(powers) = ffi::WIDTHS.into_iter().find_map(|it| ffi::Powers::new(keys, it)) {
+            return Self(Keys::Vector(powers));
+        }
+        Self::portable(keys)
+    }
+
+    fn portable([hash, cipher]: [[u8; 16]; 2]) -> Self {
+        let keys = (polyval::Polyval::new(&hash.into()), Aes128Enc::new(&cipher.into()));
+        Self(Keys::Portable(Box::new(keys)))
     }
 
     /// The tag of `bytes`.
+    #[inline]
     #[must_use]
     pub fn mac(&self, bytes: &[u8]) -> [u8; 16] {
-        const MASK: [u8; 16] = (u128::MAX >> 1).to_le_bytes();
-        let hash = self.hash.of(bytes, 8 * bytes.len() as u128);
-        // Byte by byte, so that the block stays in a vector register.
-        let mut tag = core::array::from_fn::<_, 16, _>(|at| hash[at] & MASK[at]).into();
-        self.cipher.encrypt_block(&mut tag);
-        tag.into()
-    }
-}
-
-impl Polyval {
-    fn fastest(key: [u8; 16]) -> Self {
-        #[cfg(target_arch = "x86_64")]
-        if let Some(powers) = ffi::WIDTHS.into_iter().find_map(|it| ffi::Powers::new(key, it)) {
-            return Self::Vector(powers);
-        }
-        Self::portable(key)
-    }
-
-    fn portable(key: [u8; 16]) -> Self {
-        Self::Portable(Box::new(polyval::Polyval::new(&key.into())))
-    }
-
-    /// The hash of `bytes`, padded with zeros to whole blocks, and of the block `last`. Blocks are little endian.
-    #[inline]
-    fn of(&self, bytes: &[u8], last: u128) -> [u8; 16] {
-        match self {
+        let tag = match &self.0 {
             #[cfg(target_arch = "x86_64")]
-            Self::Vector(powers) => powers.hash(bytes, last),
-            Self::Portable(key) => portable_hash(key, bytes, last),
-        }
+            Keys::Vector(powers) => powers.tag(bytes),
+            Keys::Portable(keys) => portable_tag(keys, bytes),
+        };
+        tag.to_le_bytes()
     }
 }
 
 #[inline(never)]
-fn portable_hash(key: &polyval::Polyval, bytes: &[u8], last: u128) -> [u8; 16] {
+fn portable_tag((key, cipher): &(polyval::Polyval, Aes128Enc), bytes: &[u8]) -> u128 {
     let mut hash = key.clone();
     hash.update_padded(bytes);
-    hash.update(&[last.to_le_bytes().into()]);
-    hash.finalize().into()
+    hash.update(&[(8 * bytes.len() as u128).to_le_bytes().into()]);
+    let mut tag = hash.finalize();
+    tag[15] &= 0x7f;
+    cipher.encrypt_block(&mut tag);
+    u128::from_le_bytes(tag.into())
 }
 
 impl fmt::Debug for FastMac {

@@ -1,25 +1,21 @@
-use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use super::*;
 
-/// Every implementation that this CPU can run, the portable one first.
-fn implementations(key: [u8; 16]) -> Vec<Polyval> {
-    #[cfg_attr(not(target_arch = "x86_64"), expect(unused_mut, reason = "there is only one"))]
-    let mut all = vec![Polyval::portable(key)];
-    #[cfg(target_arch = "x86_64")]
-    for width in ffi::WIDTHS {
-        match ffi::Powers::new(key, width) {
-            Some(powers) => all.push(Polyval::Vector(powers)),
-            None => {
-                testing::skip(format!("this CPU has no carry-less multiplication of {width:?}"))
-            }
+/// The vector implementations that this CPU can run.
+#[cfg(target_arch = "x86_64")]
+fn widths(keys: [[u8; 16]; 2]) -> impl Iterator<Item = Box<ffi::Powers>> {
+    ffi::WIDTHS.into_iter().filter_map(move |width| {
+        let powers = ffi::Powers::new(keys, width);
+        if powers.is_none() {
+            testing::skip(format!("this CPU has no carry-less multiplication of {width:?}"));
         }
-    }
-    all
+        powers
+    })
 }
 
 /// RFC 8452, appendix A.
+#[cfg(target_arch = "x86_64")]
 #[test]
 fn polyval_is_as_published() {
     let [key, first, second, hash] = [
@@ -29,20 +25,24 @@ fn polyval_is_as_published() {
         0xf7a3_b47b_8461_19fa_e5b7_866c_f5e5_b77e,
     ]
     .map(u128::to_be_bytes);
-    for polyval in implementations(key) {
-        assert_eq!(polyval.of(&first, u128::from_le_bytes(second)), hash);
+    for powers in widths([key; 2]) {
+        assert_eq!(powers.hash(&first, &second), hash);
     }
 }
 
+#[cfg(target_arch = "x86_64")]
 #[test]
-fn m2_every_width_agrees_with_the_crate_polyval_at_every_length() {
-    let cipher = FastMac::new([3; 16]);
-    let bytes: Vec<u8> = (0..400_u16).flat_map(|at| cipher.mac(&at.to_be_bytes())).collect();
-    let all = implementations(cipher.mac(b"key"));
-    for len in (0..1_600).chain([6_000, 6_144]) {
-        let (bytes, last) = (&bytes[len % 7..][..len], u128::MAX / (len as u128 + 1));
-        let hashes: Vec<_> = all.iter().map(|polyval| polyval.of(bytes, last)).collect();
-        assert_eq!(hashes, vec![hashes[0]; all.len()], "{len} bytes");
+fn m2_every_width_agrees_with_the_crates_polyval_and_aes_at_every_length() {
+    let random = FastMac::new([3; 16]);
+    let bytes: vec::Vec<u8> =
+        (0..400_u16).flat_map(|at| random.mac(&at.to_be_bytes())).collect();
+    let keys = [random.mac(b"hash"), random.mac(b"cipher")];
+    let portable = FastMac::portable(keys);
+    for vector in widths(keys).map(|powers| FastMac(Keys::Vector(powers))) {
+        for len in (0..1_600).chain([6_000, 6_144]) {
+            let bytes = &bytes[len % 7..][..len];
+            assert_eq!(vector.mac(bytes), portable.mac(bytes), "{len} bytes");
+        }
     }
 }
 
