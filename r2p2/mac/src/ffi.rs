@@ -93,7 +93,7 @@ impl Powers {
     #[cfg(test)]
     pub(crate) fn hash(&self, bytes: &[u8], last: &Block) -> Block {
         // SAFETY: `new` has checked the CPU.
-        store(unsafe { self.hash_groups(bytes, load(last)) })
+        store(unsafe { self.hash_long(bytes, load(last)) })
     }
 
     #[target_feature(enable = "aes,avx,pclmulqdq")]
@@ -112,7 +112,11 @@ impl Powers {
     #[target_feature(enable = "aes,avx,pclmulqdq")]
     fn hash_and_encrypt(&self, bytes: &[u8]) -> u128 {
         let bits = (bytes.len() as u64).wrapping_mul(8).cast_signed();
-        let hash = self.hash_groups(bytes, _mm_set_epi64x(0, bits));
+        let hash = if (16..16 * WIDE_FROM).contains(&bytes.len()) {
+            self.hash_short(bytes, _mm_set_epi64x(0, bits))
+        } else {
+            self.hash_long(bytes, _mm_set_epi64x(0, bits))
+        };
         let [first, middle @ .., last] = &self.rounds;
         let mut block =
             _mm_xor_si128(_mm_and_si128(hash, _mm_set_epi64x(i64::MAX, -1)), load(first));
@@ -122,18 +126,17 @@ impl Powers {
         u128::from_le_bytes(store(_mm_aesenclast_si128(block, load(last))))
     }
 
+    /// For 16 bytes or more, in at most [`WIDE_FROM`] blocks.
     #[target_feature(enable = "avx,pclmulqdq")]
     #[inline]
-    fn hash_groups(&self, bytes: &[u8], last: __m128i) -> __m128i {
-        if !(16..16 * WIDE_FROM).contains(&bytes.len()) {
-            return self.hash_long(bytes, last);
-        }
+    fn hash_short(&self, bytes: &[u8], last: __m128i) -> __m128i {
         // From the end, so that the powers have constant places and the compiler unrolls the loop.
         let (blocks, _) = bytes[..bytes.len() - 1].as_chunks();
         let end = padded_end(bytes, bytes.len() - 16 * blocks.len());
         let mut sum = self.add(self.add(Sum::new(), last, END), end, END - 1);
-        for (block, at) in blocks.iter().rev().zip(2..=WIDE_FROM) {
-            sum = self.add(sum, load(block), END - at);
+        for back in 1..WIDE_FROM {
+            let Some(at) = blocks.len().checked_sub(back) else { break };
+            sum = self.add(sum, load(&blocks[at]), END - 1 - back);
         }
         sum.reduce()
     }

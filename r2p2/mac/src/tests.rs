@@ -34,8 +34,7 @@ fn polyval_is_as_published() {
 #[test]
 fn m2_every_width_agrees_with_the_crates_polyval_and_aes_at_every_length() {
     let random = FastMac::new([3; 16]);
-    let bytes: vec::Vec<u8> =
-        (0..400_u16).flat_map(|at| random.mac(&at.to_be_bytes())).collect();
+    let bytes: vec::Vec<u8> = (0..400_u16).flat_map(|at| random.mac(&at.to_be_bytes())).collect();
     let keys = [random.mac(b"hash"), random.mac(b"cipher")];
     let portable = FastMac::portable(keys);
     for vector in widths(keys).map(|powers| FastMac(Keys::Vector(powers))) {
