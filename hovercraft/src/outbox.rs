@@ -226,9 +226,9 @@ impl Outbox {
         })
     }
 
-    /// Queues a write, whose fields the caller fills in. A command that is built elsewhere and copied here stalls the CPU.
+    /// Queues writes, whose fields the caller fills in. A command that is built elsewhere and copied here stalls the CPU.
     #[inline(always)]
-    pub(crate) fn write(&mut self) -> &mut Execute {
+    pub(crate) fn writes(&mut self, count: usize) -> impl Iterator<Item = &mut Execute> {
         const EMPTY: Execute = Execute {
             index: LogIndex::ZERO,
             replicated: true,
@@ -240,10 +240,12 @@ impl Outbox {
             reply_max: 0,
             answer: None,
         };
-        match self.commands.push_back_mut(const { Command::Execute(EMPTY) }) {
+        let first = self.commands.len();
+        self.commands.extend((0..count).map(|_| const { Command::Execute(EMPTY) }));
+        self.commands.range_mut(first..).map(|command| match command {
             Command::Execute(execute) => execute,
             _ => unreachable!("it was just put there"),
-        }
+        })
     }
 
     pub(crate) fn poll_command(&mut self) -> Option<Command> {

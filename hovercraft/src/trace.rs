@@ -1,4 +1,4 @@
-//! Request tracing: a per-thread ring of 64-byte events with the most recent steps of requests (design, section 5).
+//! Request tracing: a per-thread ring of events with the most recent steps of requests (design, section 5).
 //!
 //! The two halves write the rings. A [`TraceReader`] can read at any time and on any thread, even while the writer is
 //! stuck. `hovercraft-ctl trace` merges the events of all nodes.
@@ -13,6 +13,7 @@
 use core::fmt;
 use std::sync::Arc;
 
+use prefetch_index::prefetch_index;
 use r2p2::Instant;
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId};
@@ -20,14 +21,21 @@ use raft_core::ids::{LogIndex, NodeId};
 use crate::spans::nanoseconds;
 use crate::sync::{AtomicU64, Ordering, fence};
 
-/// Eight words of 64 bits.
-const WORDS: usize = 8;
+/// The writer prefetches the place of the event that comes so much later. The ring is larger than the first-level cache,
+/// and a store that misses it holds up all later stores.
+const AHEAD: u64 = 32;
 
-/// Beside the phase: the event has a client address. Otherwise the two words for it are left as they were.
-const ADDRESS: u8 = 0x80;
+/// Beside the phase: the event continues in [`Ring::rest`]. Otherwise that place is left as it was.
+const LONG: u8 = 0x80;
 
 /// Beside the phase: the request was complete at once, which counts as a second event.
 const WHOLE: u8 = 0x40;
+
+/// Instead of a phase: the place of that second event.
+const SECOND: u8 = 0x3f;
+
+/// The last word of an event has the phase, the replier, and so many bits of the index.
+const INDEX_BITS: u32 = 48;
 
 /// A step of a request.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -84,32 +92,36 @@ pub struct TraceEvent {
     pub detail: u16,
 }
 
-/// The place of an event: one cache line.
+/// Half a cache line.
 #[derive(Debug, Default)]
-#[repr(align(64))]
-struct Slot([AtomicU64; WORDS]);
+#[repr(align(32))]
+struct Slot([AtomicU64; 4]);
 
-// Loom's atomics are larger.
-const _: () = assert!(
-    size_of::<Slot>() == 64 || size_of::<AtomicU64>() > 8,
-    "an event is one line of the cache"
-);
+/// The event with the sequence number `n` is at `n` modulo the length, which is a power of two.
+struct Ring {
+    /// The sequence number of the newest event that may have been written in part (T1).
+    begun: AtomicU64,
+    /// The sequence number of the newest complete event.
+    written: AtomicU64,
+    /// The time, the session, the number and the last word.
+    events: Box<[Slot]>,
+    /// What most events lack: the client's IP address in two words, the whole index, and the port with the detail.
+    rest: Box<[Slot]>,
+    node: u8,
+    thread: u8,
+}
 
 /// The writing end, and the time that it is fed.
 #[derive(Default)]
 pub struct Trace {
-    /// Empty if tracing is disabled. The event with the sequence number `n` is at `n & mask`.
-    slots: Arc<[Slot]>,
-    mask: u64,
-    written: u64,
+    /// `None` if tracing is disabled.
+    ring: Option<Arc<Ring>>,
     now_ns: u64,
-    /// The node and the thread, at their bits of an event's flags.
-    source: u64,
 }
 
 /// The reading end.
 #[derive(Clone)]
-pub struct TraceReader(Arc<[Slot]>);
+pub struct TraceReader(Arc<Ring>);
 
 impl Phase {
     /// All phases, in the order in which a request passes them.
@@ -155,19 +167,18 @@ impl Trace {
     /// `events` of 0 disables tracing.
     #[must_use]
     pub fn new(events: usize, node: NodeId, thread: u8) -> Self {
-        let len = if events == 0 { 0 } else { events.next_power_of_two() };
-        Self {
-            slots: (0..len).map(|_| Slot::default()).collect(),
-            mask: (len as u64).saturating_sub(1),
-            source: u64::from(thread) << 16 | u64::from(node.number()) << 8,
-            ..Self::default()
-        }
+        let slots = || (0..events.next_power_of_two()).map(|_| Slot::default()).collect();
+        let ring = (events > 0).then(|| {
+            let (begun, written, node) = (AtomicU64::new(0), AtomicU64::new(0), node.number());
+            Arc::new(Ring { begun, written, events: slots(), rest: slots(), node, thread })
+        });
+        Self { ring, now_ns: 0 }
     }
 
     /// A reader for the ring. `None` if tracing is disabled.
     #[must_use]
     pub fn reader(&self) -> Option<TraceReader> {
-        self.is_on().then(|| TraceReader(Arc::clone(&self.slots)))
+        self.ring.clone().map(TraceReader)
     }
 
     /// The time of the events that follow.
@@ -196,50 +207,108 @@ impl Trace {
         replier: NodeId,
         detail: u16,
     ) {
-        let flags = u64::from(detail) << 32 | u64::from(replier.number()) << 24 | phase as u64;
-        if id.session != 0 || id.client == ClientAddress::default() {
-            self.write(flags, [index.to_wire(), id.session, id.number], None);
-        } else {
-            self.write_with_address(flags, index, id);
+        let Some(ring) = &self.ring else { return };
+        let index = index.to_wire();
+        let last = index << (64 - INDEX_BITS) | u64::from(replier.number()) << 8 | phase as u64;
+        let has_address = id.session == 0 && id.client != ClientAddress::default();
+        let sequence = ring.begin(1);
+        let is_long = has_address || detail != 0 || index >> INDEX_BITS != 0;
+        if is_long {
+            ring.put_rest(sequence, index, has_address.then_some(id.client), detail);
         }
+        let last = last | u64::from(if is_long { LONG } else { 0 });
+        ring.put(sequence, [self.now_ns, id.session, id.number, last]);
+        ring.written.store(sequence, Ordering::Release);
     }
 
     /// Keeps [`Phase::Received`] and [`Phase::Complete`] for a request of a session.
     #[inline(always)]
     pub(crate) fn record_whole(&mut self, session: u64, number: u64) {
-        self.write(u64::from(Phase::Received as u8 | WHOLE), [0, session, number], None);
-        self.written = self.written.wrapping_add(1);
+        let Some(ring) = &self.ring else { return };
+        let sequence = ring.begin(2);
+        let first = [self.now_ns, session, number, (Phase::Received as u8 | WHOLE).into()];
+        ring.put(sequence.wrapping_sub(1), first);
+        if let Some(Slot([.., last])) = ring.events.get(ring.place_of(sequence)) {
+            last.store(SECOND.into(), Ordering::Relaxed);
+        }
+        ring.written.store(sequence, Ordering::Release);
     }
 
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        !self.slots.is_empty()
+        self.ring.is_some()
+    }
+}
+
+impl Ring {
+    #[inline(always)]
+    fn place_of(&self, sequence: u64) -> usize {
+        #[expect(clippy::cast_possible_truncation, reason = "the mask keeps fewer bits")]
+        let place = sequence as usize;
+        place & self.events.len().wrapping_sub(1)
     }
 
-    #[inline(never)]
-    fn write_with_address(&mut self, flags: u64, index: LogIndex, id: &RequestId) {
-        let flags = flags | u64::from(id.client.port) << 48 | u64::from(ADDRESS);
-        self.write(flags, [index.to_wire(), id.session, id.number], Some(halves(id.client.ip)));
+    /// Gives up the oldest `count` events (T1). Returns the sequence number of the last new one.
+    #[inline(always)]
+    fn begin(&self, count: u64) -> u64 {
+        let sequence = self.begun.load(Ordering::Relaxed).wrapping_add(count);
+        self.begun.store(sequence, Ordering::Relaxed);
+        fence(Ordering::Release);
+        prefetch_index(&self.events, self.place_of(sequence.wrapping_add(AHEAD)));
+        sequence
     }
 
     #[inline(always)]
-    fn write(&mut self, flags: u64, [index, session, number]: [u64; 3], address: Option<[u64; 2]>) {
-        let written = self.written.wrapping_add(1);
-        let place = usize::try_from(written & self.mask).unwrap_or(usize::MAX);
-        let Some(Slot([sequence, words @ ..])) = self.slots.get(place) else { return };
-        let event = [self.now_ns, index, session, number, flags | self.source];
-        self.written = written;
-        // T1: a reader ignores the following stores until the sequence number is written.
-        sequence.store(0, Ordering::Relaxed);
-        fence(Ordering::Release);
-        for (word, value) in words.iter().zip(event) {
-            word.store(value, Ordering::Relaxed);
+    fn put(&self, sequence: u64, words: [u64; 4]) {
+        if let Some(slot) = self.events.get(self.place_of(sequence)) {
+            slot.store(words);
         }
-        if let (Some([low, high]), [.., to_low, to_high]) = (address, words) {
-            to_low.store(low, Ordering::Relaxed);
-            to_high.store(high, Ordering::Relaxed);
-        }
-        sequence.store(written, Ordering::Release);
+    }
+
+    #[inline(never)]
+    fn put_rest(&self, sequence: u64, index: u64, client: Option<ClientAddress>, detail: u16) {
+        let ClientAddress { ip, port } = client.unwrap_or_default();
+        let [low, high] = halves(ip);
+        prefetch_index(&self.rest, self.place_of(sequence.wrapping_add(AHEAD)));
+        let last = u64::from(detail) << 16 | u64::from(port);
+        self.rest[self.place_of(sequence)].store([low, high, index, last]);
+    }
+
+    /// The events at the place of `sequence`. The caller must check afterwards that they were not overwritten.
+    fn events_at(&self, sequence: u64) -> impl Iterator<Item = TraceEvent> {
+        let [at_ns, session, number, last] = self.events[self.place_of(sequence)].load();
+        let [step, replier, ..] = last.to_le_bytes();
+        let [low, high, index, last] = match step & LONG {
+            0 => [0, 0, last >> (64 - INDEX_BITS), 0],
+            _ => self.rest[self.place_of(sequence)].load(),
+        };
+        let [p0, p1, d0, d1, ..] = last.to_le_bytes();
+        let ip = (u128::from(high) << 64 | u128::from(low)).to_le_bytes();
+        let client = ClientAddress { ip, port: u16::from_le_bytes([p0, p1]) };
+        let first = Phase::ALL.get(usize::from(step & !(LONG | WHOLE))).copied();
+        let phases = first.into_iter().chain((step & WHOLE != 0).then_some(Phase::Complete));
+        phases.zip(sequence..).map(move |(phase, sequence)| TraceEvent {
+            sequence,
+            at_ns,
+            index,
+            id: RequestId { session, number, client },
+            phase,
+            node: self.node,
+            thread: self.thread,
+            replier,
+            detail: u16::from_le_bytes([d0, d1]),
+        })
+    }
+}
+
+impl Slot {
+    #[inline(always)]
+    fn store(&self, words: [u64; 4]) {
+        self.0.iter().zip(words).for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+    }
+
+    fn load(&self) -> [u64; 4] {
+        self.0.each_ref().map(|word| word.load(Ordering::Relaxed))
     }
 }
 
@@ -252,13 +321,14 @@ impl Clone for Trace {
 
 impl fmt::Debug for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Trace({} written)", self.written)
+        let written = self.ring.as_ref().map_or(0, |ring| ring.written.load(Ordering::Relaxed));
+        write!(f, "Trace({written} written)")
     }
 }
 
 impl fmt::Debug for TraceReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TraceReader({} events)", self.0.len())
+        write!(f, "TraceReader({} events)", self.0.events.len())
     }
 }
 
@@ -266,43 +336,23 @@ impl TraceReader {
     /// What the ring holds now, oldest first.
     #[must_use]
     pub fn read(&self) -> Vec<TraceEvent> {
-        let mut places: Vec<_> = self.0.iter().filter_map(read_slot).collect();
-        places.sort_unstable_by_key(|&(sequence, _)| sequence);
-        let mut events: Vec<_> = places.into_iter().flat_map(events_of).collect();
-        // The second event of a whole request leaves its place untouched, with an event of an earlier lap.
-        let newest = events.last().map_or(0, |event| event.sequence);
-        events.retain(|event| newest - event.sequence < self.0.len() as u64);
+        let (ring, mut events) = (&*self.0, Vec::with_capacity(self.0.events.len()));
+        let len = ring.events.len() as u64;
+        let written = ring.written.load(Ordering::Acquire);
+        // Newest first, because the writer overwrites the oldest first.
+        for sequence in (written.saturating_sub(len) + 1..=written).rev() {
+            let before = events.len();
+            events.extend(ring.events_at(sequence));
+            fence(Ordering::Acquire);
+            if ring.begun.load(Ordering::Relaxed) >= sequence + len {
+                events.truncate(before);
+                break;
+            }
+            events[before..].reverse();
+        }
+        events.reverse();
         events
     }
-}
-
-/// The contents of a slot, unless it is empty or being written.
-fn read_slot(slot: &Slot) -> Option<(u64, [u64; WORDS - 1])> {
-    let [sequence, words @ ..] = &slot.0;
-    let before = sequence.load(Ordering::Acquire);
-    let event: [u64; WORDS - 1] = core::array::from_fn(|word| words[word].load(Ordering::Relaxed));
-    fence(Ordering::Acquire);
-    (before != 0 && sequence.load(Ordering::Relaxed) == before).then_some((before, event))
-}
-
-fn events_of((sequence, words): (u64, [u64; WORDS - 1])) -> impl Iterator<Item = TraceEvent> {
-    let [at_ns, index, session, number, flags, low, high] = words;
-    let [step, node, thread, replier, d0, d1, p0, p1] = flags.to_le_bytes();
-    let ip = if step & ADDRESS == 0 { 0 } else { u128::from(high) << 64 | u128::from(low) };
-    let client = ClientAddress { ip: ip.to_le_bytes(), port: u16::from_le_bytes([p0, p1]) };
-    let first = Phase::ALL.get(usize::from(step & !(ADDRESS | WHOLE))).copied();
-    let phases = first.into_iter().chain((step & WHOLE != 0).then_some(Phase::Complete));
-    phases.zip(sequence..).map(move |(phase, sequence)| TraceEvent {
-        sequence,
-        at_ns,
-        index,
-        id: RequestId { session, number, client },
-        phase,
-        node,
-        thread,
-        replier,
-        detail: u16::from_le_bytes([d0, d1]),
-    })
 }
 
 fn halves(ip: [u8; 16]) -> [u64; 2] {

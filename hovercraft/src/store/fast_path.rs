@@ -1,10 +1,16 @@
 //! The store's fast path, which writes and reads a body's record in place.
 
+use core::slice::from_ref;
+
+use prefetch_index::prefetch_index;
 use r2p2::buffer::{Body, Pool};
 use raft_core::ids::LogIndex;
 
 use super::{BodyKey, BodyRef, NONE, Origin, Store};
 use crate::entry::Request;
+
+/// An insertion prefetches the slot of the one that comes so much later.
+const AHEAD: usize = 3;
 
 impl Store {
     /// [`Self::insert`] of a copy of these bytes. False, with nothing changed, where anything is full.
@@ -24,8 +30,21 @@ impl Store {
             return false;
         }
         self.free.pop();
+        if let Some(&later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
+            self.prefetch(later);
+        }
         self.occupy(at, key, origin, from_client);
         true
+    }
+
+    /// A free slot was last used thousands of requests ago, and spans three cache lines.
+    #[inline(always)]
+    fn prefetch(&self, at: u32) {
+        let Some(slot) = self.slots.get(at as usize) else { return };
+        prefetch_index(from_ref(&slot.key), 0);
+        prefetch_index(from_ref(&slot.origin), 0);
+        prefetch_index(from_ref(&slot.body), 0);
+        prefetch_index(from_ref(&slot.used), 0);
     }
 
     /// [`Self::pin`] for the body that [`Self::oldest_fresh`] has returned.

@@ -97,3 +97,16 @@ fn no_event_or_address_of_an_earlier_lap_is_read() {
     let last = (11, Phase::Committed, RequestId::default());
     assert_eq!(read, [(9, Phase::Received, of(3)), (10, Phase::Complete, of(3)), last]);
 }
+
+#[test]
+fn an_index_and_a_detail_beyond_the_short_form_are_kept() {
+    let mut trace = Trace::new(4, NodeId::default(), 0);
+    let id = RequestId { session: 7, number: 8, ..RequestId::default() };
+    let written = [((1 << INDEX_BITS) - 1, 0), (1 << INDEX_BITS, 0), (u64::MAX, 0), (5, 1)];
+    for (at, detail) in written {
+        trace.record_more(Phase::Refused, index(at), &id, NodeId::default(), detail);
+    }
+    let events = trace.reader().unwrap().read();
+    assert_eq!(Vec::from_iter(events.iter().map(|it| (it.index, it.detail))), written);
+    assert!(events.iter().all(|it| it.id == id));
+}

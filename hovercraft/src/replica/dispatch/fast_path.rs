@@ -49,18 +49,20 @@ impl Replica {
             *slot = decided;
             count += 1;
         }
+        if count == 0 {
+            return;
+        }
         let me = core.is_voter().then_some(self.settings.me);
         let Self { trace, spans, counters, outbox, .. } = self;
-        for (place, ((entry, meta), &slot)) in
-            entries.iter().zip(metas).zip(&slots[..count]).enumerate()
-        {
+        let (entries, metas, slots) = (&entries[..count], &metas[..count], &slots[..count]);
+        for (place, write) in (0..count).zip(outbox.writes(count)) {
+            let (entry, meta, slot) = (&entries[place], &metas[place], slots[place]);
             let (Payload::Command(request), Some(body)) = (&entry.payload, meta.body) else {
                 unreachable!("the first stage took only requests with their bodies")
             };
             let (index, RequestId { session, number, .. }) = (index_at(place), request.id);
             trace.record_more(Phase::HandedOver, index, &request.id, request.replier, 0);
             spans.took(Span::Committed, meta.arrived, trace.now_ns());
-            let write = outbox.write();
             (write.index, write.stamp_us, write.keep) = (index, request.stamp_us, Some(slot));
             if Table::keeps_reply(slot, limits) {
                 write.reply_keep_max = limits.reply_keep_max;

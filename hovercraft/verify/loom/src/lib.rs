@@ -12,7 +12,7 @@
 //! |---|---|---|
 //! | neighbours' slots (a seqlock) | `dataplane/src/net/table.rs` | A1: never half of two |
 //! | neighbours asked for | the same | a question is seen, now or at the next look |
-//! | trace ring (a seqlock of 64 bytes) | `hovercraft/src/trace.rs` | T1: never half of two |
+//! | trace ring (a seqlock for the whole ring) | `hovercraft/src/trace.rs` | T1: never half of two |
 //! | hand-over: what the application half has done | `hovercraft/engine/src/data_path/link.rs` | who sees commands taken sees what became of them |
 //! | mailboxes | the same | a question is never left lying |
 //! | waking a sleeper | `dataplane/src/udp/waker/state.rs` | W1: no wake is lost |
