@@ -1,10 +1,12 @@
 //! Compares instruction counts with an earlier run. The counts hardly vary, so an increase indicates a code change.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use stdio::println;
 
 use crate::measurement::Row;
@@ -22,13 +24,27 @@ struct Earlier {
     shape: Shape,
     instructions_per_op: Option<f64>,
     leader_instructions_per_op: Option<f64>,
+    /// The other fields. Serde cannot refuse unknown ones beside `flatten`.
+    #[serde(flatten)]
+    others: BTreeMap<String, IgnoredAny>,
 }
+
+/// The fields of a [`Row`] that are not compared.
+const RESULTS: &str = "cpu_ns_per_op leader_ns_per_op service_instructions_per_op details leader_rx_per_op \
+                       leader_tx_per_op messages stages";
 
 fn read(file: &Path) -> Result<Vec<Earlier>> {
     let name = file.display();
     let text = fs::read_to_string(file).with_context(|| format!("reading {name}"))?;
     let earlier: File = serde_json::from_str(&text).with_context(|| format!("{name}"))?;
     ensure!(!earlier.rows.is_empty(), "{name} has no rows");
+    for (number, row) in (1..).zip(&earlier.rows) {
+        if let Some(field) =
+            row.others.keys().find(|it| !RESULTS.split(' ').any(|known| known == *it))
+        {
+            bail!("{name}: row {number} has the unknown field {field:?}. --json writes all fields");
+        }
+    }
     Ok(earlier.rows)
 }
 

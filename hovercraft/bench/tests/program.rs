@@ -234,6 +234,20 @@ fn what_cannot_be_is_refused_with_its_bound() {
 }
 
 #[test]
+fn written_rows_are_measured_again_and_a_misspelt_field_is_refused() {
+    let shape = "--mode raft --nodes 3 --request 24 --reply 8 --batch 1 --no-instructions";
+    let mut row = rows("written.json", &Vec::from_iter(shape.split(' '))).remove(0);
+    let written = file("written.json");
+    let again = ["--rows", written.to_str().unwrap(), "--no-instructions"];
+    assert_eq!(rows("again.json", &again)[0]["batch"], 1);
+    row["session"] = 1_000.into();
+    std::fs::write(&written, serde_json::json!({ "rows": [row] }).to_string()).unwrap();
+    let output = bench(&again);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("unknown field \"session\""), "{said}");
+}
+
+#[test]
 fn the_costs_file_has_a_cost_for_each_part_of_the_model() {
     let file = file("costs.json");
     let output = bench(&["--costs", file.to_str().unwrap(), "--rounds", "1"]);
