@@ -43,8 +43,12 @@ use at_index::AtIndex;
 use gathering::Gathering;
 use output_hashes::OutputHashes;
 
-/// Maximum number of commands per turn.
+/// Maximum number of commands per batch, and per turn on a thread of its own.
 const BURST: usize = 32;
+
+/// Maximum number of commands per turn if both halves share a thread. Each turn then costs system calls or polls of the
+/// NIC, which take longer than [`BURST`] quick executions.
+const INLINE_BURST: usize = 256;
 
 /// A turn starts no more commands after this time. If both halves share a thread, the network half must not wait long.
 const TURN_MAX: Duration = Duration::from_micros(50);
@@ -274,7 +278,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         self.flushing.begin_turn(begin);
         // An execution can be slow, and this time suppresses late replies (HC3c). Read it after each execution or run.
         let (mut now, mut done) = (begin, 0);
-        let (most, end) = batch.map_or((BURST, begin + TURN_MAX), |all| (all, Instant::MAX)); // P4
+        let burst = if self.apart { BURST } else { INLINE_BURST };
+        let (most, end) = batch.map_or((burst, begin + TURN_MAX), |all| (all, Instant::MAX)); // P4
         while done < most && now <= end {
             let Ok(command) = self.commands.peek() else { break };
             if let Some(to) = self.at_index.before(command) {

@@ -146,3 +146,13 @@ fn p3_a_cheap_flush_is_frequent_and_a_system_call_is_not() {
     let (_, flushes) = Rig::warm(us(5)).serve(&[us(3); 64]);
     assert!((4..=16).contains(&flushes), "{flushes} flushes");
 }
+
+#[test]
+fn a_thread_with_both_halves_executes_more_quick_commands_per_turn() {
+    let flushes = |apart| {
+        let mut rig = Rig::warm(Duration::ZERO);
+        rig.half.set_apart(apart);
+        rig.serve(&[Duration::ZERO; 256]).1
+    };
+    assert_eq!([flushes(true), flushes(false)], [8, 1]);
+}

@@ -21,7 +21,7 @@ use super::kernel::Kernel;
 use super::network::{Network, Packet, is_client};
 use super::port::Port;
 use super::service::{Ballast, Executed};
-use super::worker::{BURST, Worker};
+use super::worker::{BURST, INLINE_BURST, Worker};
 use crate::cluster::address;
 use crate::knobs::Knobs;
 use crate::{node, switch};
@@ -93,7 +93,8 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Replica, Appl
 impl Server {
     pub(super) fn new(setup: &Setup, place: u8, lives: u64, now: Duration) -> Self {
         let (replica, application) = halves(setup, place, lives, now);
-        let burst = if setup.load.is_some() { 1 } else { BURST };
+        let burst = if setup.kernel.is_some() { INLINE_BURST } else { BURST };
+        let burst = if setup.load.is_some() { 1 } else { burst };
         let tc_copy = setup.kernel.and_then(|kernel| kernel.tc_copy());
         let port = Port::new(place.into(), setup.costs.stack, tc_copy);
         Self {

@@ -15,6 +15,7 @@ use super::service::{Ballast, Executed, Request};
 
 /// The limits of a turn in `hovercraft/engine/src/data_path/application.rs`.
 pub(super) const BURST: usize = 32;
+pub(super) const INLINE_BURST: usize = 256;
 const TURN_MAX: Duration = Duration::from_micros(50);
 
 pub(super) struct Worker {
