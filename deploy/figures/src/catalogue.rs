@@ -42,6 +42,7 @@ pub fn all(setting: Setting) -> Vec<Figure> {
         hovercraft_11b,
         hovercraft_12,
         hovercraft_13,
+        hovercraft_13b,
         electrode_5,
         electrode_6,
         electrode_7,
@@ -300,6 +301,19 @@ fn hovercraft_13(setting: Setting) -> Figure {
         x: Quantity::Nodes,
         y: vec![Quantity::Throughput],
         series: vec![series("hovercraft++", runs, published)],
+    }
+}
+
+/// The paper's Redis runs inside the node and scans in native code, as `kv` does.
+fn hovercraft_13b(setting: Setting) -> Figure {
+    let run = |nodes| experiment(balanced(setting, nodes, None), Workload::YcsbEOnKv, UNDER_SLO);
+    Figure {
+        name: "hovercraft-13b",
+        title: "YCSB-E on the kv service with a p99 of 500 us (1 node is unreplicated)",
+        claim: "With a native scan, the throughput still grows with the nodes.",
+        x: Quantity::Nodes,
+        y: vec![Quantity::Throughput],
+        series: vec![series("hovercraft++", [1, 3, 5, 7].map(run).into(), Vec::new())],
     }
 }
 

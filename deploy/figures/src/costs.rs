@@ -112,6 +112,13 @@ pub struct Assumed {
     pub scan_record_ns: u32,
     /// Redis's CPU time for a YCSB-E insert.
     pub insert_ns: u32,
+    /// The three times above for the `kv` service. Files of earlier releases get the default.
+    #[serde(default = "kv_ns")]
+    pub kv_ns: [u32; 3],
+}
+
+const fn kv_ns() -> [u32; 3] {
+    [1_000, 1_550, 5_300]
 }
 
 impl Default for Assumed {
@@ -126,6 +133,7 @@ impl Default for Assumed {
             scan_ns: 12_400,
             scan_record_ns: 4_900,
             insert_ns: 15_000,
+            kv_ns: kv_ns(),
         }
     }
 }

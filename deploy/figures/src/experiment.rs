@@ -129,6 +129,8 @@ pub enum Workload {
     /// Retwis as Electrode's published client runs it: each transaction reads one key and writes three. There are
     /// 100,000 keys with a Zipf exponent of 0.75. Throughput counts committed transactions.
     RetwisAddUser,
+    /// The requests of [`Self::YcsbE`] on the `kv` service, which scans inside the node.
+    YcsbEOnKv,
 }
 
 /// How load is applied, and which points result.

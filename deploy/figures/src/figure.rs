@@ -81,7 +81,7 @@ impl Quantity {
             Self::P99 => point.p99_us,
             Self::RequestBytes => match experiment.workload {
                 crate::Workload::Synthetic { request_bytes, .. } => Some(request_bytes.into()),
-                crate::Workload::YcsbE | crate::Workload::RetwisAddUser => None,
+                _ => None,
             },
             Self::Nodes => Some(experiment.system.nodes.into()),
             Self::Seconds => point.seconds,

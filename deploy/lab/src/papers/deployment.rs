@@ -125,7 +125,7 @@ fn group(file: &HostsFile, experiment: &Experiment) -> GroupSettings {
     }
     if experiment.workload == Workload::YcsbE {
         group.service = redis::SERVICE.into();
-    } else if experiment.workload == Workload::RetwisAddUser {
+    } else if matches!(experiment.workload, Workload::RetwisAddUser | Workload::YcsbEOnKv) {
         group.service = "kv".into();
     }
     group

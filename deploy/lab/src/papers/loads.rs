@@ -169,6 +169,9 @@ fn workload_options(experiment: &Experiment, records: u32) -> anyhow::Result<Str
         Workload::YcsbE => Ok(format!(
             "--protocol resp --server {PROXY} --workload ycsb-e --keys {records} --value 1000 --scan-max 10 --preload"
         )),
+        Workload::YcsbEOnKv => Ok(format!(
+            "--config {CONFIG} --workload ycsb-e --keys {records} --value 1000 --scan-max 10 --preload{setting}"
+        )),
         Workload::RetwisAddUser => {
             Ok(format!("--config {CONFIG} --workload retwis-add-user{setting}"))
         }

@@ -215,6 +215,10 @@ fn workload(workload: &figures::Workload, costs: &Costs) -> Result<Workload> {
                 [assumed.scan_ns, assumed.scan_record_ns, assumed.insert_ns].map(ns);
             Workload { mix: Mix::YcsbE { scan, record, insert }, ..usual }
         }
+        figures::Workload::YcsbEOnKv => {
+            let [scan, record, insert] = costs.assumed.kv_ns.map(ns);
+            Workload { mix: Mix::YcsbE { scan, record, insert }, ..usual }
+        }
         figures::Workload::RetwisAddUser => Workload { mix: Mix::RetwisAddUser, ..usual },
         other => bail!("the simulator does not support the workload {other:?}"),
     })

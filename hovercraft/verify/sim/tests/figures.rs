@@ -150,6 +150,7 @@ fn figure_13_redis_scans_scale_with_the_nodes() {
     let [one, three, seven] = [0, 1, 3].map(|at| capacity("hovercraft-13", "hovercraft++", at));
     assert_ratio(three, one, 2.3, 3.0);
     assert_ratio(seven, one, 4.0, 7.0);
+    assert!(capacity("hovercraft-13b", "hovercraft++", 0) > 2.0 * one, "a native scan is faster");
 }
 
 #[test]
