@@ -33,8 +33,8 @@ pub(super) fn log_changes(last: &mut Progress, board: &Numbers) {
     match (before.rerouted_hosts, now.rerouted_hosts) {
         (0, hosts @ 1..) => warn!(
             hosts,
-            "clients keep retrying, so they are now served through other nodes. Check the routes and firewalls \
-             between them and the leader"
+            "clients keep retrying, so they are now served through other nodes. Unless a node has just stopped, \
+             check the routes and firewalls between them and the leader"
         ),
         (1.., 0) => info!("all clients are served directly again"),
         _ => {}
