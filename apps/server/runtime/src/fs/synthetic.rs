@@ -49,6 +49,9 @@ const TEXTS: [(&str, &str); 11] = [
     ("/sys/devices/system/cpu/possible", "0\n"),
 ];
 
+/// The end of a time zone file (RFC 8536), from its count of types on: one type, with the offset 0 and this name.
+const UTC: &[u8] = b"\x01\0\0\0\x04\0\0\0\0\0\0UTC\0";
+
 impl Kernel {
     /// Resolves a directory, and creates what is missing of its path.
     pub(super) fn make_directories(&mut self, path: &[u8]) -> Result<InodeId> {
@@ -146,6 +149,9 @@ impl Kernel {
             let id = self.fs.create(S_IFLNK | 0o777, Body::Symlink(target.into()), now);
             self.put_at(path, id);
         }
+        // /usr/share/zoneinfo has a link to this file, and PostgreSQL lists no zones if that is broken.
+        self.put_text("/etc/localtime", &[&b"TZif"[..], &[0; 35], UTC].concat());
+        self.put_text("/etc/timezone", b"Etc/UTC\n");
         // The host's users differ between nodes. These names are the server's own user, so it can switch to them.
         let named = self.program.environment.iter().filter_map(|it| it.strip_prefix(b"USER="));
         let named =

@@ -35,6 +35,7 @@ pub(crate) static POSTGRESQL: Server = Server {
     command: "@PG/postgres -D . -h 127.0.0.1 -p @PORT -k @DATA -c shared_buffers=16MB",
     setup: "psql -Xq -h 127.0.0.1 -p @PORT -U test postgres -c 'create table if not exists notes (client int, note text);
             create table if not exists total as select 0 as n'
+            psql -Xq -h 127.0.0.1 -p @PORT -U test postgres -c 'select count(*) from pg_timezone_names'
             pgbench -iq -h 127.0.0.1 -p @PORT -U test postgres",
     clients: &[postgresql, postgresql, |client| {
         let script = "pgbench -n -c 3 -t 5 -h 127.0.0.1 -p @PORT -U test postgres";
