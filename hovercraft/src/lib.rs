@@ -42,6 +42,7 @@ mod sync;
 pub mod table;
 pub mod totals;
 pub mod trace;
+pub mod verdict;
 pub mod wire;
 
 pub use hovercraft_types::limits;

@@ -34,6 +34,7 @@ use crate::copies::Reach;
 use crate::entry::{EntryKind, Request};
 use crate::limits::Limits;
 use crate::log_time::micros;
+use crate::verdict::Verdict;
 
 mod decision;
 mod expiry;
@@ -137,6 +138,9 @@ impl Table {
         match (request.kind, request.id.session) {
             (EntryKind::Open, _) if request.client == CLUSTER => {
                 self.raise_level(request.upgrade_level().unwrap_or(0));
+                if Verdict::of(request).is_some_and(|verdict| verdict.renews) {
+                    self.renew_sessions(request.stamp_us);
+                }
                 Decision::Dropped
             }
             (EntryKind::Open, _) => {

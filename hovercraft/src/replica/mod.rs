@@ -81,8 +81,8 @@ use intake::Intake;
 pub use intake::{AccessError, Arrival};
 use keys::Keys;
 pub use keys::KeysStatus;
-pub use machine::ConfigureError;
 use machine::Machine;
+pub use machine::{ConfigureError, StepFate, StepWish};
 pub use membership::{
     AddressesVersion, Conflict, Leaving, NotNewer, ReconfigureError, Rules, Suspicions,
 };

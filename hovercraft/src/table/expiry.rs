@@ -19,6 +19,16 @@ impl Table {
         self.expire(stamp_us, limits);
     }
 
+    /// Treats all sessions as if they had a request with this timestamp (HC29).
+    #[cold]
+    pub(crate) fn renew_sessions(&mut self, stamp_us: u64) {
+        self.log_time_us = self.log_time_us.max(stamp_us);
+        let numbers: Vec<u64> = self.sessions.iter().map(|session| session.number()).collect();
+        for number in numbers {
+            self.sessions.touch(number, self.log_time_us);
+        }
+    }
+
     /// The lowest timestamp that expires a session.
     pub(crate) fn next_expiry_us(&self, limits: &Limits) -> Option<u64> {
         Some(self.sessions.oldest_us()?.saturating_add(micros(limits.session_expiry) + 1))

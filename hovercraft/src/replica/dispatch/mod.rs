@@ -138,6 +138,11 @@ impl Dispatch {
         self.table.begin_at(stamp_us);
     }
 
+    /// Renews all sessions without an entry, in mode `unreplicated` (HC29).
+    pub(super) fn renew_sessions(&mut self, stamp_us: u64) {
+        self.table.renew_sessions(stamp_us);
+    }
+
     /// Installs the tables of a snapshot, and returns the old ones.
     #[inline]
     pub(super) fn replace_table(&mut self, table: Table) -> Table {

@@ -310,6 +310,18 @@ impl Replica {
         body: &[u8],
         level: u16,
     ) -> Result<LogIndex, NotNewer> {
+        self.append_numbered(now, body, level, self.core.last_index().next().to_wire())
+    }
+
+    /// Like [`Self::append_own`], with another request number than the entry's index.
+    #[cold]
+    pub(in crate::replica) fn append_numbered(
+        &mut self,
+        now: Instant,
+        body: &[u8],
+        level: u16,
+        number: u64,
+    ) -> Result<LogIndex, NotNewer> {
         if !self.are_limits_in_force(&self.core)
             || self.core.is_transferring()
             || self.keys.sealed_under().is_some()
@@ -317,7 +329,7 @@ impl Replica {
             return Err(NotNewer::Busy);
         }
         let (term, index) = (self.core.term(), self.core.last_index().next());
-        let id = RequestId::new(CLUSTER, 0, index.to_wire());
+        let id = RequestId::new(CLUSTER, 0, number);
         let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), body) };
         if self.store.find(&key).is_none() {
             let body = self.pool.copy(body).ok_or(NotNewer::Busy)?;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `configure.rs` | entries that set the version and the settings (HC23a) |
 //! | `events.rs` | commands for callers, sessions, ticks and configurations (HC23b) |
+//! | `steps.rs` | verdicts on slow steps, and the renewal of sessions during a backlog (HC29) |
 //! | `ticks.rs` | entries that advance log time for timers and sessions (HC23c) |
 //!
 //! All replicated state of these features belongs to the service. This module knows only the status that the
@@ -19,9 +20,12 @@ use crate::entry::ServiceEntry;
 
 mod configure;
 mod events;
+mod steps;
 mod ticks;
 
 pub use configure::ConfigureError;
+use steps::Steps;
+pub use steps::{StepFate, StepWish};
 
 /// The position of the highest supported version in the header field `state_hash`, next to the protocol level.
 pub(super) const VERSION_SHIFT: u32 = 16;
@@ -50,6 +54,7 @@ pub(super) struct Machine {
     ticked: Appended<u64>,
     /// When the next tick is due.
     tick_at: Instant,
+    steps: Steps,
 }
 
 /// An entry that this node appended as leader.
@@ -80,6 +85,7 @@ impl Machine {
             configured: Appended::default(),
             ticked: Appended::default(),
             tick_at: Instant::MAX,
+            steps: Steps::new(),
         }
     }
 
@@ -115,7 +121,7 @@ impl Machine {
 
     #[inline]
     pub(super) fn deadline(&self) -> Instant {
-        self.tick_at
+        self.tick_at.min(self.steps.check_at)
     }
 
     /// Notes that this leader has appended the first configuration of a new cluster.
@@ -211,6 +217,9 @@ impl Replica {
     ) -> Option<LogIndex> {
         if self.is_alone() {
             return self.dispatch_without_log(now, what, body);
+        }
+        if what == ServiceEntry::Tick && self.has_steps() {
+            return self.append_verdict(now, self.keep_applied());
         }
         self.append_own(now, body, what as u16).ok()
     }

@@ -8,6 +8,7 @@ use core::time::Duration;
 use r2p2::Instant;
 
 use super::Appended;
+use super::steps::SETTLE_AFTER;
 use crate::entry::ServiceEntry;
 use crate::log_time::micros;
 use crate::replica::Replica;
@@ -20,6 +21,9 @@ impl Replica {
     #[inline(never)]
     pub(in crate::replica) fn tick_service(&mut self, now: Instant) {
         self.machine.tick_at = Instant::MAX;
+        if self.has_steps() {
+            self.renew_sessions(now);
+        }
         let (is_alone, term) = (self.is_alone(), self.core.term());
         let ticked = self.machine.ticked.in_term(term);
         // The completion of the tick in flight ends a burst, and brings a new status.
@@ -29,7 +33,7 @@ impl Replica {
         {
             return;
         }
-        let Some(due_us) = self.next_tick_us(ticked.value) else { return };
+        let Some(due_us) = self.next_tick_us(ticked) else { return };
         let now_us = self.log_time_us(now);
         if now_us < due_us {
             return self.machine.tick_at = now + Duration::from_micros(due_us - now_us);
@@ -42,13 +46,18 @@ impl Replica {
     }
 
     /// The log time at which the next tick is needed, if any is.
-    fn next_tick_us(&self, last_us: u64) -> Option<u64> {
+    fn next_tick_us(&self, last: Appended<u64>) -> Option<u64> {
         let (status, limits) = (self.machine.status, self.dispatch.limits());
-        if status.next_timer_us.is_none() && !status.has_sessions {
+        // HC29: any entry can be slow on a follower, which then waits for the verdict of the next tick.
+        let settles = self.has_steps() && !self.is_alone();
+        if status.next_timer_us.is_none() && !status.has_sessions && !settles {
             return None;
         }
+        let has_new_entries = settles && self.dispatch.applied() > last.index;
         // HC7e: a new leader counts at most two windows since the last entry, so idle time must be in the log.
-        let periodic_us = last_us.saturating_add(micros(limits.plain_window));
+        let period =
+            limits.plain_window.min(if has_new_entries { SETTLE_AFTER } else { Duration::MAX });
+        let periodic_us = last.value.saturating_add(micros(period));
         let expiry_us = status.has_sessions.then(|| self.dispatch.table().next_expiry_us(limits));
         [status.next_timer_us, expiry_us.flatten(), Some(periodic_us)].into_iter().flatten().min()
     }

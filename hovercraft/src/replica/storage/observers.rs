@@ -6,7 +6,7 @@
 //! Invariants:
 //! - O1. Only applied entries are copied, so every record is committed.
 //! - O2. The tap never grows its buffer. An entry that does not fit, or that a snapshot replaces, leaves a gap in the
-//!   indexes.
+//!   indexes. So does one with an aborted step (HC29).
 //! - O3. An observer accepts only the next entry or a later snapshot of its cluster, so its state never goes back.
 
 use r2p2::Instant;
@@ -56,7 +56,7 @@ impl Replica {
 
     #[inline(never)]
     fn copy_applied(&mut self, applied: LogIndex) {
-        let Some(tap) = &mut self.storage.tap else { return };
+        let Some(mut tap) = self.storage.tap.take() else { return };
         for index in self.meta.first().to_wire()..=applied.min(self.meta.last()).to_wire() {
             let index = LogIndex::from_wire(index);
             let Some(entry) = self.core.entry(index) else { continue };
@@ -64,7 +64,7 @@ impl Replica {
             let body = body.map_or(&[][..], |body| &self.store.body(body)[..]);
             let is_configuration = matches!(entry.payload, Payload::Configuration);
             let len_max = if is_configuration { DATAGRAM_MAX } else { body.len() };
-            if tap.capacity() - tap.len() < RECORD_HEAD + len_max {
+            if tap.capacity() - tap.len() < RECORD_HEAD + len_max || self.has_aborted_step(index) {
                 continue; // O2
             }
             let start = tap.len();
@@ -73,12 +73,14 @@ impl Replica {
             tap.extend_from_slice(&wire::entries::write(entry));
             tap.extend_from_slice(body);
             if is_configuration {
-                let encoded = wire::configuration::encode(self.core.configuration_at(index), tap);
+                let encoded =
+                    wire::configuration::encode(self.core.configuration_at(index), &mut tap);
                 encoded.expect("a configuration in the log was checked");
             }
             let len = u32::try_from(tap.len() - start - RECORD_HEAD).unwrap_or(u32::MAX);
             tap[start + 8..start + 12].copy_from_slice(&len.to_be_bytes());
         }
+        self.storage.tap = Some(tap);
     }
 
     /// Installs a snapshot on an observer. The first call makes a new replica an observer of the snapshot's cluster. An

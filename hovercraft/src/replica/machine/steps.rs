@@ -1,0 +1,189 @@
+//! Decides the slow steps of a service that can undo one, and keeps sessions open meanwhile (design HC29).
+//!
+//! Invariants:
+//! - E1. A node acts only on a committed verdict, or on what another member's snapshot shows.
+//! - E2. A leader aborts no step whose entry a member has applied.
+//! - E3. An observer never gets an entry with an aborted step. It takes a snapshot instead.
+
+use core::time::Duration;
+
+use r2p2::Instant;
+use raft_core::ids::LogIndex;
+
+use crate::entry::ServiceEntry;
+use crate::log_time::micros;
+use crate::replica::Replica;
+use crate::verdict::{Position, Verdict, Verdicts};
+
+/// A tick follows other entries within this time. A node that was slower than its leader waits no longer for a verdict.
+pub(super) const SETTLE_AFTER: Duration = Duration::from_millis(100);
+
+/// The checks for a backlog per `limits.session_expiry`. A backlog is found within two of them.
+const CHECKS: u32 = 8;
+
+/// What a node would like to happen to its slow step. Only the leader's wish has an effect.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum StepWish {
+    /// The step still runs.
+    Nothing,
+    /// The step has ended on this node.
+    Keep,
+    /// The step has computed for so long that no node can have ended it without a verdict.
+    Abort,
+    /// The step does not advance on this node, so another member should decide it.
+    HandOver,
+}
+
+/// What is known about a slow step.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum StepFate {
+    /// No verdict is committed.
+    Undecided,
+    /// No verdict is committed, and this leader does not abort the step (E2).
+    EndedElsewhere,
+    /// The step's results may be used.
+    Kept,
+    /// The step must be undone.
+    Aborted,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Steps {
+    /// The first version of the service that has steps.
+    first_version: Option<u16>,
+    /// The verdicts of the last snapshot that this node has fetched. The log may no longer have them.
+    learned: Verdicts,
+    /// The entries with an aborted step that may still be unapplied (E3).
+    aborted: Vec<LogIndex>,
+    /// The next check for a backlog, and the last entry at the previous one.
+    pub(super) check_at: Instant,
+    checked_last: LogIndex,
+}
+
+impl Steps {
+    pub(super) fn new() -> Self {
+        Self {
+            first_version: None,
+            learned: Verdicts::default(),
+            aborted: Vec::new(),
+            check_at: Instant::MAX,
+            checked_last: LogIndex::ZERO,
+        }
+    }
+}
+
+impl Replica {
+    /// Declares that the service has steps from this version on. No member of an earlier release supports that version.
+    pub fn enable_steps(&mut self, first_version: u16) {
+        self.machine.steps.first_version = Some(first_version);
+    }
+
+    /// Whether the version in force has steps.
+    #[inline]
+    #[must_use]
+    pub fn has_steps(&self) -> bool {
+        self.machine.steps.first_version.is_some_and(|first| first <= self.machine.status.version)
+    }
+
+    /// Takes the verdicts that another member's snapshot shows (E1). The service cannot install that snapshot before
+    /// its own slow step is decided.
+    pub fn learn_verdicts(&mut self, verdicts: Verdicts) {
+        self.machine.steps.learned = verdicts;
+    }
+
+    /// The fate of the step that the service is executing. Call it repeatedly until there is a verdict.
+    pub fn decide_step(&mut self, now: Instant, step: Position, wish: StepWish) -> StepFate {
+        let is_aborted = if self.is_alone() {
+            let aborts = wish == StepWish::Abort && !step.is_end();
+            (aborts || wish == StepWish::Keep).then_some(aborts)
+        } else {
+            let learned = self.machine.steps.learned.is_aborted(step);
+            learned.or_else(|| self.find_verdict(step, self.core.commit()))
+        };
+        match is_aborted {
+            Some(true) => {
+                let (applied, aborted) = (self.dispatch.applied(), &mut self.machine.steps.aborted);
+                aborted.retain(|&index| index > applied && index != step.index());
+                aborted.push(step.index());
+                StepFate::Aborted
+            }
+            Some(false) => StepFate::Kept,
+            None if self.is_alone() || !self.leads() => StepFate::Undecided,
+            None => self.follow_wish(now, step, wish),
+        }
+    }
+
+    /// Whether the first verdict up to `end` that reaches the step aborts it. The search ends at a gap in the log.
+    fn find_verdict(&self, step: Position, end: LogIndex) -> Option<bool> {
+        let indexes = (step.index().to_wire() + 1..=end.to_wire()).map(LogIndex::from_wire);
+        let entries = indexes.map_while(|index| self.core.entry(index));
+        entries.filter_map(Verdict::in_entry).find_map(|verdict| verdict.aborts_step(step))
+    }
+
+    fn follow_wish(&mut self, now: Instant, step: Position, wish: StepWish) -> StepFate {
+        if self.find_verdict(step, self.core.last_index()).is_some() {
+            return StepFate::Undecided;
+        }
+        // Until then, this leader has not heard a majority's applied indexes.
+        let is_informed = self.core.first_of_term().is_some_and(|it| it <= self.core.commit());
+        let has_ended = self.ordering.repliers().furthest() >= step.index();
+        let aborts = match wish {
+            StepWish::Keep => false,
+            StepWish::Abort if has_ended => return StepFate::EndedElsewhere,
+            StepWish::Abort if is_informed && !step.is_end() => true,
+            StepWish::HandOver if is_informed => {
+                self.hand_leadership_over(now, None);
+                return StepFate::Undecided;
+            }
+            _ => return StepFate::Undecided,
+        };
+        if self.append_verdict(now, Verdict { aborts, ..Verdict::keep(step) }).is_some() {
+            self.core.end_burst(now);
+            self.drain_core(now, now);
+        }
+        StepFate::Undecided
+    }
+
+    /// The verdict of an ordinary tick. This node has ended every step that it keeps.
+    pub(super) fn keep_applied(&self) -> Verdict {
+        Verdict::keep(Position::end_of(self.dispatch.applied()))
+    }
+
+    pub(super) fn append_verdict(&mut self, now: Instant, verdict: Verdict) -> Option<LogIndex> {
+        self.append_numbered(now, &[], ServiceEntry::Tick as u16, verdict.to_number()).ok()
+    }
+
+    /// E3.
+    pub(in crate::replica) fn has_aborted_step(&self, index: LogIndex) -> bool {
+        self.machine.steps.aborted.contains(&index)
+    }
+
+    /// Renews all sessions while entries wait for the service. Clients cannot do that, because their requests are then
+    /// refused or get no replier. Followers check too, so that a new leader continues without a gap.
+    pub(super) fn renew_sessions(&mut self, now: Instant) {
+        let check_at = self.machine.steps.check_at;
+        if check_at != Instant::MAX && now < check_at {
+            return;
+        }
+        let last =
+            if self.is_alone() { self.dispatch.dispatched() } else { self.core.last_index() };
+        let checked_last = core::mem::replace(&mut self.machine.steps.checked_last, last);
+        self.machine.steps.check_at = now + self.dispatch.limits().session_expiry / CHECKS;
+        if self.dispatch.applied() >= checked_last.min(last) || self.dispatch.is_stopped() {
+            return;
+        }
+        if self.is_alone() {
+            return self.dispatch.renew_sessions(micros(now));
+        }
+        // The rest of the log is for the verdict.
+        let (room, reserve) = self.core.room();
+        if self.leads() && room > reserve + self.settings.log_entries as usize / 4 {
+            self.append_verdict(now, Verdict { renews: true, ..self.keep_applied() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

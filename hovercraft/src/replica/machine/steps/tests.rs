@@ -1,0 +1,322 @@
+use core::net::SocketAddr;
+use std::collections::VecDeque;
+
+use r2p2::extension::Flags;
+use r2p2::fragment::Form;
+use r2p2::header::Policy;
+use r2p2::service::events::{MachineStatus, Support};
+use raft_core::ids::{Incarnation, NodeId};
+use testing::Random;
+
+use super::*;
+use crate::command::Completion;
+use crate::outbox::Output;
+use crate::replica::fixtures::{request, settings};
+use crate::replica::{Arrival, Mode};
+use crate::ring::Command;
+use crate::wire::{self, MemberAddress};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// A replica whose service is slow in each write.
+struct Node {
+    replica: Replica,
+    commands: VecDeque<Command>,
+    /// What it wishes for a write. With `None`, it ends the write without a verdict.
+    wish: Option<StepWish>,
+    fate: Option<StepFate>,
+    is_cut_off: bool,
+}
+
+struct Cluster {
+    nodes: Vec<Node>,
+    now: Instant,
+}
+
+fn address(place: usize) -> SocketAddr {
+    format!("10.0.0.{}:1", place + 1).parse().unwrap()
+}
+
+impl Node {
+    fn execute(&mut self, now: Instant) {
+        self.replica.move_commands(&mut self.commands);
+        while let Some(command) = self.commands.front() {
+            let applied = command.entry_index().unwrap_or_default();
+            if let (Command::Execute(_), Some(wish)) = (command, self.wish) {
+                let fate = self.fate.insert(self.replica.decide_step(
+                    now,
+                    Position::new(applied, 0),
+                    wish,
+                ));
+                if !matches!(fate, StepFate::Kept | StepFate::Aborted) {
+                    return;
+                }
+            }
+            self.commands.pop_front();
+            self.replica.completed(now, Completion { commands: 1, applied, stopped: false });
+        }
+    }
+}
+
+impl Cluster {
+    fn new(count: u8, mode: Mode) -> Self {
+        let now = Duration::from_secs(1);
+        let ids = || NodeId::all().take(count.into());
+        let node = |me: NodeId| {
+            let mut settings = settings();
+            let member = |id: NodeId| MemberAddress {
+                id,
+                data: address(id.place()),
+                admin: address(id.place()),
+            };
+            (settings.me, settings.mode, settings.seed) = (me, mode, me.number().into());
+            settings.incarnation = Incarnation::from_wire(10 + u64::from(me.number()));
+            settings.group.addresses = ids().map(member).collect();
+            settings.group.limits.session_expiry = Duration::from_secs(10);
+            let (mut replica, mut status) = (Replica::new(settings, now), MachineStatus::default());
+            replica.machine.support = Some(Support::new(3..=3, false));
+            (replica.machine.first_version, status.version) = (3, 3);
+            replica.set_machine_status(status);
+            replica.enable_steps(3);
+            let wish = Some(StepWish::Nothing);
+            Node { replica, commands: VecDeque::new(), wish, fate: None, is_cut_off: false }
+        };
+        let mut cluster = Self { nodes: ids().map(node).collect(), now };
+        cluster.run(500);
+        cluster
+    }
+
+    /// Three nodes that have begun a slow write. The leader is the first one of the result.
+    fn busy() -> (Self, [usize; 3]) {
+        let mut cluster = Self::new(3, Mode::Hovercraft);
+        let leader = cluster.leader();
+        cluster.write();
+        assert_eq!(cluster.fates(), [Some(StepFate::Undecided); 3]);
+        (cluster, [0, 1, 2].map(|it| (leader + it) % 3))
+    }
+
+    fn write(&mut self) {
+        self.nodes.iter_mut().for_each(|node| request(&mut node.replica, self.now, 1, b"slow", 0));
+        self.run(20);
+    }
+
+    fn leader(&self) -> usize {
+        self.nodes.iter().position(|it| it.replica.leads() && !it.is_cut_off).unwrap()
+    }
+
+    fn fates(&self) -> Vec<Option<StepFate>> {
+        self.nodes.iter().map(|it| it.fate).collect()
+    }
+
+    fn run(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds {
+            self.now += MILLISECOND;
+            (0..self.nodes.len()).for_each(|place| self.turn(place));
+        }
+    }
+
+    fn turn(&mut self, place: usize) {
+        let (now, node, mut sent) = (self.now, &mut self.nodes[place], Vec::new());
+        node.replica.tick(now);
+        node.execute(now);
+        node.replica.end_burst(now);
+        node.replica.move_commands(&mut node.commands);
+        while let Some(output) = node.replica.poll_output() {
+            match output {
+                Output::ToNodes { nodes, packet, .. } => {
+                    sent.extend(nodes.iter().map(|id| (address(id.place()), packet.to_vec())));
+                }
+                Output::ToClient { to, packet } => sent.push((to, packet.to_vec())),
+                Output::Command(_) => unreachable!("they were moved"),
+            }
+        }
+        let is_cut_off = node.is_cut_off;
+        for (to, bytes) in &sent {
+            let receivers = self.nodes.iter_mut().enumerate().filter(|(at, _)| address(*at) == *to);
+            for (_, other) in receivers.filter(|(_, it)| !is_cut_off && !it.is_cut_off) {
+                other.replica.receive(
+                    now,
+                    &Arrival { from: address(place), group: false, not_before: now, bytes },
+                );
+            }
+        }
+    }
+
+    fn open_session(&mut self) {
+        let (policy, flags) = (Policy::Replicated, Flags { opens: true, ..Flags::NONE });
+        let is_alone = self.nodes[0].replica.is_alone();
+        let above_floor = if is_alone { r2p2::ordered::OPTION } else { 0 };
+        let form = Form::Request { session: 0, number: 77, above_floor, policy, flags };
+        let bytes = &form.fragments(0).unwrap().next().unwrap().head.to_vec();
+        let arrival = Arrival { from: address(8), group: !is_alone, not_before: self.now, bytes };
+        self.nodes.iter_mut().for_each(|node| node.replica.receive(self.now, &arrival));
+        self.run(20);
+    }
+}
+
+#[test]
+fn hc29_a_verdict_has_the_documented_bits() {
+    let position = Position::new(LogIndex::from_wire(0x0102), 3);
+    assert_eq!(Verdict::keep(position).to_number(), 0x8003_0000_0000_0102);
+    assert_eq!(
+        Verdict { position, aborts: true, renews: false }.to_number(),
+        0xC003_0000_0000_0102
+    );
+    let position = Position::end_of(LogIndex::from_wire(5));
+    assert_eq!(
+        Verdict { position, aborts: false, renews: true }.to_number(),
+        0xBFFF_0000_0000_0005
+    );
+}
+
+#[test]
+fn hc29_a_follower_that_has_ended_the_step_follows_the_leaders_abort() {
+    let (mut cluster, [leader, fast, _]) = Cluster::busy();
+    cluster.nodes[fast].wish = Some(StepWish::Keep);
+    cluster.run(3_000);
+    assert_eq!(cluster.fates(), [Some(StepFate::Undecided); 3]);
+    cluster.nodes[leader].wish = Some(StepWish::Abort);
+    cluster.run(20);
+    assert_eq!(cluster.fates(), [Some(StepFate::Aborted); 3]);
+}
+
+#[test]
+fn hc29_a_slow_follower_soon_learns_that_the_others_were_quick() {
+    let mut cluster = Cluster::new(3, Mode::Hovercraft);
+    let slow = (cluster.leader() + 1) % 3;
+    cluster.nodes.iter_mut().for_each(|node| node.wish = None);
+    cluster.nodes[slow].wish = Some(StepWish::Abort);
+    cluster.write();
+    cluster.run(100);
+    assert_eq!(cluster.nodes[slow].fate, Some(StepFate::Kept));
+}
+
+#[test]
+fn e2_a_leader_does_not_abort_what_a_member_has_applied() {
+    let (mut cluster, [leader, quick, other]) = Cluster::busy();
+    cluster.nodes[quick].wish = None;
+    cluster.run(20);
+    cluster.nodes[leader].wish = Some(StepWish::Abort);
+    cluster.run(20);
+    assert_eq!(cluster.nodes[leader].fate, Some(StepFate::EndedElsewhere));
+    cluster.run(1_000);
+    assert_eq!([leader, other].map(|it| cluster.nodes[it].fate), [Some(StepFate::Kept); 2]);
+}
+
+#[test]
+fn e1_the_verdict_of_a_leader_that_is_cut_off_does_not_count() {
+    let (mut cluster, [leader, ..]) = Cluster::busy();
+    cluster.nodes.iter_mut().for_each(|node| node.wish = Some(StepWish::Abort));
+    (cluster.nodes[leader].is_cut_off, cluster.nodes[leader].wish) = (true, Some(StepWish::Keep));
+    cluster.run(500);
+    assert_eq!(cluster.nodes[leader].fate, Some(StepFate::Undecided));
+    cluster.nodes[leader].is_cut_off = false;
+    cluster.run(500);
+    assert_eq!(cluster.fates(), [Some(StepFate::Aborted); 3]);
+}
+
+#[test]
+fn hc29_all_nodes_agree_whatever_the_leaders_wish_and_whenever_they_fail() {
+    let mut outcomes = Vec::new();
+    for seed in 0..24 {
+        let ((mut cluster, _), random) = (Cluster::busy(), &mut Random::new(seed));
+        let wishes = [StepWish::Nothing, StepWish::Keep, StepWish::Abort, StepWish::HandOver];
+        for _ in 0..20 {
+            for node in &mut cluster.nodes {
+                (node.wish, node.is_cut_off) = (Some(random.one_of(&wishes)), random.percent(30));
+            }
+            cluster.run(random.one_of(&[1, 1, 2, 60]));
+        }
+        for node in &mut cluster.nodes {
+            (node.wish, node.is_cut_off) = (Some(random.one_of(&wishes[1..3])), false);
+        }
+        cluster.run(300);
+        let fates = cluster.fates();
+        assert!(fates.iter().all(|&it| it == fates[0]), "seed {seed}: {fates:?}");
+        outcomes.extend(fates[0].filter(|fate| !outcomes.contains(fate)));
+    }
+    assert!(
+        outcomes.len() == 2
+            && outcomes.contains(&StepFate::Kept)
+            && outcomes.contains(&StepFate::Aborted)
+    );
+}
+
+#[test]
+fn v2_only_the_first_verdict_counts_on_a_node_and_in_a_replay() {
+    for (first, fate) in [(true, StepFate::Aborted), (false, StepFate::Kept)] {
+        let (mut cluster, [leader, ..]) = Cluster::busy();
+        let replica = &mut cluster.nodes[leader].replica;
+        let index = replica.dispatch.applied().next();
+        let (step, later) = (Position::new(index, 0), Position::new(index, 1));
+        let mut replayed = Verdicts::default();
+        for aborts in [first, !first] {
+            let at = replica
+                .append_verdict(cluster.now, Verdict { aborts, ..Verdict::keep(step) })
+                .unwrap();
+            replayed.read(&wire::entries::write(replica.core.entry(at).unwrap()));
+        }
+        assert_eq!([step, later].map(|it| replayed.is_aborted(it)), [Some(first), None]);
+        assert_eq!(replayed.decided(), index.prev());
+        cluster.run(20);
+        assert_eq!(cluster.fates(), [Some(fate); 3]);
+    }
+}
+
+#[test]
+fn e1_a_snapshot_decides_the_step_of_a_node_that_has_missed_the_verdict() {
+    let (mut cluster, [_, behind, _]) = Cluster::busy();
+    let node = &mut cluster.nodes[behind];
+    let step = Position::new(node.replica.dispatch.applied().next(), 0);
+    node.is_cut_off = true;
+    node.replica.learn_verdicts(Verdicts::new(Position::default()..=step, vec![step]));
+    cluster.run(1);
+    assert_eq!(cluster.nodes[behind].fate, Some(StepFate::Aborted));
+}
+
+#[test]
+fn e3_an_observer_gets_a_gap_in_place_of_an_aborted_entry() {
+    for (wish, is_copied) in [(StepWish::Keep, true), (StepWish::Abort, false)] {
+        let (mut cluster, [leader, ..]) = Cluster::busy();
+        let node = &mut cluster.nodes[leader];
+        let slow = node.replica.dispatch.applied().next().to_wire();
+        node.replica.set_tap(Some(Vec::with_capacity(10_000)));
+        node.wish = Some(wish);
+        cluster.run(20);
+        let mut first = 0;
+        let replica = &mut cluster.nodes[leader].replica;
+        replica.drain_tap(|records| first = u64::from_be_bytes(*records.first_chunk().unwrap()));
+        assert_eq!(first, if is_copied { slow } else { slow + 1 });
+    }
+}
+
+#[test]
+fn hc29_a_session_outlives_a_slow_entry_and_its_leader_and_expires_afterwards() {
+    for (count, mode) in [(3, Mode::Hovercraft), (1, Mode::Unreplicated)] {
+        let mut cluster = Cluster::new(count, mode);
+        let sessions = |cluster: &Cluster| {
+            let is_open = |it: &&Node| {
+                let (dispatch, now_us) =
+                    (&it.replica.dispatch, it.replica.log_time_us(cluster.now));
+                dispatch.table().sessions()
+                    > dispatch.table().expired_by(now_us, dispatch.limits()).count()
+            };
+            cluster.nodes.iter().filter(is_open).count()
+        };
+        cluster.open_session();
+        cluster.write();
+        cluster.run(6_000);
+        if count > 1 {
+            let leader = cluster.leader();
+            cluster.nodes[leader].is_cut_off = true;
+            cluster.run(500);
+            cluster.nodes[leader].is_cut_off = false;
+        }
+        cluster.run(12_000);
+        cluster.nodes.iter_mut().for_each(|node| node.wish = Some(StepWish::Keep));
+        cluster.run(1_000);
+        assert_eq!(sessions(&cluster), count.into(), "{mode:?}");
+        cluster.run(10_000);
+        assert_eq!(sessions(&cluster), 0, "{mode:?}");
+    }
+}
