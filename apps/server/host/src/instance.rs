@@ -12,9 +12,11 @@ pub use offline::Offline;
 use tracing::{info, warn};
 
 use crate::checkpoint::{Checkpoint, Pending};
-use crate::process::{Process, RUNTIME, WorkDirectory};
+use crate::process::{Process, RUNTIME, Watch, WorkDirectory};
 use crate::protocol::{self as p, Record, put, records, word};
 use crate::{Cpu, Error, Input, Interrupter, Options, Origin, Output, Program, Step, restore};
+
+mod abort;
 
 /// The number of log lines that are kept for error messages.
 const LAST_LINES: usize = 8;
@@ -51,7 +53,8 @@ pub struct Instance {
     last_lines: VecDeque<String>,
     /// A trial start reports the host files that it sees, and logs nothing.
     is_trial: bool,
-    lists_changed: bool,
+    /// The flags of the last reply.
+    flags: u64,
 }
 
 impl Instance {
@@ -128,7 +131,7 @@ impl Instance {
             line: Vec::new(),
             last_lines: VecDeque::new(),
             is_trial: false,
-            lists_changed: false,
+            flags: 0,
         }
     }
 
@@ -221,7 +224,7 @@ impl Instance {
     ///
     /// If the runtime has failed, or comes from the checkpoint of a release without this function.
     pub fn changed_files(&mut self, except: &[&str]) -> Result<Vec<String>, Error> {
-        if !self.lists_changed {
+        if self.flags & p::LISTS_CHANGED == 0 {
             return Err(Error::new("the server's runtime is too old to list changed files"));
         }
         let inputs = std::mem::replace(&mut self.message, vec![0; 4]);
@@ -278,7 +281,12 @@ impl Instance {
 
     fn command(&mut self, kind: u8, argument: u64) -> Result<(), Error> {
         put(&mut self.message, kind, argument, 0, &[]);
-        let result = self.process.exchange(&mut self.message, self.options.host.as_deref());
+        self.exchange(None)
+    }
+
+    /// Sends the message, which ends with a command, and takes the reply.
+    fn exchange(&mut self, watch: Option<Watch<'_>>) -> Result<(), Error> {
+        let result = self.process.exchange(&mut self.message, self.options.host.as_deref(), watch);
         self.message.truncate(4);
         result?;
         let mut keep = |line: &[u8], is_notice| {
@@ -314,7 +322,7 @@ impl Instance {
                 }
                 p::DONE => {
                     self.step = Step::of(record);
-                    self.lists_changed = record.b & p::LISTS_CHANGED != 0;
+                    self.flags = record.b;
                     if self.step.exit.is_some() && !self.line.is_empty() {
                         keep(&std::mem::take(&mut self.line), false);
                     }

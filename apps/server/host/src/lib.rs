@@ -19,6 +19,7 @@ use std::{fmt, io};
 mod call_names;
 mod checkpoint;
 mod cpu;
+mod cpu_time;
 mod format;
 mod instance;
 mod manifest;
@@ -35,6 +36,7 @@ mod tree;
 
 pub use checkpoint::{Checkpoint, Digest};
 pub use cpu::Cpu;
+pub use cpu_time::CpuMeter;
 pub use instance::{Instance, Keep, Offline};
 pub use manifest::Manifest;
 pub use messages::{Call, Exit, Input, Output, Step};

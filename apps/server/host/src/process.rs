@@ -14,10 +14,12 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use app_common::directory::Directory;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::protocol::{self as p, records};
 use crate::query::read_chunks;
@@ -28,6 +30,9 @@ pub(crate) const RUNTIME: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/runt
 
 const PREFIX: &str = "hovercraft-server-";
 const SIGSYS: i32 = 31;
+
+/// The longest pause between two looks of a [`Watch`], unless its interval is longer.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A private directory with the runtime's program, the server's files and open checkpoints. Dropping it removes it.
 #[derive(Debug)]
@@ -119,6 +124,21 @@ enum Replies {
     Socket,
 }
 
+/// Is called at an interval while a command runs, and returns whether to interrupt the server.
+pub(crate) struct Watch<'a> {
+    interval: Duration,
+    due: Instant,
+    look: &'a mut dyn FnMut() -> bool,
+}
+
+impl<'a> Watch<'a> {
+    pub(crate) fn new(interval: Duration, look: &'a mut dyn FnMut() -> bool) -> Self {
+        Self { interval, due: Instant::now() + interval, look }
+    }
+}
+
+const _: () = assert!(Signal::USR2.as_raw() == p::INTERRUPT as i32);
+
 /// The runtime's supervisor, which kills the server's processes when the socket closes (H2).
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -185,10 +205,14 @@ impl Process {
         &mut self,
         message: &mut [u8],
         host: Option<&Mutex<dyn Host>>,
+        mut watch: Option<Watch<'_>>,
     ) -> Result<(), Error> {
         self.reply_end = 4;
         self.send(message).map_err(|_| self.cause_of_death())?;
         loop {
+            if let Some(watch) = &mut watch {
+                self.await_reply(watch).map_err(|_| self.cause_of_death())?;
+            }
             self.receive().map_err(|_| self.cause_of_death())?;
             let asked = records(self.reply()).next().filter(|it| it.kind == p::QUERY);
             let Some((asked, host)) = asked.zip(host) else { return Ok(()) };
@@ -215,6 +239,30 @@ impl Process {
             socket.write_all(chunk)
         })?;
         socket.write_all(&[0; 8])
+    }
+
+    /// An earlier command has shown where replies arrive.
+    fn await_reply(&self, watch: &mut Watch<'_>) -> io::Result<()> {
+        let mut source = [match &self.replies {
+            Replies::Pipe(pipe) => PollFd::new(pipe, PollFlags::IN),
+            _ => PollFd::new(&*self.socket, PollFlags::IN),
+        }];
+        loop {
+            let now = Instant::now();
+            if now >= watch.due {
+                if (watch.look)() {
+                    kill_process_group(Pid::from_child(&self.child), Signal::USR2)?;
+                }
+                // The server's queries wait during a look, so looks must stay a small part of the time.
+                let pause = (10 * now.elapsed()).min(PAUSE_MAX).max(watch.interval);
+                watch.due = Instant::now() + pause;
+            }
+            let timeout =
+                watch.due.saturating_duration_since(now).min(watch.interval).try_into().ok();
+            if retry_on_intr(|| poll(&mut source, timeout.as_ref()))? > 0 {
+                return Ok(());
+            }
+        }
     }
 
     fn receive(&mut self) -> io::Result<()> {

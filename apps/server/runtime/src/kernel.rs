@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
+use crate::abort::BeforeStep;
 use crate::checkpoint::Visit;
 use crate::descriptors::{Description, DescriptionId};
 use crate::fs::FileSystem;
@@ -49,6 +50,7 @@ pub(crate) struct Reply {
     pub(crate) has_calls: bool,
     pub(crate) has_facts: bool,
     pub(crate) has_queries: bool,
+    pub(crate) is_interrupted: bool,
     notices: BTreeSet<String>,
 }
 
@@ -97,6 +99,7 @@ pub(crate) struct Kernel {
     pub(crate) limits: crate::limits::Limits,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
+    pub(crate) before_step: BeforeStep,
 
     pub(crate) threads: Table<Thread>,
     pub(crate) processes: Table<Process>,
@@ -156,7 +159,13 @@ impl Kernel {
         let message = mem::take(&mut self.message);
         let message_records = &message[4..][..word(&message[..4]) as usize];
         let (inputs, command) = message_records.split_at(message_records.len() - 21);
-        let (command, argument) = (command[0], word(&command[1..]));
+        let (command, argument, option) = (command[0], word(&command[1..]), command[9]);
+        if (command, argument) != (p::ABORT, 1) {
+            self.commit_step();
+        }
+        if (command, option) == (p::RUN, 1) {
+            self.record_files();
+        }
         if command == p::START {
             self.end_server(0);
             self.program = Program::default();
@@ -180,6 +189,7 @@ impl Kernel {
                 self.start_server();
                 self.finish();
             }
+            p::ABORT => self.abort_step(),
             p::CHECKPOINT => self.begin_checkpoint(argument),
             p::RESTORE => self.begin_restore(),
             p::LIST_CHANGED | p::PUT => self.finish(),
@@ -233,7 +243,7 @@ impl Kernel {
             if self.runnable.is_empty() { self.clock.next_us() } else { self.clock.step_us + 1 };
         let is_listening = self.exit.is_none() && self.is_listening();
         let flags = self.exit.map_or(0, |status| p::HAS_EXITED | u64::from(status) << 8);
-        let flags = flags | p::LISTS_CHANGED;
+        let flags = flags | p::LISTS_CHANGED | self.abort_flags();
         self.report_ports();
         let (memory, disk) = (self.used_memory(), self.fs.usage.disk);
         let Reply { clients, others, output_hash, call_hash, .. } = &mut self.reply;

@@ -29,6 +29,7 @@
 extern crate alloc;
 
 mod abi;
+mod abort;
 mod call_names;
 mod checkpoint;
 mod corrected;

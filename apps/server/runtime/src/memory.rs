@@ -241,6 +241,9 @@ impl Kernel {
 
     /// Replaces a range of whole pages.
     pub(crate) fn map(&mut self, start: u64, len: u64, protection: u64, backing: Backing) {
+        if protection & PROT_WRITE != 0 {
+            self.note_writable(backing);
+        }
         if let Backing::Shared { inode, is_writable: true, .. } = backing {
             self.fs.prepare_write(inode, 0, u64::MAX);
         }
@@ -336,7 +339,10 @@ impl Kernel {
         self.reserve_memory(growth)?;
         let memory = self.memory();
         for (at, region) in memory.take(start, end) {
-            memory.insert(
+            if writes && !region.was_writable {
+                self.note_writable(region.backing);
+            }
+            self.memory().insert(
                 at,
                 Region { protection, was_writable: region.was_writable || writes, ..region },
             );

@@ -98,7 +98,7 @@ pub(crate) const RESET: u8 = 45;
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.
 pub(crate) const START: u8 = 48;
-/// `a` is the log time in microseconds.
+/// `a` is the log time in microseconds. `b` is 1 to record the step for an [`ABORT`].
 pub(crate) const RUN: u8 = 49;
 /// Freezes the state for the directory `checkpoint-{a}`.
 pub(crate) const CHECKPOINT: u8 = 50;
@@ -117,6 +117,13 @@ pub(crate) const LISTS_CHANGED: u64 = 4;
 /// Returns a [`PATH`] for each file and link that is in the data directory, or that the server has created, written or
 /// moved. It leaves out everything at or below each [`PATH`] of the message.
 pub(crate) const LIST_CHANGED: u8 = 54;
+/// Kills the server, and removes its shared memory. If `a` is 1, it also undoes the preceding [`RUN`].
+pub(crate) const ABORT: u8 = 55;
+/// Further flags of [`DONE`]. The next [`RUN`] can be undone, and this one was ended by the signal [`INTERRUPT`].
+pub(crate) const CAN_UNDO: u64 = 8;
+pub(crate) const IS_INTERRUPTED: u64 = 16;
+/// `SIGUSR2`, for the whole process group. It has no effect unless it meets the server's own code.
+pub(crate) const INTERRUPT: u8 = 12;
 /// Creates or replaces a file in the data directory. `a` is the Unix time in microseconds. The runtime of release 0.2.0
 /// lacks it.
 pub(crate) const PUT: u8 = 59;

@@ -36,6 +36,8 @@ pub(crate) enum Trap {
         code: i32,
         address: u64,
     },
+    /// The node wants to undo the step.
+    Interrupt,
 }
 
 /// What a process does after [`Kernel::schedule`].
@@ -168,6 +170,10 @@ impl Kernel {
 
     /// Handles a trap of the current thread. Returns whether `frame` has that thread again.
     pub(crate) fn enter(&mut self, frame: &mut Registers, trap: Trap) -> bool {
+        if matches!(trap, Trap::Interrupt) {
+            self.interrupt();
+            return false;
+        }
         if !matches!(trap, Trap::Fault { .. }) {
             if matches!(trap, Trap::Unpatched) {
                 frame.general[RIP] = self.patch(frame.general[RIP], frame.general[RAX]);

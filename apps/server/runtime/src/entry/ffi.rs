@@ -12,6 +12,7 @@ use super::heap::ffi::{self as heap, HEADER};
 use super::supervisor::ffi as supervisor;
 use crate::abi::{R11, RCX, RIP, Registers, SIGBUS, SIGCHLD, SIGPIPE, SIGSYS};
 use crate::kernel::Kernel;
+use crate::protocol::INTERRUPT;
 use crate::scheduler::{Next, Trap};
 use crate::sys::ffi::{RUNTIME_START, exit, extended_components, process_id, syscall};
 use crate::sys::{File, fatal, must};
@@ -170,10 +171,10 @@ unsafe extern "C" fn start(mut stack: *const u64) -> ! {
         }
         let signal_stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_SIZE as u64];
         must("set the signal stack", syscall(131, [signal_stack.as_ptr() as u64, 0]));
-        // The flags are SA_SIGINFO, SA_RESTORER and SA_ONSTACK.
+        // The flags are SA_SIGINFO, SA_RESTORER, SA_ONSTACK and SA_RESTART.
         let action =
-            [on_signal as *const () as u64, 0x0c00_0004, return_from_signal as *const () as u64, 0];
-        for signal in [4, 5, SIGBUS, 8, 11, SIGSYS] {
+            [on_signal as *const () as u64, 0x1c00_0004, return_from_signal as *const () as u64, 0];
+        for signal in [4, 5, SIGBUS, 8, 11, SIGSYS, INTERRUPT] {
             must("handle a signal", syscall(13, [signal.into(), action.as_ptr() as u64, 0, 8]));
         }
         must(
@@ -200,20 +201,26 @@ unsafe extern "C" fn on_signal(signal: i32, info: *const [u64; 3], context: *mut
     let (registers, [_, code, address]) =
         unsafe { (&mut *context.add(5).cast::<[u64; 18]>(), *info) };
     let (signal, code, at) = (signal as u8, code as i32, registers[RIP]);
-    if code <= 0 {
+    let is_in_runtime = (RUNTIME_START..PROGRAM_END).contains(&at);
+    if signal == INTERRUPT && is_in_runtime {
+        // The kernel's state may be inconsistent. The node repeats the signal.
+    } else if code <= 0 && signal != INTERRUPT {
         fatal(format_args!("signal {signal} from outside ended it"));
     } else if at == copy_instruction as *const () as u64 {
         if signal == SIGBUS {
             BUS_ERROR.store(address, Ordering::Relaxed);
         }
         registers[RIP] = copy_failed as *const () as u64;
-    } else if (RUNTIME_START..PROGRAM_END).contains(&at) {
+    } else if is_in_runtime {
         fatal(format_args!(
             "a bug in the runtime: signal {signal} at {at:#x} for address {address:#x}"
         ));
     } else {
-        let trap =
-            if signal == SIGSYS { Trap::Unpatched } else { Trap::Fault { signal, code, address } };
+        let trap = match signal {
+            SIGSYS => Trap::Unpatched,
+            INTERRUPT => Trap::Interrupt,
+            _ => Trap::Fault { signal, code, address },
+        };
         // SAFETY: The signal has interrupted the server, so the runtime is not using the variable.
         unsafe { TRAP = Some((trap, [registers[RCX], registers[R11]])) };
         (registers[RCX], registers[RIP]) = (at, GATE);

@@ -137,6 +137,10 @@ impl FileSystem {
 
     /// Call this before a range of a file changes.
     pub(crate) fn prepare_write(&mut self, inode: InodeId, start: u64, end: u64) {
+        // The whole range stands for a mapping, which has its own rules.
+        if end != u64::MAX {
+            self.preserve(inode, start, end);
+        }
         (self[inode].body, self[inode].is_changed) = (Body::File { hash: 0 }, true);
         self.frozen
             .checkpoints

@@ -62,8 +62,9 @@ impl Kernel {
             self.look_up(id, &name)?;
         }
         let directory = self.fs.directory(id)?;
-        (directory.lower, directory.covered, directory.absent) = Default::default();
-        directory.entries.retain(|_, &mut entry| entry != MISSING);
+        (directory.lower, directory.absent) = Default::default();
+        directory.covered.retain(|()| false);
+        directory.entries.retain(|entry| entry != MISSING);
         Ok(())
     }
 

@@ -27,9 +27,11 @@ mod paths;
 mod source;
 mod synthetic;
 mod times;
+mod undo;
 mod usage;
 
 pub(crate) use fifos::Fifo;
+use undo::Names;
 
 /// Inode numbers are never reused.
 pub(crate) type InodeId = u64;
@@ -46,19 +48,19 @@ struct Lower {
     hides_files: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Directory {
     parent: InodeId,
-    entries: BTreeMap<Vec<u8>, InodeId>,
+    entries: Names<InodeId>,
     /// Where names are looked up that `entries` lacks.
     lower: Option<Lower>,
     /// The names that the lower layer has or may have. Their entries become [`MISSING`] when they are removed.
-    covered: BTreeSet<Vec<u8>>,
+    covered: Names<()>,
     /// Recent names that the lower layer lacks.
     absent: BTreeSet<Vec<u8>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Body {
     /// A host file that was not opened yet.
     HostFile(Vec<u8>),
@@ -77,7 +79,7 @@ enum Body {
     Fifo,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Inode {
     pub(crate) mode: u32,
     links: u32,
@@ -126,6 +128,8 @@ pub(crate) struct FileSystem {
     pub(crate) usage: usage::Usage,
     pub(crate) frozen: content::Frozen,
     pub(crate) locks: locks::Locks,
+    /// It must restore each field that a step can change.
+    undo: undo::Undo,
 }
 
 impl Index<InodeId> for FileSystem {
@@ -140,6 +144,7 @@ impl Index<InodeId> for FileSystem {
 impl IndexMut<InodeId> for FileSystem {
     #[track_caller]
     fn index_mut(&mut self, id: InodeId) -> &mut Inode {
+        self.touch(id);
         let Some(inode) = self.inodes.get_mut(&id) else { unreachable!("a stale inode") };
         inode
     }
@@ -191,7 +196,7 @@ impl FileSystem {
     /// Sets a directory's entry to an inode or to [`MISSING`].
     fn set_entry(&mut self, parent: InodeId, name: &[u8], id: InodeId) -> Result<()> {
         let directory = self.directory(parent)?;
-        let is_covered = directory.lower.is_some() && directory.covered.contains(name);
+        let is_covered = directory.lower.is_some() && directory.covered.contains_key(name);
         let old = if id == MISSING && !is_covered {
             directory.entries.remove(name)
         } else {
@@ -213,7 +218,7 @@ impl FileSystem {
 
     /// Like [`Self::set_entry`], and the lower layer is never asked for this name again.
     fn cover(&mut self, parent: InodeId, name: &[u8], id: InodeId) -> Result<()> {
-        self.directory(parent)?.covered.insert(name.to_vec());
+        self.directory(parent)?.covered.insert(name.to_vec(), ());
         self.set_entry(parent, name, id)
     }
 
@@ -225,6 +230,7 @@ impl FileSystem {
     /// Reports that a descriptor or a mapping no longer uses an inode.
     pub(crate) fn release(&mut self, id: InodeId) {
         self.needs_collection |= self[id].links == 0;
+        self.undo.note_release(id);
     }
 }
 
@@ -258,6 +264,7 @@ impl Kernel {
 
     /// Removes the inodes that have neither a name nor a user.
     pub(crate) fn collect_files(&mut self) {
+        self.forget_unmapped();
         if core::mem::take(&mut self.fs.needs_collection) && !self.fs.orphans.is_empty() {
             let open = self.descriptions.iter().filter_map(|(_, it)| it.kind.inode());
             let of_processes = self.processes.iter().flat_map(|(_, process)| {
@@ -279,13 +286,12 @@ impl Kernel {
                     self.fs.orphans.push(id);
                 } else {
                     self.fs.set_charge(id, 0);
-                    if let Some(Inode { body: Body::File { .. }, .. }) = self.fs.inodes.remove(&id)
-                    {
-                        self.fs.frozen.doomed.push(id);
-                    }
+                    self.fs.remove(id);
                 }
             }
         }
-        self.fs.frozen.delete_doomed();
+        if !self.fs.undo.is_open() {
+            self.fs.frozen.delete_doomed();
+        }
     }
 }

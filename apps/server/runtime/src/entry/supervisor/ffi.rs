@@ -1,6 +1,7 @@
 //! Prepares the interception of system calls, and watches the children.
 
 use crate::abi::{SIGCHLD, SIGKILL};
+use crate::protocol::INTERRUPT;
 use crate::sys::ffi::{RUNTIME_END, RUNTIME_START, exit, process_id, syscall};
 use crate::sys::{fatal, must};
 
@@ -55,9 +56,10 @@ pub(crate) fn follow(supervisor: u64) {
 
 /// Returns only by exiting, which ends the server's processes. Frozen copies have left the process group, and go on.
 pub(crate) fn supervise() -> ! {
-    let children = 1_u64 << (SIGCHLD - 1);
-    // SAFETY: `signalfd4` reads the mask.
+    let [children, interrupts] = [SIGCHLD, INTERRUPT].map(|signal| 1_u64 << (signal - 1));
+    // SAFETY: `rt_sigprocmask` and `signalfd4` read their masks.
     let signals = must("watch processes", unsafe {
+        must("block a signal", syscall(14, [0, &raw const interrupts as u64, 0, 8]));
         syscall(289, [u64::MAX, &raw const children as u64, 8, 0])
     });
     loop {
