@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use hovercraft_types::SETTINGS_MAX;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use crate::error::{ConfigError, Problem};
 use crate::file::GroupFile;
 use crate::keywords::Keywords;
 use crate::position::Positions;
-use crate::quantity::Size;
+use crate::quantity::{Size, Span};
 use crate::settings::{Name, ron_options};
 
 /// The first thread's stack alone counts as 8 MiB of memory, and the C library has 2 MiB.
@@ -38,6 +39,8 @@ pub struct Server {
     pub data: Option<String>,
     /// Its environment variables.
     pub environment: BTreeMap<String, String>,
+    /// The CPU time after which the cluster aborts an entry, and restarts the program.
+    pub abort_after: Option<Duration>,
     /// When the nodes' output is compared.
     pub check: OutputCheck,
     /// The most bytes of memory that the program may map.
@@ -70,6 +73,7 @@ pub(crate) struct ServerFile {
     ports: Vec<u64>,
     data: Option<String>,
     environment: BTreeMap<String, String>,
+    abort_after: Option<Span>,
     check: Name,
     memory_max: Option<Size>,
     disk_max: Option<Size>,
@@ -90,6 +94,7 @@ impl From<&Server> for ServerFile {
             ports: server.ports.iter().map(|&port| port.into()).collect(),
             data: server.data.clone(),
             environment: server.environment.clone(),
+            abort_after: server.abort_after.map(Span),
             check: CHECKS.name(server.check),
             memory_max: server.memory_max.map(Size),
             disk_max: server.disk_max.map(Size),
@@ -109,6 +114,7 @@ impl Server {
         if let Some(data) = &self.data {
             text += &format!(", data: {}", quoted(data));
         }
+        text.extend(self.abort_after.map(|time| format!(", abort_after: \"{}\"", Span(time))));
         if !self.environment.is_empty() {
             let pair = |(name, value)| format!("{}: {}", quoted(name), quoted(value));
             let pairs: Vec<_> = self.environment.iter().map(pair).collect();
@@ -158,6 +164,19 @@ impl Check<'_> {
         let remedies = ["", "move arguments into the server's own configuration file"];
         self.bytes::<usize>(&field, len, 0..=SETTINGS_MAX as u64, remedies)?;
         Ok(Some(server))
+    }
+
+    fn abort_after(
+        &self,
+        field: &str,
+        span: Option<Span>,
+    ) -> Result<Option<Duration>, ConfigError> {
+        let remedies = [
+            "a faster node may have ended a shorter entry. Raise it",
+            "omit the field for no limit",
+        ];
+        let bounds = Duration::from_secs(2)..=Duration::from_hours(24);
+        span.map(|span| self.time(field, span, bounds, remedies)).transpose()
     }
 
     fn server_fields(&self, base: &str, file: &ServerFile) -> Result<Server, ConfigError> {
@@ -228,6 +247,7 @@ impl Check<'_> {
             ports,
             data: file.data.clone(),
             environment: file.environment.clone(),
+            abort_after: self.abort_after(&field("abort_after"), file.abort_after)?,
             check: self.choice(&field("check"), &file.check, &CHECKS)?,
             work_dir: file.work_dir.clone(),
             secret_file: file.secret_file.clone(),

@@ -1,8 +1,11 @@
 //! The services that `hovercraft-node` runs.
 
+use std::sync::Arc;
+
 use hovercraft_config::Group;
 use hovercraft_engine::{DataDirs, Services};
 use hovercraft_machine::Runtime;
+use hovercraft_machine::steps::Arbiter;
 use hovercraft_storage::Name;
 use server_service::{Server, Storage};
 
@@ -11,10 +14,10 @@ pub(crate) fn add_to(services: Services) -> Services {
         .with("kv", |_, _| Runtime::<kv::Store>::default())
         .with("synthetic", |_, _| synthetic::Synthetic::new(synthetic::Pace::measure()))
         .with("redis", |_, _| redis_service::Redis::start_or_end().into_machine())
-        .with(server_service::NAME, make_server)
+        .with_steps(server_service::NAME, server_service::STEPS_FROM, make_server)
 }
 
-fn make_server(group: &Group, data_dirs: &DataDirs) -> Runtime<Server> {
+fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {
     // `rm DIR/*` leaves the subdirectory, whose hashes would stop the next cluster at their index.
     let is_ignored =
         |it: std::fs::DirEntry| it.file_name().to_str().and_then(Name::parse).is_none();
@@ -31,5 +34,5 @@ fn make_server(group: &Group, data_dirs: &DataDirs) -> Runtime<Server> {
         DataDirs::Recovered(paths) => Storage::read_only(paths),
         _ => Storage::default(),
     };
-    Runtime::new(Server::with_storage(group, storage))
+    Runtime::new(Server::with_storage(group, storage).under(arbiter))
 }

@@ -126,6 +126,11 @@ impl Confirmations {
         stamp.is_some()
     }
 
+    /// Starts the limit on waiting anew, because the members are too busy to answer.
+    pub(crate) fn excuse(&mut self, now: Instant) {
+        self.round.iter_mut().for_each(|round| round.began = now);
+    }
+
     /// When [`Self::release`] is due without any input.
     pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.round.as_ref().map(|_| now + POLL)

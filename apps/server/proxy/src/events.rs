@@ -76,7 +76,7 @@ impl Events {
             thread::sleep(Duration::from_millis(1));
             let now = Instant::now();
             events.sources.iter_mut().for_each(|source| source.due = now);
-            events.receive(now, |_, _| Ok(()))?;
+            events.receive(now, false, |_, _| Ok(()))?;
         }
         Ok(events)
     }
@@ -108,15 +108,17 @@ impl Events {
         self.sources.iter().map(|source| source.due).min().unwrap_or_else(Instant::now)
     }
 
-    /// Passes each event's number and frame to `release`, in order.
+    /// Passes each event's number and frame to `release`, in order. With `is_explained`, the log already says why nodes
+    /// do not answer.
     pub(crate) fn receive(
         &mut self,
         now: Instant,
+        is_explained: bool,
         mut release: impl FnMut(u64, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         for (place, source) in self.sources.iter_mut().enumerate().filter(|(_, it)| it.due <= now) {
             for _ in 0..BURST {
-                match (source.next()?, &mut self.votes) {
+                match (source.next(is_explained)?, &mut self.votes) {
                     (Some(Notification::Event(event)), Some(votes)) => {
                         votes.add(place, event.cursor.number(), (event.index, event.body));
                     }
@@ -156,7 +158,7 @@ impl Events {
 
 impl Source {
     /// Only the end of the stream is an error. After any other failure the listener keeps trying.
-    fn next(&mut self) -> anyhow::Result<Option<Notification>> {
+    fn next(&mut self, is_explained: bool) -> anyhow::Result<Option<Notification>> {
         match self.listener.next(Duration::ZERO) {
             Ok(next) => {
                 self.trouble.take_if(|_| next.is_some());
@@ -166,7 +168,7 @@ impl Source {
                 bail!("the cluster has dropped this proxy and its connections")
             }
             Err(error) => {
-                if self.trouble.is_none() {
+                if self.trouble.is_none() && !is_explained {
                     let from =
                         self.node.as_ref().map(|node| format!(" from {node}")).unwrap_or_default();
                     log!("warning: cannot receive the server's output{from}: {error}");

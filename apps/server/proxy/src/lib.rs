@@ -21,6 +21,7 @@ macro_rules! log {
 }
 
 pub mod arguments;
+mod backlog;
 mod clients;
 mod confirmations;
 mod events;

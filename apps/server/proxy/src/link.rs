@@ -165,6 +165,17 @@ impl Link {
         self.client.close(BEAT);
     }
 
+    /// When the oldest unanswered batch was sealed, or since when a frame is missing.
+    pub(crate) fn waits_since(&self) -> Option<Instant> {
+        self.flights.front().map(|it| it.sealed_at).or(self.frames.missing_since)
+    }
+
+    /// Starts the limits on waiting anew, because the cluster is busy and keeps the session.
+    pub(crate) fn excuse(&mut self, now: Instant) {
+        self.client.assume_renewal();
+        self.frames.missing_since.iter_mut().for_each(|since| *since = now);
+    }
+
     /// Notes that an event has arrived.
     pub(crate) fn acknowledge(&mut self, number: u64, len: usize) {
         (self.last_event, self.unacknowledged) = (number, self.unacknowledged + len);
@@ -234,10 +245,12 @@ impl Link {
         self.client.flush();
     }
 
-    /// Passes the records of replies to `deliver`. After an error, the link is useless.
+    /// Passes the records of replies to `deliver`. After an error, the link is useless. With `is_explained`, the log
+    /// already says why batches fail.
     pub(crate) fn receive(
         &mut self,
         now: Instant,
+        is_explained: bool,
         mut deliver: impl FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.client.turn();
@@ -271,7 +284,8 @@ impl Link {
                     )
                 }
                 Err(&error) => {
-                    if self.trouble.replace(error).is_none() && !error.is_reply_lost() {
+                    let is_new = self.trouble.replace(error).is_none();
+                    if is_new && !error.is_reply_lost() && !is_explained {
                         log!("clients are waiting for the cluster: {error}");
                     }
                 }

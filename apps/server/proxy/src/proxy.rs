@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use app_common::proxy::ClusterSocket;
 use app_common::proxy::{accept_all, prepare_listener};
 use hovercraft_client::Options;
@@ -20,6 +20,7 @@ use server_service::control::Control;
 use server_service::members::Members;
 use server_service::wire::{CONNECTION_NUMBERS, Record};
 
+use crate::backlog::{Backlog, Cause};
 use crate::clients::{Clients, reset};
 use crate::confirmations::Confirmations;
 use crate::events::Events;
@@ -126,6 +127,7 @@ struct Session {
     epoll: OwnedFd,
     watched: ClusterSocket,
     link: Link,
+    backlog: Backlog,
     events: Events,
     /// `None` with `check: before`, whose votes include the stamps.
     confirmations: Option<Confirmations>,
@@ -139,6 +141,17 @@ struct Session {
 
 impl Session {
     fn open(
+        listener: &TcpListener,
+        cluster: &Cluster,
+        settings: &Settings,
+    ) -> anyhow::Result<Self> {
+        Self::attach(listener, cluster, settings).map_err(|error| {
+            let cause = Cause::find(Members::new(cluster, &settings.options).voters());
+            cause.map_or(error, |cause| anyhow!("the cluster does not answer, because {cause}"))
+        })
+    }
+
+    fn attach(
         listener: &TcpListener,
         cluster: &Cluster,
         settings: &Settings,
@@ -183,13 +196,15 @@ impl Session {
                 EventFlags::IN | EventFlags::ET,
             )?;
             register(&epoll, &events)?;
-            anyhow::Ok((epoll, events, confirmations, watch(members)?, port))
+            let backlog = Backlog::new(members.voters().to_vec())?;
+            anyhow::Ok((epoll, events, confirmations, backlog, watch(members)?, port))
         };
         match prepare() {
-            Ok((epoll, events, confirmations, changes, port)) => Ok(Self {
+            Ok((epoll, events, confirmations, backlog, changes, port)) => Ok(Self {
                 epoll,
                 watched: ClusterSocket::default(),
                 link,
+                backlog,
                 events,
                 confirmations,
                 changes,
@@ -247,6 +262,7 @@ impl Session {
         if let Ok(Some(members)) = self.changes.try_recv() {
             let (all, voters) = (members.addresses(), members.voters());
             log!("the cluster's members are now {all:?}, and its voters are {voters:?}");
+            self.backlog.voters = voters.to_vec();
             if let Some(confirmations) = &mut self.confirmations {
                 confirmations.set_members(&members)?;
             } else {
@@ -257,15 +273,19 @@ impl Session {
         if has_arrivals {
             self.accept(listener);
         }
-        let Self { link, events, confirmations, clients, .. } = self;
+        let Self { link, backlog, events, confirmations, clients, .. } = self;
+        if backlog.excuses(now, link.waits_since()) {
+            link.excuse(now);
+            confirmations.iter_mut().for_each(|it| it.excuse(now));
+        }
         let mut pass = |records: &[u8]| {
             let is_held = confirmations.as_mut().is_some_and(|it| it.hold(records));
             if is_held { Ok(()) } else { deliver(clients, records, now) }
         };
         if has_replies {
-            link.receive(now, &mut pass)?;
+            link.receive(now, backlog.is_logged(), &mut pass)?;
         }
-        events.receive(now, |number, frame| {
+        events.receive(now, backlog.is_logged(), |number, frame| {
             link.acknowledge(number, frame.len());
             link.frames.add(frame, now, &mut pass)
         })?;

@@ -1,6 +1,7 @@
 //! The service and the proxy with real nodes and memcached.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod aborts;
 mod files;
 mod host_files;
 mod restarts;

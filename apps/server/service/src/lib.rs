@@ -28,16 +28,20 @@ mod replay;
 mod restart;
 mod secret;
 mod snapshot;
+mod steps;
 mod storage;
 mod supervisor;
 mod trial;
 pub mod wire;
 
 use core::fmt;
+use std::sync::Arc;
 
 use hovercraft_config::Group;
+use hovercraft_machine::steps::Arbiter;
 pub use restart::OutsideData;
 use server_host::Program;
+pub use steps::STEPS_FROM;
 pub use storage::Storage;
 
 /// The service's name in cluster.ron.
@@ -71,6 +75,13 @@ impl Server {
             local: local::Local::new(group, storage),
         }
     }
+
+    /// Makes the machine follow the log's verdicts on slow steps. All nodes of a cluster need that, or none.
+    #[must_use]
+    pub fn under(mut self, arbiter: Arc<dyn Arbiter>) -> Self {
+        self.local.arbiter = Some(arbiter);
+        self
+    }
 }
 
 impl fmt::Debug for Server {
@@ -101,7 +112,15 @@ impl ServerSettings {
 
 impl hovercraft_machine::Settings for ServerSettings {
     fn parse(version: u16, text: &str) -> Result<Self, String> {
-        Self::from_text(text)?.under(version)
+        let settings = Self::from_text(text)?;
+        // Nodes of release 0.2.0 reject the field.
+        if version < STEPS_FROM && settings.server.abort_after.is_some() {
+            return Err(
+                "abort_after needs version 3 of the service. Run `hovercraft-ctl upgrade` first"
+                    .to_owned(),
+            );
+        }
+        settings.under(version)
     }
 }
 

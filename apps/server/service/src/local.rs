@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use app_common::directory::Directory;
 use hovercraft_config::Group;
+use hovercraft_machine::steps::Arbiter;
 use server_host::{Cpu, Options, Recording, Step};
 
 use crate::journal::{Journal, TrialHost};
@@ -50,6 +51,7 @@ pub(crate) struct Local {
     journal: Arc<Mutex<Journal>>,
     pub(crate) replay: RefCell<ReplayCheck>,
     pub(crate) storage: Storage,
+    pub(crate) arbiter: Option<Arc<dyn Arbiter>>,
     log: VecDeque<u8>,
     pub(crate) notices: VecDeque<String>,
     pub(crate) notices_total: u64,
@@ -73,6 +75,7 @@ impl Local {
             journal: Arc::new(Journal::new(storage.clone()).into()),
             replay: ReplayCheck::new(storage.clone()).into(),
             storage,
+            arbiter: None,
             log: VecDeque::with_capacity(LOG_MAX),
             notices: VecDeque::new(),
             notices_total: 0,

@@ -360,6 +360,9 @@ impl Machine for Server {
         if self.proxies.host_hashes.salt() != 0 {
             error!("after loading a snapshot, {CONTRADICTED}");
         }
+        if let (Some(supervisor), Some(arbiter)) = (&self.supervisor, &self.local.arbiter) {
+            supervisor.state.steps.report(&**arbiter);
+        }
         Ok(())
     }
 
@@ -369,6 +372,7 @@ impl Machine for Server {
         let (starts, crashes) =
             self.supervisor.as_ref().map_or((0, 0), |it| (it.state.starts, it.state.crashes));
         let (proxies, connections) = (self.proxies.by_number.len(), self.proxies.connections());
+        let aborts = self.supervisor.as_ref().map_or(0, |it| it.state.steps.aborts);
         let pause = local.pause.get().as_secs_f64();
         for metric in [
             Metric::gauge(
@@ -380,6 +384,7 @@ impl Machine for Server {
             Metric::gauge("server_connections", "Open client connections", connections as f64),
             Metric::counter("server_starts", "Starts of the server", starts),
             Metric::counter("server_crashes", "Exits that no restart asked for", crashes),
+            Metric::counter("server_aborts", "Slow entries that were aborted", aborts),
             Metric::counter("server_input_bytes", "Bytes from clients", local.input_bytes),
             Metric::counter("server_output_bytes", "Bytes to clients", local.output_bytes),
             Metric::counter(

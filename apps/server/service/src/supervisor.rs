@@ -6,14 +6,16 @@
 //! - U3. The calendar only moves forward, except at an operator's restart.
 
 use core::cell::RefCell;
+use core::mem::take;
 
-use server_host::{Attributes, Cpu, Exit, Input, Instance, Keep, Origin, Output, Program};
+use server_host::{Attributes, Cpu, Input, Instance, Keep, Origin, Output, Program};
 use tracing::{info, warn};
 
 use crate::local::Local;
 use crate::proxies::Proxies;
 use crate::restart::{KILLED, NOT_RESTARTED, Restarts};
 use crate::secret::{DIFFERS, derive};
+use crate::steps::Steps;
 use crate::wire::{Launch, Phase, Put, Record, RestartOptions, Take};
 use crate::{Env, ServerSettings, or_exit, program};
 
@@ -70,6 +72,7 @@ pub(crate) struct State {
     /// The entry at which the nodes last read their hosts' files and secrets for a start.
     pub(crate) agreed_index: u64,
     pub(crate) restarts: Restarts,
+    pub(crate) steps: Steps,
 }
 
 impl State {
@@ -112,6 +115,7 @@ impl State {
             started_us: 0,
             agreed_index: env.index(),
             restarts: Restarts { knows_files: env.version() >= 3, ..Restarts::default() },
+            steps: Steps::default(),
         }
     }
 
@@ -154,6 +158,7 @@ impl State {
         }
         if version >= 3 {
             self.restarts.put(to);
+            self.steps.put(to);
         }
     }
 
@@ -182,6 +187,7 @@ impl State {
                 _ => return None,
             },
             restarts: if version >= 3 { Restarts::take(from)? } else { Restarts::default() },
+            steps: if version >= 3 { Steps::take(from)? } else { Steps::default() },
         })
     }
 }
@@ -290,10 +296,10 @@ impl Supervisor {
     /// Runs the server if it has input or a due timer, passes its output to the proxies, and sets the timer.
     pub(crate) fn advance(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) {
         let now_us = env.log_time_us();
-        if core::mem::take(&mut self.is_due)
+        if take(&mut self.is_due)
             && let Some(exit) = self.run(env, proxies, local)
         {
-            self.on_exit(env, &exit.to_string());
+            self.on_exit(env, &exit);
             proxies.close_all(env);
         }
         let deadline_us = match self.state.stage {
@@ -336,10 +342,18 @@ impl Supervisor {
         }
     }
 
-    fn run(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) -> Option<Exit> {
+    /// Returns how the server has ended, if it has.
+    fn run(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) -> Option<String> {
         local.begin_step(env);
-        let step = or_exit(self.instance.get_mut().run(env.log_time_us()));
-        local.end_step(env, step);
+        let (state, instance) = (&mut self.state, self.instance.get_mut());
+        let kept =
+            state.steps.run(env, instance, local.arbiter.as_deref(), state.restarts.knows_files);
+        local.end_step(env, instance.step());
+        let Some(step) = kept else {
+            // Only some nodes have got as far as reading from the host.
+            local.take_host_read();
+            return Some(format!("was aborted in entry {}", env.index()));
+        };
         self.note_host_read(env, proxies, local);
         for output in self.instance.get_mut().outputs() {
             let id = match output {
@@ -374,7 +388,7 @@ impl Supervisor {
             };
             proxy.send(env, record);
         }
-        step.exit
+        step.exit.map(|exit| exit.to_string())
     }
 
     /// Schedules the next start.
@@ -423,9 +437,14 @@ impl Supervisor {
                 next.date_us = next.date_us.wrapping_add(env.log_time_us());
                 let mut agreed = State::agreed(env, local, next);
                 agreed.restarts.imported_us = state.restarts.imported_us;
-                let last_exit = core::mem::take(&mut state.last_exit);
-                *state =
-                    State { starts: state.starts, crashes: state.crashes, last_exit, ..agreed };
+                let (last_exit, steps) = (take(&mut state.last_exit), take(&mut state.steps));
+                *state = State {
+                    starts: state.starts,
+                    crashes: state.crashes,
+                    last_exit,
+                    steps,
+                    ..agreed
+                };
                 keep
             }
             Err(why) => {

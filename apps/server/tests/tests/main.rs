@@ -14,6 +14,7 @@ mod postgresql_suite;
 mod runtime;
 mod servers;
 mod site;
+mod slow_entries;
 
 macro_rules! levels {
     ($($name:ident: $server:ident),*) => {$(

@@ -198,6 +198,14 @@ impl<Q: Queue> Client<Q> {
         self.keep_alive.as_ref()?.end
     }
 
+    /// Postpones [`SessionEnd::NotRenewed`] by one expiry. It is for a caller that knows why the cluster is busy, and
+    /// that relies on nothing before the cluster has answered again. The cluster can still end the session.
+    #[doc(hidden)]
+    pub fn assume_renewal(&mut self) {
+        let now = self.now();
+        self.keep_alive.iter_mut().for_each(|it| it.renewed_at = it.renewed_at.max(now));
+    }
+
     /// [`Self::submit_at`] for a client with `keep_alive`.
     #[inline(never)]
     pub(super) fn submit_kept_alive(

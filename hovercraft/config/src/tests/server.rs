@@ -59,6 +59,10 @@ fn mistakes_name_their_remedy() {
         "5:65: groups[0].server.data = \"db\" is not supported: write an absolute path",
     );
     refused(
+        r#"command: ["a"], ports: [1], abort_after: "1s""#,
+        "5:72: groups[0].server.abort_after = 1s must be at least 2s; a faster node may have ended a shorter entry. Raise it",
+    );
+    refused(
         r#"command: ["a"], ports: [1], check: never"#,
         "5:66: groups[0].server.check = never is not valid; choose later or before",
     );

@@ -37,6 +37,7 @@
 //!   member runs an earlier release.
 //! - `POST /reload` reloads the key file. It returns [`crate::report::KeysReloaded`], or 409 with the problem.
 //! - `POST /limits/apply?limits=HEX` changes the limits.
+//! - `POST /service/abort?index=I` aborts the slow entry at index I, for a service that can undo it (`abort.rs`).
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
 //!   output hashes.
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
@@ -62,6 +63,7 @@
 //!   client key with the right to operate. Queries are open until clients have keys. From then on they need any key, or
 //!   its password (HC16e).
 
+mod abort;
 pub(crate) mod auth;
 pub(crate) mod challenges;
 mod checker;

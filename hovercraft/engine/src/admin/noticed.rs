@@ -110,6 +110,7 @@ impl Notices {
             memory: service.as_ref().and_then(|service| service.memory()),
             redis: service.as_ref().and_then(|service| service.redis()),
             server: service.and_then(|service| service.server()),
+            slow_entry: super::abort::slow_entry(handle),
             repairs: handle.boards().divergence.repairs(),
             rerouted_hosts: handle.boards().network.read().get("rerouted_hosts"),
             stale_observers: shipping.stale_observers.list(),

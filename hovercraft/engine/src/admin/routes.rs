@@ -55,7 +55,7 @@ const QUERIES: [&str; 21] = [
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 12] = [
     "/transfer",
     "/reload",
     "/snapshot",
@@ -64,6 +64,7 @@ const COMMANDS: [&str; 11] = [
     "/limits/apply",
     "/service/check",
     "/service/apply",
+    "/service/abort",
     "/compared",
     "/log",
     "/rdma",
@@ -126,6 +127,7 @@ impl Respond for Routes {
             "/service" => self.service().unwrap_or_else(|refused| refused),
             "/service/check" => self.check_service(request).unwrap_or_else(|refused| refused),
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
+            "/service/abort" => self.abort(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
             "/livez" => health("livez", &self.handle.live_checks(), request),
             "/readyz" => health("readyz", &self.handle.ready_checks(), request),

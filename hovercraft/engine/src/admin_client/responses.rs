@@ -56,6 +56,48 @@ pub struct Noticed {
     /// The observers that have recently told this node that they are stale, with their reasons.
     #[serde(default)]
     pub stale_observers: Vec<(SocketAddr, String)>,
+    /// The entry in which its server is busy. Release 0.2.0 does not send it.
+    pub slow_entry: Option<SlowEntry>,
+}
+
+/// An entry that takes long on a node of the service `server` (HC29).
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct SlowEntry {
+    /// Its log index.
+    pub index: u64,
+    /// The time since the slow step began.
+    pub elapsed_ms: u64,
+    /// The server's CPU time in that step.
+    pub cpu_ms: u64,
+    /// The setting `abort_after`.
+    pub limit_ms: Option<u64>,
+    /// Whether it has ended on this node, and waits for the leader.
+    pub has_ended: bool,
+    /// Why it cannot be aborted.
+    pub obstacle: Option<String>,
+}
+
+impl SlowEntry {
+    /// What happens next, and what an operator can do.
+    #[must_use]
+    pub fn advice(&self) -> String {
+        const COMMAND: &str = "`hovercraft-ctl server abort` closes all connections, and restarts the server on its \
+                               files as they were before the entry";
+        match (&self.obstacle, self.limit_ms) {
+            (Some(obstacle), _) => format!("It cannot be aborted, because {obstacle}"),
+            _ if self.has_ended => {
+                "It has ended here, and waits until the leader has ended it too".to_owned()
+            }
+            (None, Some(limit_ms)) => {
+                format!(
+                    "It is aborted after {} s of CPU time. To end it now: {COMMAND}",
+                    limit_ms / 1_000
+                )
+            }
+            (None, None) => format!("Wait, or end it: {COMMAND}"),
+        }
+    }
 }
 
 /// The metrics of the service `redis` that `health` uses, in bytes.
@@ -83,6 +125,9 @@ pub struct ServerReport {
     pub(crate) starts: u64,
     /// Exits that no restart asked for.
     pub(crate) crashes: u64,
+    /// Those of them that were aborts. Release 0.2.0 does not send it.
+    #[serde(default)]
+    pub(crate) aborts: u64,
 }
 
 /// What a node has done about its own divergence since it started (HC26).

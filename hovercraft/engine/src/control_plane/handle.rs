@@ -369,6 +369,7 @@ impl Handle {
 
     /// Asks both threads to stop. This is harmless if they have stopped already.
     pub(crate) fn stop(&self) {
+        self.plan().execution.steps.stop();
         self.0.network.put(NetworkQuestion::Stop);
         self.0.application.put(ApplicationQuestion::Stop);
     }

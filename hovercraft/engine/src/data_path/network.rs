@@ -313,6 +313,11 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
         }
+        NetworkQuestion::Step(id, wish, to) => _ = to.try_send(replica.decide_step(now, id, wish)),
+        NetworkQuestion::Verdicts(verdicts, to) => {
+            replica.learn_verdicts(verdicts);
+            let _ = to.try_send(());
+        }
         NetworkQuestion::Leave(to) => {
             replica.wants_leave(now);
             let _ = to.try_send(replica.leaving());

@@ -11,9 +11,10 @@ use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
     AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, RepairStatus,
-    Replica, Rules, Status, Suspicions,
+    Replica, Rules, Status, StepFate, StepWish, Suspicions,
 };
 use hovercraft::snapshot::Taken;
+use hovercraft::verdict::{Position, Verdicts};
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
 use r2p2::service::Snapshot;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
@@ -50,6 +51,10 @@ pub(crate) enum NetworkQuestion {
     Access(AccessList, Sender<Result<bool, AccessError>>),
     /// Change the service's version, or its settings, or both. Replies with the index of the entry.
     Configure(u16, Option<String>, Sender<Result<LogIndex, ConfigureError>>),
+    /// The service is in a slow step. Replies with what the log says about it.
+    Step(Position, StepWish, Sender<StepFate>),
+    /// A snapshot that this node has fetched shows these verdicts. Acknowledged on receipt.
+    Verdicts(Verdicts, Sender<()>),
     /// The node wants to stop. Replies whether it may.
     Leave(Sender<Leaving>),
     /// Replace the cluster keys.

@@ -28,6 +28,7 @@ use crate::os::{allocator, notify};
 use crate::plan::{self, DpdkOptions, Plan, features, words};
 use crate::service::by_name::runs_a_server;
 use crate::service::machine;
+use crate::service::steps::Steps;
 use crate::storage::backup::Output;
 
 /// The exit code when a node cannot start or continue.
@@ -104,7 +105,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
         let known =
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
         let data_dirs = DataDirs::Recovered(recovery.paths());
-        let make = || (known.make)(&plan.group, &data_dirs);
+        let make = || (known.make)(&plan.group, &data_dirs, Arc::clone(&plan.execution.steps) as _);
         let mut taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken).join("\n");
         Ok(format!("{}{caveats}\n", output.write(&mut taken, recovery.has_skips())?))
@@ -129,7 +130,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
         if group.settings.is_some() || runs_a_server(group) {
-            machine::check(&*(known.make)(group, &DataDirs::None), group)
+            machine::check(&*(known.make)(group, &DataDirs::None, Arc::<Steps>::default()), group)
                 .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
         features::check_xdp(group, false)?;

@@ -15,9 +15,10 @@ use stdio::eprintln;
 use super::starting;
 use crate::plan::Plan;
 use crate::service::execution::{self, AnyService, Execution, Watched};
+use crate::service::steps;
 use crate::storage::disk::{OBSERVER_MODE, refuse_unconverted};
 use crate::storage::recovery::completeness;
-use crate::storage::replay::{Replay, new_halves};
+use crate::storage::replay::{Replay, new_halves, read_verdicts};
 use crate::storage::replay_check::Recorded;
 
 pub(crate) const USAGE: &str = "recover [OPTIONS] --output <FILE> <DIRECTORY>...";
@@ -248,7 +249,9 @@ impl Recovery {
             replayed.map_err(|error| failed(&error))?;
             replay.snapshot()
         };
-        let taken = starting::watched(&self.execution, None, work).0?;
+        let (verdicts, _) = read_verdicts(opened, up_to).map_err(|error| failed(&error))?;
+        let taken =
+            starting::watched(&self.execution, None, || steps::replaying(verdicts, work)).0?;
         match self.args.skip.iter().find(|&&index| self.execution.is_skipped_write(index).is_none())
         {
             Some(index) => Err(format!(

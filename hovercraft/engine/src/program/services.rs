@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hovercraft_config::{Cluster, Group};
+use hovercraft_machine::steps::Arbiter;
 use r2p2::service::Service;
 
 use crate::plan::{Plan, PlanError};
@@ -28,12 +29,14 @@ pub enum DataDirs {
     Recovered(Vec<PathBuf>),
 }
 
-type MakeService = dyn Fn(&Group, &DataDirs) -> AnyService + Send + Sync;
+type MakeService = dyn Fn(&Group, &DataDirs, Arc<dyn Arbiter>) -> AnyService + Send + Sync;
 
 /// A registered service.
 pub(crate) struct Known {
     name: &'static str,
     pub(crate) make: Arc<MakeService>,
+    /// The first version that has steps.
+    steps_from: Option<u16>,
 }
 
 impl Known {
@@ -45,7 +48,10 @@ impl Known {
 
     pub(crate) fn factory_with(&self, plan: &Plan, data_dirs: DataDirs) -> Make<Watched> {
         let (make, group) = (Arc::clone(&self.make), plan.group.clone());
-        Watched::factory(Arc::new(move || make(&group, &data_dirs)), &plan.execution)
+        let steps = Arc::clone(&plan.execution.steps);
+        self.steps_from.inspect(|&version| _ = steps.first_version.set(version));
+        let make = move || make(&group, &data_dirs, Arc::clone(&steps) as _);
+        Watched::factory(Arc::new(make), &plan.execution)
     }
 }
 
@@ -57,8 +63,23 @@ impl Services {
         name: &'static str,
         make: impl Fn(&Group, &DataDirs) -> S + Send + Sync + 'static,
     ) -> Self {
-        self.known
-            .push(Known { name, make: Arc::new(move |group, dirs| Box::new(make(group, dirs))) });
+        let make: Arc<MakeService> = Arc::new(move |group, dirs, _| Box::new(make(group, dirs)));
+        self.known.push(Known { name, make, steps_from: None });
+        self
+    }
+
+    /// Adds a state machine that can undo a slow step, from `first_version` on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_steps<S: Service + Send + 'static>(
+        mut self,
+        name: &'static str,
+        first_version: u16,
+        make: fn(&Group, &DataDirs, Arc<dyn Arbiter>) -> S,
+    ) -> Self {
+        let make: Arc<MakeService> =
+            Arc::new(move |group, dirs, arbiter| Box::new(make(group, dirs, arbiter)));
+        self.known.push(Known { name, make, steps_from: Some(first_version) });
         self
     }
 

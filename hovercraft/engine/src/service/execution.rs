@@ -18,6 +18,7 @@ use r2p2::service::{
 };
 
 use super::Make;
+use super::steps::Steps;
 
 const FILE: &str = "executing";
 
@@ -42,6 +43,7 @@ pub(crate) struct Execution {
     marker: OnceLock<Marker>,
     /// The skipped entries that have reached the service, and whether each is a write.
     skips: Mutex<BTreeMap<u64, bool>>,
+    pub(crate) steps: Arc<Steps>,
 }
 
 #[derive(Debug)]

@@ -93,6 +93,7 @@ impl ServiceView {
             is_listening: self.count("server_listening")? != 0,
             starts: self.count("server_starts")?,
             crashes: self.count("server_crashes")?,
+            aborts: self.count("server_aborts")?,
         })
     }
 

@@ -8,6 +8,7 @@
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
 use dataplane::udp::Waker;
@@ -19,15 +20,16 @@ use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::Mode;
 use hovercraft_storage::{Folder, Identity, Name, Opened, Owner, StorageError};
 use r2p2::service::Service;
+use raft_core::ids::LogIndex;
 use tracing::{info, warn};
 
-use super::replay::Replay;
+use super::replay::{Replay, read_verdicts};
 use super::replay_check::Recorded;
 use crate::admin_client::remedies::skip_advice;
 use crate::os::predecessor::take;
 use crate::plan::Plan;
 use crate::plan::start_error::StartError;
-use crate::service::execution;
+use crate::service::{execution, steps};
 
 mod copies;
 mod meter;
@@ -170,7 +172,8 @@ impl Disk {
             plan.group.timing,
             (survey.torn > 0, folder.is_direct()),
         );
-        meter.is_volatile = folder.is_volatile();
+        (meter.is_volatile, meter.steps) =
+            (folder.is_volatile(), Arc::clone(&plan.execution.steps));
         Ok(threads::start(running, folder, meter, wake)?)
     }
 }
@@ -178,7 +181,7 @@ impl Disk {
 /// Executes the entries that are known to be committed, and keeps the rest in the log.
 fn replay_log<S: Service + Send + 'static>(
     plan: &Plan,
-    (path, Opened { files, survey }): (&Path, &Opened<Folder>),
+    (path, opened @ Opened { files, survey }): (&Path, &Opened<Folder>),
     found: Found,
     mut replay: Replay<'_, S>,
 ) -> Result<(), StorageError> {
@@ -206,11 +209,21 @@ fn replay_log<S: Service + Send + 'static>(
         info!("no state was recorded for the entries of this log, so their replay is not checked");
     }
     let committed = recorded.iter().map(|it| it.index).fold(survey.standing.committed, Ord::max);
-    survey.replay(files, |one| {
-        replay
-            .entry(committed, (one.index, one.entry), one.bytes)
-            .map_err(|error| error.to_string())?;
-        recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
+    let has_steps = plan.execution.steps.first_version.get().is_some();
+    let (verdicts, decided) =
+        if has_steps { read_verdicts(opened, committed)? } else { Default::default() };
+    // HC29: an entry that may never end waits until this node can hear its verdict. The node has applied all entries
+    // that its log ring could not have held any longer, and all up to a recorded state.
+    let beyond_ring = survey.last().index.to_wire().saturating_sub(plan.replica.log_entries.into());
+    let applied =
+        recorded.iter().map(|it| it.index).fold(LogIndex::from_wire(beyond_ring), Ord::max);
+    let safe = decided.max(applied).min(committed);
+    steps::replaying(verdicts, || {
+        survey.replay(files, |one| {
+            let end = if replay.replica.has_steps() { safe } else { committed };
+            replay.entry(end, (one.index, one.entry), one.bytes).map_err(|it| it.to_string())?;
+            recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
+        })
     })?;
     plan.execution.end_replay();
     replay.replica.found_all().map_err(unusable)

@@ -7,6 +7,8 @@ use hovercraft::disk::{Found, FoundError};
 use hovercraft::entry::ENTRY_LEN;
 use hovercraft::replica::Replica;
 use hovercraft::snapshot::Taken;
+use hovercraft::verdict::Verdicts;
+use hovercraft_storage::{Folder, Opened, StorageError};
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 
@@ -22,7 +24,22 @@ pub(crate) fn new_halves<S: Service + 'static>(
     if let Some(machine) = service.machine_info() {
         replica.set_machine(now, machine, plan.group.settings.as_deref().unwrap_or_default());
     }
+    plan.execution.steps.first_version.get().inspect(|&&version| replica.enable_steps(version));
     (replica, Application::new(service, plan.application))
+}
+
+/// The verdicts of a stored log, and the last entry that those up to `committed` decide (HC29).
+pub(crate) fn read_verdicts(
+    Opened { files, survey }: &Opened<Folder>,
+    committed: LogIndex,
+) -> Result<(Verdicts, LogIndex), StorageError> {
+    let (mut verdicts, mut decided) = (Verdicts::default(), LogIndex::ZERO);
+    survey.replay(files, |one| {
+        verdicts.read(one.entry);
+        decided = if one.index <= committed { verdicts.decided() } else { decided };
+        Ok::<(), String>(())
+    })?;
+    Ok((verdicts, decided))
 }
 
 /// Two new halves. They do not reply to clients (HC3b).

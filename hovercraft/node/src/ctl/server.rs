@@ -2,6 +2,7 @@
 //!
 //! The server and its clients choose the text of its log, so all such text passes through [`printable`].
 
+mod abort;
 mod clients;
 pub(super) mod export;
 mod instances;
@@ -24,7 +25,7 @@ use server_service::wire::{RestartOptions, Status};
 use stdio::eprintln;
 
 use super::service::Failure;
-use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, WRONG, aligned, say};
+use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, WRONG, aligned, say};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ServerCommand {
@@ -65,6 +66,15 @@ pub(super) enum ServerCommand {
     /// The cluster keeps running. The directory must not exist, and appears only when it is complete. Its file system
     /// must allow execution, because the command runs programs from the snapshot.
     Export(export::ExportArgs),
+    /// End the entry that keeps the server busy, and restart the server on its files
+    ///
+    /// All connections close, and the server's memory is lost. Its files return to their state before the entry, so
+    /// nothing is lost that it has written and acknowledged. The entry must have used 2 s of CPU time, and the command
+    /// waits for that. It changes nothing if the entry ends first.
+    Abort {
+        #[command(flatten)]
+        patience: Timeouts,
+    },
     /// Test on this machine whether a server runs deterministically. It needs no cluster
     ///
     /// Three instances of the server get the same input from your client. The third is restored from its checkpoint now
@@ -123,6 +133,9 @@ pub(super) fn run(cli: &Context<'_>, cluster: &Cluster, command: &ServerCommand)
         ServerCommand::Put(args) => operations::put(cli, &target, args),
         ServerCommand::Signal { signal } => operations::signal(cli, &target, *signal),
         ServerCommand::Export(args) => export::from_cluster(cli, args),
+        ServerCommand::Abort { patience } => {
+            abort::run(cli, &target, patience.or(abort::DEFAULT_TIMEOUT))
+        }
         // It ran before a cluster file was read.
         ServerCommand::Try(_) => Ok(WRONG),
     });
@@ -212,6 +225,7 @@ fn status(cli: &Context<'_>, target: &Target) -> u8 {
     let ask = |member: &Member| match target.seen.error_at(member.admin) {
         Some(error) => Err(error.to_string()),
         None => {
+            abort::busy(member.admin, cli.timeout).map_or(Ok(()), Err)?;
             let control = target.control(cli.timeout)?;
             let status = control.status_of(member.admin).map_err(|it| it.to_string())?;
             Ok((status, control.outside_data_of(member.admin).map_err(|it| it.to_string())?))
@@ -279,7 +293,7 @@ fn text_of(rows: &[Row]) -> String {
                 line.extend(counts.map(|count| count.to_string()));
             }
             Err(why) => {
-                line.push("no answer".to_owned());
+                line.push(if why.starts_with("busy ") { "busy" } else { "no answer" }.to_owned());
                 errors += &format!("node {node}: {}\n", printable(why));
             }
         }

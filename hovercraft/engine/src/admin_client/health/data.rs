@@ -92,9 +92,15 @@ pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<F
                 .to_owned()
         }
     };
-    let remedy = format!(
+    let wait = format!(
         "Wait if the index rises, or if the request is only slow. If it never finishes, {otherwise}"
     );
+    let reports = members.iter().filter_map(|it| it.noticed.as_ref()?.slow_entry.as_ref());
+    let remedy = match reports.filter(|it| it.index == index).min_by_key(|it| it.has_ended) {
+        Some(slow) if slow.obstacle.is_some() => format!("{}. {wait}", slow.advice()),
+        Some(slow) => format!("{}. If the entry cannot be ended, {otherwise}", slow.advice()),
+        None => wait,
+    };
     Some(Finding::new(
         "entry",
         &format!("no majority is serving, and the service is executing entry {index}"),

@@ -28,6 +28,11 @@ pub(super) fn note(group: &Group, members: &[Verdict]) -> Option<String> {
         ServerReport { starts: 0, .. } => {
             Some("the server has not started. The first hovercraft-proxy starts it".to_owned())
         }
+        ServerReport { is_listening: true, aborts: aborts @ 1.., crashes, .. } => Some(format!(
+            "the server was restarted after a slow entry was aborted. Aborts so far: {aborts}, other crashes: {}. See \
+             `hovercraft-ctl server status`",
+            crashes.saturating_sub(aborts)
+        )),
         ServerReport { is_listening: true, crashes: crashes @ 1.., .. } => Some(format!(
             "the server was restarted after a crash. Crashes so far: {crashes}. See `hovercraft-ctl server status`"
         )),

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use hovercraft::disk::Room;
@@ -15,6 +15,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raft_core::ids::LogIndex;
 
 use crate::admin_client::responses::DiskReport;
+use crate::service::steps::Steps;
 
 /// How long a slow sync is remembered.
 const OF_LATE: Duration = Duration::from_secs(60);
@@ -22,12 +23,18 @@ const OF_LATE: Duration = Duration::from_secs(60);
 /// The number of slow syncs that marks a disk as slow.
 const SLOW: usize = 5;
 
+/// A snapshot is due when the steps since the last one have taken this long, so that a replay takes no longer. Writing
+/// snapshots for that reason takes at most one part in [`WORK_SHARE`] of the time.
+const WORK_MAX: Duration = Duration::from_secs(10);
+const WORK_SHARE: u32 = 10;
+
 /// The statistics of one data directory.
 #[derive(Debug)]
 pub(crate) struct Meter {
     /// The file system is in memory.
     pub(super) is_volatile: bool,
     pub(super) path: PathBuf,
+    pub(super) steps: Arc<Steps>,
     ledger: Ledger,
     timing: Timing,
     torn: bool,
@@ -49,6 +56,15 @@ struct Numbers {
     failed: bool,
     /// A snapshot on disk must cover at least this index, because the node must not start from an older one.
     trusted_from: LogIndex,
+    /// The service's total work at the last snapshot, and how long that took to write.
+    saved_work: Duration,
+    save_took: Duration,
+}
+
+impl Numbers {
+    fn has_long_replay(&self, work: Duration) -> bool {
+        work.saturating_sub(self.saved_work) >= WORK_MAX.max(self.save_took * WORK_SHARE)
+    }
 }
 
 impl Meter {
@@ -63,6 +79,7 @@ impl Meter {
         Self {
             is_volatile: false,
             path,
+            steps: Arc::default(),
             ledger,
             timing,
             torn,
@@ -85,9 +102,10 @@ impl Meter {
 
     /// The index that the next snapshot must cover, if one is due.
     pub(super) fn snapshot_due(&self) -> Option<LogIndex> {
-        let (covered, trusted_from) = (self.ledger.usage().covered, self.numbers().trusted_from);
-        (self.ledger.wants_snapshot() || covered < trusted_from)
-            .then(|| covered.next().max(trusted_from))
+        let (covered, numbers) = (self.ledger.usage().covered, *self.numbers());
+        let is_long = numbers.has_long_replay(self.steps.state().work);
+        (self.ledger.wants_snapshot() || covered < numbers.trusted_from || is_long)
+            .then(|| covered.next().max(numbers.trusted_from))
     }
 
     /// Measures a batch's write and sync.
@@ -111,8 +129,10 @@ impl Meter {
         Ok(flushed)
     }
 
-    pub(super) fn saved(&self, bytes: u64) {
+    /// `work` is the service's total when the snapshot was taken.
+    pub(super) fn saved(&self, bytes: u64, work: Duration, took: Duration) {
         let mut numbers = self.numbers();
+        (numbers.saved_work, numbers.save_took) = (work, took);
         numbers.snapshots += 1;
         numbers.snapshot_bytes += bytes;
     }
@@ -207,5 +227,21 @@ impl Meter {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_asks_for_a_snapshot_unless_snapshots_would_take_much_of_the_time() {
+        let is_due = |saved_s, took_s, work_s| {
+            let [saved_work, save_took, work] = [saved_s, took_s, work_s].map(Duration::from_secs);
+            Numbers { saved_work, save_took, ..Numbers::default() }.has_long_replay(work)
+        };
+        assert_eq!([is_due(0, 0, 9), is_due(0, 0, 10)], [false, true]);
+        assert_eq!([is_due(50, 1, 59), is_due(50, 1, 60)], [false, true]);
+        assert_eq!([is_due(50, 20, 249), is_due(50, 20, 250)], [false, true]);
     }
 }

@@ -199,11 +199,12 @@ impl Crew {
             };
             let Some(mut taken) = self.ask(needs, taken) else { continue };
             let (began, point) = (Instant::now(), taken.head().into());
+            let work = self.meter.steps.state().work;
             let saved = saver.save(point, &mut *taken, || self.goes_on())?;
             drop(taken);
             self.wake(WRITER);
             if let Saved::Written(bytes) = saved {
-                self.meter.saved(bytes);
+                self.meter.saved(bytes, work, began.elapsed());
                 debug!(
                     index = point.index.to_wire(),
                     bytes,

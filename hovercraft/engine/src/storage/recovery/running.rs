@@ -6,12 +6,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use hovercraft::disk::{Found, Membership, Record};
 use hovercraft::snapshot::{self, Taken};
+use hovercraft::verdict::Verdicts;
 use r2p2::service::Service;
 use raft_core::entry::Configuration;
 use raft_core::ids::{LogIndex, Term};
 
 use crate::plan::Plan;
-use crate::service::Make;
+use crate::service::{Make, steps};
 use crate::storage::replay::{Replay, new_halves};
 
 /// A node's unapplied entries, and its term.
@@ -29,7 +30,8 @@ pub(crate) struct Extender(Box<Extend>);
 impl Extender {
     pub(crate) fn new<S: Service + Send + 'static>(make: Make<S>) -> Self {
         Self(Box::new(move |plan, taken, tail| {
-            let extended = catch_unwind(AssertUnwindSafe(|| extend(plan, &*make, taken, tail)));
+            let replay = || steps::replaying(tail.verdicts(), || extend(plan, &*make, taken, tail));
+            let extended = catch_unwind(AssertUnwindSafe(replay));
             extended.unwrap_or_else(|_| Err("the service panicked on its own snapshot".to_owned()))
         }))
     }
@@ -53,6 +55,16 @@ impl fmt::Debug for Extender {
 }
 
 impl Tail {
+    fn verdicts(&self) -> Verdicts {
+        let mut verdicts = Verdicts::default();
+        for record in &self.entries {
+            if let Record::Entry { entry, .. } = record {
+                verdicts.read(entry);
+            }
+        }
+        verdicts
+    }
+
     /// Whether the tail has entries after this index.
     pub(crate) fn reaches_past(&self, covered: LogIndex) -> bool {
         matches!(self.entries.last(), Some(Record::Entry { index, .. }) if *index > covered)

@@ -1,0 +1,64 @@
+//! Entries that never end. Each test costs every node two seconds of CPU time.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use hovercraft_testkit::processes::OBSERVER;
+
+use crate::host_files::{ON_DISK, Shell};
+use crate::support::*;
+
+/// Leaves a committed line in `file`. Then one step adds another, creates /tmp/lost, and spins.
+fn spin(shell: &Shell) -> TcpStream {
+    assert_eq!(shell.run("echo kept >file"), "");
+    let mut client = connect(shell.address);
+    assert_eq!(ask(&client, "echo ready\n", 1), "ready");
+    client
+        .write_all(b"echo lost >>file; echo >/tmp/lost; echo unsent; while :; do :; done\n")
+        .unwrap();
+    client
+}
+
+#[track_caller]
+fn assert_restarted(shell: &Shell, client: &TcpStream) {
+    assert_eq!(ask(client, "", 1), "");
+    assert_eq!(shell.run("cat file /tmp/lost 2>/dev/null"), "kept");
+    let status = control(&shell.nodes).status().unwrap();
+    assert!(status.starts == 2 && status.last_exit.unwrap().starts_with("was aborted in entry"));
+    shell.nodes.ctl_until("compare", |it| matches!(it.code, Some(0 | 1))).succeeds();
+    assert!((1..=3).all(|id| !shell.nodes.log(id).contains("STATES DIFFER")));
+}
+
+#[test]
+fn hc29_the_limit_aborts_an_entry_also_for_a_replay_and_an_observer() {
+    let shell = Shell::new([":"; 2], ON_DISK);
+    shell.nodes.edit("ports: [7000]", r#"ports: [7000], abort_after: "2s""#);
+    shell.nodes.ctl_until("settings apply", |it| it.is_success());
+    shell.nodes.start(OBSERVER);
+    let observed = || control(&shell.nodes).status_of(shell.nodes.admin(OBSERVER)).ok();
+    wait_for("observer", observed);
+    let client = spin(&shell);
+    assert_restarted(&shell, &client);
+    wait_until("the observer's restart", || observed().is_some_and(|it| it.starts == 2));
+    shell.power_cycle();
+    assert_eq!(shell.run("cat file"), "kept");
+    for id in 1..=3 {
+        shell.nodes.wait_for_metric(id, "service_server_aborts_total", |count| count >= 1.0);
+    }
+}
+
+#[test]
+fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
+    let shell = Shell::new([":"; 2], ON_DISK);
+    let client = spin(&shell);
+    // An entry that a loaded machine has delayed is slow too, but it does not last this long.
+    shell.nodes.wait_for_metric(1, "service_server_slow_entry_seconds", |seconds| seconds >= 1.0);
+    shell.nodes.ctl_until("health", |it| it.stdout.contains("`hovercraft-ctl server abort`"));
+    shell.nodes.ctl_until("server status", |it| it.stdout.contains("busy with entry"));
+    shell.nodes.wait_for_log("proxy", "the server is busy with log entry");
+    shell.power_cycle();
+    shell.nodes.ctl_until("server abort", |it| {
+        it.stdout.contains("was aborted") || it.stderr.contains("was aborted, but")
+    });
+    assert_restarted(&shell, &client);
+}

@@ -1,0 +1,242 @@
+//! Connects a service that can undo a slow step with the verdicts in the log (design HC29).
+//!
+//! A running member asks its network half. A replay reads the verdicts from its log in advance. An observer needs none,
+//! because it gets only entries whose steps were kept.
+
+use core::cell::RefCell;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
+
+use crossbeam::channel;
+use hovercraft::replica::{StepFate, StepWish};
+use hovercraft::verdict::{Position, Verdicts};
+use hovercraft_machine::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
+use raft_core::ids::LogIndex;
+
+use crate::data_path::link::Asks;
+use crate::data_path::questions::NetworkQuestion;
+
+/// The timeout of a question to the network half. In inline mode, that first waits for the standby thread.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// How often the verdicts of a snapshot are offered to the network half.
+const ATTEMPTS: u32 = 10;
+
+/// A leader whose step has used no CPU time for this long transfers leadership. The others may have ended the step.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+thread_local! {
+    static REPLAYED: RefCell<Option<Verdicts>> = const { RefCell::new(None) };
+}
+
+/// Runs a replay on this thread. It keeps every step that the verdicts do not abort.
+///
+/// The verdicts belong to the thread, because a backup replays entries on a second instance of a running service.
+pub(crate) fn replaying<T>(verdicts: Verdicts, replay: impl FnOnce() -> T) -> T {
+    struct Reset;
+    impl Drop for Reset {
+        fn drop(&mut self) {
+            REPLAYED.set(None);
+        }
+    }
+    REPLAYED.set(Some(verdicts));
+    let _reset = Reset;
+    replay()
+}
+
+fn position((index, step): StepId) -> Position {
+    Position::new(LogIndex::from_wire(index), step)
+}
+
+/// What the service, the admin endpoint and the disk threads share.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct State {
+    /// The slow step in progress, as last reported.
+    pub(crate) slow: Option<SlowStep>,
+    /// What the network half last said about it.
+    pub(crate) fate: Option<StepFate>,
+    /// The step's `elapsed` when its CPU time last rose, or when this node last tried to transfer leadership.
+    advanced_at: Duration,
+    /// The entry that an operator wants aborted, and until when.
+    request: Option<(u64, Instant)>,
+    /// The last entry in which this node has aborted a step.
+    pub(crate) aborted: u64,
+    /// The time that all kept steps have taken since this node started.
+    pub(crate) work: Duration,
+    is_stopping: bool,
+}
+
+impl State {
+    /// Notes a report of the service, and returns what to ask of the log.
+    fn wish(&mut self, step: &SlowStep, now: Instant) -> StepWish {
+        if self.slow.replace(*step).is_none_or(|old| step.cpu_time > old.cpu_time) {
+            self.advanced_at = step.elapsed;
+        }
+        let is_requested = self.request.is_some_and(|(index, end)| index == step.id.0 && now < end);
+        let is_unwanted = is_requested || step.limit.is_some_and(|limit| step.cpu_time >= limit);
+        if step.has_ended {
+            StepWish::Keep
+        } else if is_unwanted && step.cpu_time >= ABORT_MIN {
+            StepWish::Abort
+        } else if step.elapsed >= self.advanced_at + STALLED_AFTER {
+            self.advanced_at = step.elapsed;
+            StepWish::HandOver
+        } else {
+            StepWish::Nothing
+        }
+    }
+}
+
+/// The [`Arbiter`] of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    /// The first version of the service that has steps. It stays unset for other services.
+    pub(crate) first_version: OnceLock<u16>,
+    /// Set before a member executes its first entry outside a replay.
+    pub(crate) network: OnceLock<Asks<NetworkQuestion>>,
+    state: Mutex<State>,
+}
+
+impl Steps {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn state(&self) -> State {
+        *self.lock()
+    }
+
+    /// Has a slow step of this entry aborted, if that becomes possible before `end`.
+    pub(crate) fn request_abort(&self, index: u64, end: Instant) {
+        self.lock().request = Some((index, end));
+    }
+
+    /// Ends a slow step without a verdict, because the network half stops.
+    pub(crate) fn stop(&self) {
+        self.lock().is_stopping = true;
+    }
+
+    /// Whether this thread works for a running member, outside a replay.
+    fn is_live(&self) -> bool {
+        self.network.get().is_some() && REPLAYED.with_borrow(Option::is_none)
+    }
+
+    fn ask<T>(&self, question: impl FnOnce(channel::Sender<T>) -> NetworkQuestion) -> Option<T> {
+        let (to, answer) = channel::bounded(1);
+        self.network.get()?.put(question(to)).then(|| answer.recv_timeout(PATIENCE).ok())?
+    }
+}
+
+impl Arbiter for Steps {
+    fn foresee(&self, id: StepId) -> Ruling {
+        let replayed = REPLAYED.with_borrow(|it| Some(it.as_ref()?.is_aborted(position(id))));
+        match replayed {
+            Some(Some(true)) => Ruling::Abort,
+            None if self.network.get().is_some() => Ruling::Wait,
+            _ => Ruling::Keep,
+        }
+    }
+
+    fn consult(&self, step: &SlowStep) -> Ruling {
+        let mut state = self.lock();
+        let wish = state.wish(step, Instant::now());
+        let (fate, is_stopping) = (state.fate, state.is_stopping);
+        drop(state);
+        let fate = match fate {
+            Some(StepFate::Kept | StepFate::Aborted) => fate,
+            _ if step.obstacle.is_some() => Some(StepFate::Kept),
+            _ if is_stopping => None,
+            _ => self.ask(|to| NetworkQuestion::Step(position(step.id), wish, to)),
+        };
+        let mut state = self.lock();
+        state.fate = fate;
+        match fate {
+            Some(StepFate::Aborted) => {
+                state.aborted = step.id.0;
+                Ruling::Abort
+            }
+            Some(StepFate::Kept) if step.has_ended || !is_stopping => Ruling::Keep,
+            _ if is_stopping => Ruling::Stop,
+            _ => Ruling::Wait,
+        }
+    }
+
+    fn end(&self, work: Duration) {
+        if self.is_live() || self.network.get().is_none() {
+            let mut state = self.lock();
+            (state.slow, state.fate, state.work) = (None, None, state.work + work);
+        }
+    }
+
+    /// The snapshots of a start are ignored. That of `--restore` can even belong to another cluster.
+    fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]) {
+        let range = position(*range.start())..=position(*range.end());
+        let verdicts = Verdicts::new(range, aborted.iter().copied().map(position).collect());
+        // The network half must have them before it replaces its log. Its mailbox can be full.
+        for _ in 0..if self.is_live() { ATTEMPTS } else { 0 } {
+            match self.ask(|to| NetworkQuestion::Verdicts(verdicts.clone(), to)) {
+                Some(()) => return,
+                None => std::thread::sleep(PATIENCE / 10),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn step(elapsed_s: u32, cpu_s: u32, limit_s: Option<u32>) -> SlowStep {
+        let mut step = SlowStep::default();
+        (step.id, step.elapsed, step.cpu_time) = ((7, 0), SECOND * elapsed_s, SECOND * cpu_s);
+        step.limit = limit_s.map(|limit| SECOND * limit);
+        step
+    }
+
+    #[test]
+    fn hc29_only_cpu_time_aborts_a_step_and_never_one_that_has_ended() {
+        let (state, now) = (&mut State::default(), Instant::now());
+        assert_eq!(state.wish(&step(60, 2, Some(3)), now), StepWish::Nothing);
+        assert_eq!(state.wish(&step(61, 3, Some(3)), now), StepWish::Abort);
+        assert_eq!(state.wish(&step(99, 90, None), now), StepWish::Nothing);
+        let mut ended = step(99, 90, Some(3));
+        ended.has_ended = true;
+        assert_eq!(state.wish(&ended, now), StepWish::Keep);
+    }
+
+    #[test]
+    fn hc29_a_request_waits_for_the_least_cpu_time_and_expires() {
+        let now = Instant::now();
+        let state = &mut State { request: Some((7, now + SECOND)), ..State::default() };
+        assert_eq!(state.wish(&step(9, 1, None), now), StepWish::Nothing);
+        assert_eq!(state.wish(&step(9, 2, None), now), StepWish::Abort);
+        assert_eq!(state.wish(&step(9, 2, None), now + SECOND), StepWish::Nothing);
+        state.request = Some((6, now + SECOND));
+        assert_eq!(state.wish(&step(9, 2, None), now), StepWish::Nothing, "another entry");
+    }
+
+    #[test]
+    fn a_leader_whose_server_stalls_lets_another_member_decide() {
+        let (state, now) = (&mut State::default(), Instant::now());
+        let wishes = [1, 5, 6, 7, 11].map(|elapsed| state.wish(&step(elapsed, 0, Some(2)), now));
+        assert_eq!(wishes.map(|it| it == StepWish::HandOver), [false, false, true, false, true]);
+    }
+
+    #[test]
+    fn only_a_running_member_waits_for_verdicts_and_only_until_it_stops() {
+        let steps = Steps::default();
+        assert_eq!(steps.foresee((7, 0)), Ruling::Keep, "an observer");
+        steps.network.get_or_init(|| crate::data_path::link::mailbox([None, None]).0);
+        let verdicts = Verdicts::new(position((1, 0))..=position((7, 1)), vec![position((7, 1))]);
+        let replayed = replaying(verdicts, || [(7, 0), (7, 1), (8, 0)].map(|it| steps.foresee(it)));
+        assert_eq!(replayed, [Ruling::Keep, Ruling::Abort, Ruling::Keep]);
+        assert_eq!(steps.foresee((7, 1)), Ruling::Wait);
+        assert_eq!(steps.consult(&step(1, 1, None)), Ruling::Wait);
+        steps.stop();
+        assert_eq!(steps.consult(&step(1, 1, None)), Ruling::Stop);
+    }
+}

@@ -1,0 +1,66 @@
+//! The interface between a node and a machine that can undo a slow step (design HC29). It is internal to this
+//! workspace.
+//!
+//! A *step* is a part of an entry's execution. A machine uses the result of a step that has outlasted [`HOLD_AFTER`]
+//! only after the log has kept it.
+
+use core::fmt::Debug;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+
+/// A step that takes longer needs a verdict.
+pub const HOLD_AFTER: Duration = Duration::from_millis(100);
+
+/// The least CPU time of a step that is aborted. A member that the leader cannot hear would have to be 20 times faster
+/// to have ended it within [`HOLD_AFTER`].
+pub const ABORT_MIN: Duration = HOLD_AFTER.saturating_mul(20);
+
+/// A log index, and the number of earlier steps in that entry.
+pub type StepId = (u64, u16);
+
+/// A step that has outlasted [`HOLD_AFTER`] on this node.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct SlowStep {
+    /// Which step it is.
+    pub id: StepId,
+    /// The time since its start.
+    pub elapsed: Duration,
+    /// It has used at least this much CPU time.
+    pub cpu_time: Duration,
+    /// The CPU time after which it is aborted without an operator.
+    pub limit: Option<Duration>,
+    /// Whether it has ended, and waits only for its verdict.
+    pub has_ended: bool,
+    /// Why the machine cannot undo it. It then needs no verdict.
+    pub obstacle: Option<&'static str>,
+}
+
+/// What a machine must do about a step.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Ruling {
+    /// Ask again.
+    Wait,
+    /// Use its result.
+    Keep,
+    /// Undo it.
+    Abort,
+    /// The node is shutting down, so no verdict will come. Unwind without using the result.
+    Stop,
+}
+
+/// A node, as such a machine sees it.
+pub trait Arbiter: Debug + Send + Sync {
+    /// The ruling before the step begins. It is known in a replay and on an observer.
+    fn foresee(&self, id: StepId) -> Ruling;
+
+    /// Reports a slow step, and returns the ruling so far. It can block for a second.
+    fn consult(&self, step: &SlowStep) -> Ruling;
+
+    /// Reports the end of any step, with the time that a replay of it would take.
+    fn end(&self, work: Duration);
+
+    /// Reports what a snapshot shows: all steps in this range were kept, except for the listed ones.
+    fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]);
+}

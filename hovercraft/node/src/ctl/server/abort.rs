@@ -1,0 +1,116 @@
+//! `hovercraft-ctl server abort`, and the slow entry in `server status` (design HC29).
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use hovercraft_engine::admin_client::auth::command;
+use hovercraft_engine::admin_client::responses::{Noticed, SlowEntry};
+use hovercraft_engine::admin_client::survey::survey;
+use serde_json::json;
+use server_service::wire::Phase;
+
+use super::Target;
+use crate::ctl::service::Failure;
+use crate::ctl::{AdminError, Context, LATE, REFUSED, get, no_leader, say};
+
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// How long the command looks for a slow entry. A node reports one only after a delay.
+const SEARCH: Duration = Duration::from_millis(500);
+
+/// A node that has been busy for this long is not asked for its status.
+const BUSY_AFTER_MS: u64 = 1_000;
+
+const NOTHING: &str = "nothing was aborted, because the leader's server is not busy with a slow entry. If clients are \
+                       waiting, run `hovercraft-ctl health`";
+
+fn slow_entry(admin: SocketAddr, timeout: Duration) -> Result<Option<SlowEntry>, AdminError> {
+    let noticed = serde_json::from_slice::<Noticed>(&get(admin, "/noticed", timeout)?);
+    Ok(noticed.map_err(|_| AdminError::Strange("the report has an unknown format"))?.slow_entry)
+}
+
+/// Why a member cannot report its status, if a slow entry is the reason.
+pub(super) fn busy(admin: SocketAddr, timeout: Duration) -> Option<String> {
+    let slow = slow_entry(admin, timeout).ok()?.filter(|it| it.elapsed_ms >= BUSY_AFTER_MS)?;
+    let [seconds, cpu_seconds] = [slow.elapsed_ms, slow.cpu_ms].map(|ms| ms / 1_000);
+    let (index, advice) = (slow.index, slow.advice());
+    Some(format!(
+        "busy with entry {index} for {seconds} s, with {cpu_seconds} s of CPU time. {advice}"
+    ))
+}
+
+pub(super) fn run(cli: &Context<'_>, target: &Target, timeout: Duration) -> Result<u8, Failure> {
+    let end = Instant::now() + timeout;
+    let index = decide(cli, end)?;
+    let late = |why: &dyn core::fmt::Display| {
+        (LATE, format!("entry {index} was aborted, but {why}. See `hovercraft-ctl server status`"))
+    };
+    let mut control = target.control(cli.timeout).map_err(|why| late(&why))?;
+    loop {
+        let why = match control.status() {
+            Ok(status) if status.phase == Phase::Listening => break,
+            Ok(status) => format!("the server is still {}", status.phase),
+            Err(error) => format!("the server's status is unknown: {error}"),
+        };
+        if Instant::now() >= end {
+            return Err(late(&why));
+        }
+        thread::sleep(PAUSE);
+    }
+    say(&match cli.json {
+        true => format!("{}\n", json!({"aborted": index})),
+        false => format!(
+            "entry {index} was aborted. The server was restarted on its files, and listens\n"
+        ),
+    });
+    Ok(0)
+}
+
+/// Has the entry aborted that the leader is busy with now, under whichever leader. Returns its index.
+fn decide(cli: &Context<'_>, end: Instant) -> Result<u64, Failure> {
+    let (mut chosen, search_end) = (None, Instant::now() + SEARCH);
+    loop {
+        let seen = survey(cli.group, cli.timeout);
+        let mut failure = no_leader(&seen);
+        if let Some((at, leader)) = seen.leader() {
+            let mut attempt = || {
+                if chosen.is_none() {
+                    chosen = slow_entry(at, cli.timeout)?.map(|it| it.index);
+                }
+                let path = |index| format!("/service/abort?index={index}");
+                chosen
+                    .map(|it| command(at, cli.timeout, cli.keys.as_ref(), &path(it)).map(|_| it))
+                    .transpose()
+            };
+            failure = match (attempt(), chosen) {
+                (Ok(Some(index)), _) => return Ok(index),
+                (Ok(None), _) if Instant::now() >= search_end => {
+                    return Err((REFUSED, NOTHING.to_owned()));
+                }
+                (Ok(None), _) => (REFUSED, NOTHING.to_owned()),
+                (Err(AdminError::Refused { status: 409, text, .. }), Some(index)) => {
+                    return Err((
+                        REFUSED,
+                        format!("entry {index} was not aborted, because {text}"),
+                    ));
+                }
+                (
+                    Err(error @ (AdminError::Refused { status: 503, .. } | AdminError::Silent(_))),
+                    _,
+                ) => {
+                    let advice =
+                        "The abort may still take effect. See `hovercraft-ctl server status`";
+                    (LATE, format!("node {}: {error}. {advice}", leader.node))
+                }
+                (Err(error), _) => return Err((REFUSED, format!("node {}: {error}", leader.node))),
+            };
+        }
+        if Instant::now() >= end || !seen.is_answered() {
+            return Err(failure);
+        }
+        thread::sleep(PAUSE);
+    }
+}
