@@ -12,8 +12,6 @@ pub mod io;
 mod machine;
 mod runtime;
 mod snapshot;
-#[doc(hidden)]
-pub mod steps;
 #[cfg(test)]
 mod tests;
 mod timers;

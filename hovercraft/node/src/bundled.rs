@@ -5,8 +5,8 @@ use std::sync::Arc;
 use hovercraft_config::Group;
 use hovercraft_engine::{DataDirs, Services};
 use hovercraft_machine::Runtime;
-use hovercraft_machine::steps::Arbiter;
 use hovercraft_storage::Name;
+use hovercraft_types::steps::Arbiter;
 use server_service::{Server, Storage};
 
 pub(crate) fn add_to(services: Services) -> Services {

@@ -1,7 +1,7 @@
 //! Types that the replica and the configuration file share: limits, keys, access lists and middlebox settings.
 //!
 //! `hovercraft-config` depends on this crate instead of `hovercraft`, so a client does not build the replica.
-//! `hovercraft` re-exports every item. Items marked `#[doc(hidden)]` are for that crate only and may change.
+//! `hovercraft` re-exports the documented items. Items marked `#[doc(hidden)]` are for this workspace only and may change.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -9,6 +9,8 @@ pub mod fast_mac;
 pub mod keys;
 pub mod limits;
 pub mod middlebox;
+#[doc(hidden)]
+pub mod steps;
 
 pub use r2p2::service::events::SETTINGS_MAX;
 

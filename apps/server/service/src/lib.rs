@@ -38,7 +38,7 @@ use core::fmt;
 use std::sync::Arc;
 
 use hovercraft_config::Group;
-use hovercraft_machine::steps::Arbiter;
+use hovercraft_types::steps::Arbiter;
 pub use restart::OutsideData;
 use server_host::Program;
 pub use steps::STEPS_FROM;

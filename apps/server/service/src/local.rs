@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use app_common::directory::Directory;
 use hovercraft_config::Group;
-use hovercraft_machine::steps::Arbiter;
+use hovercraft_types::steps::Arbiter;
 use server_host::{Cpu, Options, Recording, Step};
 
 use crate::journal::{Journal, TrialHost};

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 use std::{panic, thread};
 
-use hovercraft_machine::steps::{Arbiter, HOLD_AFTER, Ruling, SlowStep, StepId};
+use hovercraft_types::steps::{Arbiter, HOLD_AFTER, Ruling, SlowStep, StepId};
 use server_host::{CpuMeter, Instance, Interrupter, Step};
 use tracing::{info, warn};
 

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft::replica::{Role, StepFate};
-use hovercraft_machine::steps::ABORT_MIN;
+use hovercraft_types::steps::ABORT_MIN;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 

@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use crossbeam::channel::Sender;
+use crossbeam::channel::{self, Sender};
 use dataplane::backend::{Instant, Queue};
 use hovercraft::access::AccessList;
 use hovercraft::audit::AuditEntry;
@@ -20,10 +20,12 @@ use r2p2::service::Snapshot;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use super::board::queue_totals;
+use super::link::Asks;
 use super::progress::ProgressQuery;
 use crate::admin_client::progress::ProgressReport;
 use crate::report::Namesake;
 use crate::service::machine::ServiceView;
+use crate::service::steps::{Log, PATIENCE};
 use crate::shipping::tap::Tap;
 use crate::storage::recovery::running::Tail;
 
@@ -238,4 +240,22 @@ pub(crate) enum Wanted {
     Reached(LogIndex),
     /// The request is cancelled.
     No,
+}
+
+impl Log for Asks<NetworkQuestion> {
+    fn decide(&self, step: Position, wish: StepWish) -> Option<StepFate> {
+        ask_about_step(self, |to| NetworkQuestion::Step(step, wish, to))
+    }
+
+    fn learn(&self, verdicts: Verdicts) -> Option<()> {
+        ask_about_step(self, |to| NetworkQuestion::Verdicts(verdicts, to))
+    }
+}
+
+fn ask_about_step<T>(
+    network: &Asks<NetworkQuestion>,
+    question: impl FnOnce(Sender<T>) -> NetworkQuestion,
+) -> Option<T> {
+    let (to, answer) = channel::bounded(1);
+    network.put(question(to)).then(|| answer.recv_timeout(PATIENCE).ok())?
 }

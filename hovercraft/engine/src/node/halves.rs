@@ -59,7 +59,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     // One thread that runs both halves sleeps on the network's queue alone.
     let also = ends.wake_network.clone().filter(|_| inline);
     let (ask_network, network_mailbox) = mailbox([ends.wake_network.clone(), None]);
-    plan.execution.steps.network.get_or_init(|| ask_network.clone());
+    plan.execution.steps.network.get_or_init(|| Box::new(ask_network.clone()));
     let (ask_application, application_mailbox) = mailbox([ends.wake_application.clone(), also]);
     let (traces, spans) = instrument(&plan, &mut replica, &mut application);
     let middleboxes = plan.group.middleboxes();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hovercraft_config::{Cluster, Group};
-use hovercraft_machine::steps::Arbiter;
+use hovercraft_types::steps::Arbiter;
 use r2p2::service::Service;
 
 use crate::plan::{Plan, PlanError};

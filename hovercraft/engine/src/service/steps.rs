@@ -4,22 +4,19 @@
 //! because it gets only entries whose steps were kept.
 
 use core::cell::RefCell;
+use core::fmt::Debug;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use crossbeam::channel;
 use hovercraft::replica::{StepFate, StepWish};
 use hovercraft::verdict::{Position, Verdicts};
-use hovercraft_machine::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
+use hovercraft_types::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
 use raft_core::ids::LogIndex;
 
-use crate::data_path::link::Asks;
-use crate::data_path::questions::NetworkQuestion;
-
 /// The timeout of a question to the network half. In inline mode, that first waits for the standby thread.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// How often the verdicts of a snapshot are offered to the network half.
 const ATTEMPTS: u32 = 10;
@@ -89,13 +86,22 @@ impl State {
     }
 }
 
+/// A running member's network half. Its methods return `None` if it has not answered within [`PATIENCE`].
+pub(crate) trait Log: Debug + Send + Sync {
+    /// What the log says about a slow step.
+    fn decide(&self, step: Position, wish: StepWish) -> Option<StepFate>;
+
+    /// Passes the verdicts of a snapshot.
+    fn learn(&self, verdicts: Verdicts) -> Option<()>;
+}
+
 /// The [`Arbiter`] of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
     /// The first version of the service that has steps. It stays unset for other services.
     pub(crate) first_version: OnceLock<u16>,
     /// Set before a member executes its first entry outside a replay.
-    pub(crate) network: OnceLock<Asks<NetworkQuestion>>,
+    pub(crate) network: OnceLock<Box<dyn Log>>,
     state: Mutex<State>,
 }
 
@@ -122,11 +128,6 @@ impl Steps {
     fn is_live(&self) -> bool {
         self.network.get().is_some() && REPLAYED.with_borrow(Option::is_none)
     }
-
-    fn ask<T>(&self, question: impl FnOnce(channel::Sender<T>) -> NetworkQuestion) -> Option<T> {
-        let (to, answer) = channel::bounded(1);
-        self.network.get()?.put(question(to)).then(|| answer.recv_timeout(PATIENCE).ok())?
-    }
 }
 
 impl Arbiter for Steps {
@@ -148,7 +149,7 @@ impl Arbiter for Steps {
             Some(StepFate::Kept | StepFate::Aborted) => fate,
             _ if step.obstacle.is_some() => Some(StepFate::Kept),
             _ if is_stopping => None,
-            _ => self.ask(|to| NetworkQuestion::Step(position(step.id), wish, to)),
+            _ => self.network.get().and_then(|log| log.decide(position(step.id), wish)),
         };
         let mut state = self.lock();
         state.fate = fate;
@@ -176,7 +177,7 @@ impl Arbiter for Steps {
         let verdicts = Verdicts::new(range, aborted.iter().copied().map(position).collect());
         // The network half must have them before it replaces its log. Its mailbox can be full.
         for _ in 0..if self.is_live() { ATTEMPTS } else { 0 } {
-            match self.ask(|to| NetworkQuestion::Verdicts(verdicts.clone(), to)) {
+            match self.network.get().and_then(|log| log.learn(verdicts.clone())) {
                 Some(()) => return,
                 None => std::thread::sleep(PATIENCE / 10),
             }
@@ -187,6 +188,8 @@ impl Arbiter for Steps {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data_path::link::mailbox;
+    use crate::data_path::questions::NetworkQuestion;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -230,7 +233,7 @@ mod tests {
     fn only_a_running_member_waits_for_verdicts_and_only_until_it_stops() {
         let steps = Steps::default();
         assert_eq!(steps.foresee((7, 0)), Ruling::Keep, "an observer");
-        steps.network.get_or_init(|| crate::data_path::link::mailbox([None, None]).0);
+        steps.network.get_or_init(|| Box::new(mailbox::<NetworkQuestion>([None, None]).0));
         let verdicts = Verdicts::new(position((1, 0))..=position((7, 1)), vec![position((7, 1))]);
         let replayed = replaying(verdicts, || [(7, 0), (7, 1), (8, 0)].map(|it| steps.foresee(it)));
         assert_eq!(replayed, [Ruling::Keep, Ruling::Abort, Ruling::Keep]);
