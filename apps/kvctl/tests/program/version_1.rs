@@ -1,5 +1,7 @@
 //! The commands of version 1 that need no event stream.
 
+use std::time::Duration;
+
 use hovercraft_client::Options;
 use kv::{Op, Txn};
 use kvctl::client::Connection;
@@ -64,8 +66,9 @@ fn a_transaction_validates_the_revision_that_was_read() {
 #[test]
 fn a_prefix_of_many_pages_is_one_list_and_an_expired_session_is_replaced() {
     let store = upgraded(Mode::Raft);
-    let mut connection =
-        Connection::connect(&store.server.cluster(&[]), &Options::default()).unwrap();
+    // No stall may cause a retry, because a write that is refused after a retry has an unknown outcome.
+    let patient = Options { retry_after: Duration::from_secs(3), ..Options::default() };
+    let mut connection = Connection::connect(&store.server.cluster(&[]), &patient).unwrap();
     let keys: Vec<_> = (0..2_100).map(|number| format!("k{number:04}")).collect();
     for keys in keys.chunks(100) {
         let puts: Vec<_> =
