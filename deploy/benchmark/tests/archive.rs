@@ -1,4 +1,4 @@
-//! Runs the program with mocks of Cargo and the benchmarks, on the mock machine of `deploy/tests/tree.sh`.
+//! Runs the program with mocks of Cargo and the benchmarks, on the mock machine of `deploy/testing/tree.sh`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -28,7 +28,7 @@ impl Machine {
     fn new() -> Self {
         let machine = Self(TempDir::new().unwrap());
         let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-        let tree = r#". "$0/tests/tree.sh"; tree .; card . 0000:05:00.0 mlx5_core enp5s0np0 13; mkdir dist"#;
+        let tree = r#". "$0/testing/tree.sh"; tree .; card . 0000:05:00.0 mlx5_core enp5s0np0 13; mkdir dist"#;
         machine.run("bash", &["-ec", tree, deploy]).succeeds();
         for (path, text) in FILES {
             machine.write(path, text);

@@ -1,4 +1,4 @@
-//! Runs `hovercraft-host` on the mock machine of `deploy/tests/tree.sh`. Nothing of this machine is changed.
+//! Runs `hovercraft-host` on the mock machine of `deploy/testing/tree.sh`. Nothing of this machine is changed.
 
 mod tree;
 

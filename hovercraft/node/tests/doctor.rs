@@ -69,7 +69,7 @@ fn no_card_is_named_that_host_sh_refuses() {
     let root = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("doctor-cards");
     let _ = fs::remove_dir_all(&root);
     let root = root.to_str().unwrap();
-    let tree = ["-c", r#". "$0/tests/tree.sh"; tree "$1""#, deploy, root];
+    let tree = ["-c", r#". "$0/testing/tree.sh"; tree "$1""#, deploy, root];
     assert!(Command::new("bash").args(tree).status().unwrap().success());
     let take = |card| run(&Options::parse_from(["host", "--root", root, "--device", card]));
 

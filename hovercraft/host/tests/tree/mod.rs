@@ -53,7 +53,7 @@ impl Tree {
     /// Runs commands in the tree. They can use the functions of `tree.sh`.
     #[track_caller]
     pub(crate) fn shell(&self, commands: &str) {
-        let functions = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/tests/tree.sh");
+        let functions = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/testing/tree.sh");
         let mut bash = Command::new("bash");
         bash.args(["-ec", &format!(". \"$0\"; {commands}"), functions]).current_dir(&self.root);
         assert!(bash.status().unwrap().success(), "{commands}");
