@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
+use std::panic::UnwindSafe;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -60,6 +61,9 @@ pub(crate) struct Local {
     /// The pause of the last checkpoint.
     pub(crate) pause: Cell<Duration>,
 }
+
+// The released type `Server` contains this and has the trait. A panic leaves the arbiter's state valid.
+impl UnwindSafe for Local {}
 
 impl Local {
     pub(crate) fn new(group: &Group, storage: Storage) -> Self {

@@ -7,6 +7,7 @@ use core::cell::RefCell;
 use core::fmt::Debug;
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -104,6 +105,10 @@ pub(crate) struct Steps {
     pub(crate) network: OnceLock<Box<dyn Log>>,
     state: Mutex<State>,
 }
+
+// The released type `Plan` contains this and has both traits. A question to the log keeps no state across a panic.
+impl RefUnwindSafe for Steps {}
+impl UnwindSafe for Steps {}
 
 impl Steps {
     fn lock(&self) -> MutexGuard<'_, State> {
