@@ -59,10 +59,11 @@ impl Database {
 
     /// Starts a query in a transaction that has deleted half of the rows, and waits until it blocks the leader.
     fn block(&self, query: &str) -> Child {
-        let client = self.client();
+        // The status needs the service, so it is unavailable during the query.
+        let (leader, client) = (self.cluster.leader(), self.client());
         writeln!(client.stdin.as_ref().unwrap(), "begin; delete from t where n > 5000; {query}")
             .unwrap();
-        self.cluster.wait_for_metric(self.cluster.leader(), SLOW_SECONDS, |seconds| seconds >= 1.0);
+        self.cluster.wait_for_metric(leader, SLOW_SECONDS, |seconds| seconds >= 1.0);
         client
     }
 
@@ -83,7 +84,7 @@ fn aborts(site: &Site, is_on_disk: bool, has_limit: bool) {
         cluster.edit("check: later", r#"check: later, abort_after: "3s""#);
         ctl(cluster, "settings apply");
     }
-    let (client, leader) = (database.block(ENDLESS), cluster.leader());
+    let (leader, client) = (cluster.leader(), database.block(ENDLESS));
     cluster.kill(leader);
     if !has_limit {
         cluster.ctl("server abort").succeeds();
