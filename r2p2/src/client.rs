@@ -32,7 +32,7 @@ use crate::header::{Header, MessageKind, PACKETS_MAX, Policy};
 use crate::pacing::LongSends;
 use crate::random::Random;
 use crate::reassembly::Reassembly;
-use crate::refusal::Reason;
+use crate::refusal::{Reason, Refusal};
 use crate::signed::{KeyId, MAC_LEN};
 use crate::table::Place;
 
@@ -123,7 +123,7 @@ pub struct Client {
     /// Whether the fast path is enabled.
     fast_path: bool,
     /// Why the last attempt to open a session was refused. Cleared when a session opens.
-    opening_refusal: Option<Reason>,
+    opening_refusal: Option<Refusal>,
     /// Head of the packet being sent.
     head: Head,
     /// Payload of an ACK that requests missing packets.
@@ -360,7 +360,7 @@ impl Client {
     /// that the cluster has reached its session limit.
     #[must_use]
     pub fn opening_refusal(&self) -> Option<Reason> {
-        self.opening_refusal
+        self.opening_refusal.map(|refusal| refusal.reason)
     }
 
     /// Counters since the client was created.

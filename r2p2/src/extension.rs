@@ -54,6 +54,9 @@ pub(crate) struct RawExtension {
     reserved: U16,
 }
 
+/// Where a packet with the extension has its version.
+pub(crate) const VERSION_AT: usize = HEADER_LEN + core::mem::offset_of!(RawExtension, version);
+
 /// Where a packet with the extension has its flags.
 pub(crate) const FLAGS_AT: usize = HEADER_LEN + core::mem::offset_of!(RawExtension, flags);
 

@@ -62,6 +62,10 @@ impl Refusal {
     /// Not about a request: the sender has just become the leader. It has the number 0, which no request has.
     pub const NEW_LEADER: Self = Self { reason: Reason::NoLeader, retry_after_us: 1 };
 
+    /// The packet was in clear text, and the cluster requires encryption.
+    #[doc(hidden)]
+    pub const ENCRYPTION_REQUIRED: Self = Self { reason: Reason::Failed, retry_after_us: 3 };
+
     /// A refusal without a hint.
     #[must_use]
     pub const fn new(reason: Reason) -> Self {

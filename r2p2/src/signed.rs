@@ -18,12 +18,18 @@ use core::net::{Ipv6Addr, SocketAddr};
 use core::num::NonZeroU16;
 
 use r2p2_mac::FastMac;
+use r2p2_mac::cipher::Cipher;
 use siphasher::sip128::SipHasher24;
 
 use crate::extension::{EXTENDED_LEN, Extension, Flags};
 use crate::fragment::{EXTENDED_RESPONSE_PAYLOAD, Head, low_16};
 use crate::header::{DATAGRAM_MAX, Header, MessageKind, PACKETS_MAX, Policy};
 use crate::request_id::ClientAddress;
+
+mod encrypted;
+
+#[doc(hidden)]
+pub use encrypted::is_encrypted;
 
 /// Length of the MAC in bytes. It reduces the payload of a signed packet.
 pub const MAC_LEN: usize = 16;
@@ -48,6 +54,10 @@ const ID: core::ops::Range<usize> = EXTENDED_LEN - 2..EXTENDED_LEN;
 /// First byte of an address with a key (S3).
 const KEYED: u8 = 0xFF;
 
+/// Bits of its second byte: the address has lost an IPv6 prefix, and its client encrypts.
+const HAS_PREFIX: u8 = 1;
+const ENCRYPTS: u8 = 0x80;
+
 /// Identifies a key within a cluster. It is a hash of the key.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct KeyId(NonZeroU16);
@@ -68,8 +78,15 @@ pub struct ClientKey {
     id: KeyId,
     /// By [`Sender`] (S2).
     keys: [[u8; 16]; 2],
+    expanded: Arc<Expanded>,
+    encrypts: bool,
+}
+
+struct Expanded {
     /// For packets from the client (S4).
-    fast: Arc<FastMac>,
+    fast: FastMac,
+    /// By [`Sender`] (S2).
+    ciphers: [Cipher; 2],
 }
 
 impl KeyId {
@@ -100,7 +117,9 @@ impl ClientKey {
         let [high, low, ..] = mac(&secret, b"id");
         let id = KeyId::from_wire([high, low]).unwrap_or(KeyId(NonZeroU16::MIN));
         let keys = [mac(&secret, b"client"), mac(&secret, b"server")];
-        Self { secret, id, keys, fast: Arc::new(FastMac::new(mac(&secret, b"client fast"))) }
+        let fast = FastMac::new(mac(&secret, b"client fast"));
+        let ciphers = [b"client cipher", b"server cipher"].map(|it| Cipher::new(mac(&secret, it)));
+        Self { secret, id, keys, expanded: Arc::new(Expanded { fast, ciphers }), encrypts: false }
     }
 
     /// The secret from which the key was derived.
@@ -122,7 +141,7 @@ impl ClientKey {
 
     /// Like [`Self::sign`] by a client, with the faster MAC (S4).
     pub(crate) fn sign_fast<'a>(&self, parts: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a [u8]> {
-        self.sign_with(|packet| self.fast.mac(packet), parts, out)
+        self.sign_with(|packet| self.expanded.fast.mac(packet), parts, out)
     }
 
     fn sign_with<'a>(
@@ -153,7 +172,7 @@ impl ClientKey {
         let is_sent = |mac| {
             core::hint::black_box(u128::from_le_bytes(mac) ^ u128::from_le_bytes(*trailer)) == 0
         };
-        let is_fast = by == Sender::Client && is_sent(self.fast.mac(packet));
+        let is_fast = by == Sender::Client && is_sent(self.expanded.fast.mac(packet));
         if !is_fast && !is_sent(mac(&self.keys[by as usize], packet)) {
             return None;
         }
@@ -177,8 +196,11 @@ impl ClientAddress {
     #[must_use]
     pub fn with_key(mut self, key: KeyId) -> Self {
         let [high, low] = key.0.get().to_be_bytes();
-        let has_prefix =
-            if self.key().is_some() { self.ip[1] != 0 } else { self.ip[..4] != [0; 4] };
+        let has_prefix = if self.key().is_some() {
+            self.ip[1] & HAS_PREFIX != 0
+        } else {
+            self.ip[..4] != [0; 4]
+        };
         self.ip[..4].copy_from_slice(&[KEYED, has_prefix.into(), high, low]);
         self
     }
@@ -189,7 +211,9 @@ impl ClientAddress {
     pub fn key(&self) -> Option<KeyId> {
         match self.ip {
             // No multicast group in use has one of these two scopes.
-            [KEYED, 0 | 1, high, low, ..] => KeyId::from_wire([high, low]),
+            [KEYED, bits, high, low, ..] if bits & !(HAS_PREFIX | ENCRYPTS) == 0 => {
+                KeyId::from_wire([high, low])
+            }
             _ => None,
         }
     }
@@ -199,7 +223,9 @@ impl ClientAddress {
     #[must_use]
     pub fn without_key_near(self, server: Option<Ipv6Addr>) -> Self {
         let mut client = self.without_key();
-        if let (Some(server), [KEYED, 1, ..]) = (server, self.ip) {
+        if let (Some(server), [KEYED, bits, ..]) = (server, self.ip)
+            && bits & !ENCRYPTS == HAS_PREFIX
+        {
             client.ip[..4].copy_from_slice(&server.octets()[..4]);
         }
         client
@@ -289,7 +315,7 @@ mod tests {
         let (key, head, out) = (ClientKey::new([1; 16]), challenge(7), &mut [0; DATAGRAM_MAX]);
         let signed = key.sign_fast([&head, b"body"], out).unwrap().to_vec();
         assert_eq!(
-            u128::from_be_bytes(key.fast.mac(b"packet")),
+            u128::from_be_bytes(key.expanded.fast.mac(b"packet")),
             0x229b_b7e4_e446_ac44_82d1_a797_4515_72b5
         );
         assert_eq!(key.check(Sender::Client, &signed, out).unwrap(), [&head[..], b"body"].concat());

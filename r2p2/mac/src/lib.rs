@@ -13,6 +13,8 @@
 //! - M2. Every CPU computes the same tag.
 //!
 //! The key must be secret. Anyone who has it can compute messages with equal tags.
+//!
+//! [`cipher`] encrypts.
 #![no_std]
 #![deny(unsafe_code)]
 
@@ -25,6 +27,7 @@ use aes::Aes128Enc;
 use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
 use polyval::universal_hash::UniversalHash as _;
 
+pub mod cipher;
 #[cfg(target_arch = "x86_64")]
 #[allow(unsafe_code, reason = "vector instructions: see the header of the module")]
 mod ffi;

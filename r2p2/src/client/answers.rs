@@ -349,7 +349,10 @@ impl Client {
             return self.deny_order(None);
         }
         self.counters.backed_off += 1;
-        self.opening_refusal = Some(refusal.reason);
+        self.opening_refusal = Some(refusal);
+        // The value in such a refusal is no delay.
+        let refusal =
+            if refusal.reason == Reason::Failed { Refusal::new(Reason::Failed) } else { refusal };
         let Link::Opening(opening) = &self.link else { return };
         let (tries, sent_to, sent_at) = (opening.tries, opening.sent_to, opening.sent_at);
         if refusal.reason == Reason::NoLeader {

@@ -1,5 +1,5 @@
 //! Client authentication. A client with a key signs its packets and accepts only packets that were signed for it
-//! (wire.md 9).
+//! (wire.md 9). If its key [encrypts](ClientKey::encrypts), it sends and accepts only encrypted packets (wire.md 11).
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
@@ -10,6 +10,7 @@ use crate::drops::DropReason;
 use crate::header::{DATAGRAM_MAX, HEADER_LEN, MessageKind};
 use crate::opening::OpeningReply;
 use crate::packet::Packet;
+use crate::refusal::Refusal;
 use crate::signed::{Buffer, ClientKey, FAST_GRANTED, FAST_OPTION, MAC_LEN, Sender};
 
 /// The extension begins with the session.
@@ -34,7 +35,9 @@ impl Signing {
         let session = unsigned.head.get(SESSION_AT..).and_then(<[u8]>::first_chunk);
         let is_granted = matches!(link, Link::Open(it) if it.has_fast_mac && session == Some(&it.session.to_be_bytes()));
         let parts = [unsigned.head, unsigned.tail];
-        let head = if is_granted && !unsigned.repeats() {
+        let head = if self.key.encrypts() {
+            self.key.encrypt(Sender::Client, parts, &mut self.packet)?
+        } else if is_granted && !unsigned.repeats() {
             self.key.sign_fast(parts, &mut self.packet)?
         } else {
             self.key.sign(Sender::Client, parts, &mut self.packet)?
@@ -56,6 +59,13 @@ impl Client {
         self.asked.truncate(self.asked.len() - MAC_LEN);
         self.key = Some(key.id());
         self.signing = Some(Box::new(Signing { key, packet: [0; DATAGRAM_MAX] }));
+    }
+
+    /// Whether the cluster has refused to open a session because this client does not encrypt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_encryption(&self) -> bool {
+        self.opening_refusal == Some(Refusal::ENCRYPTION_REQUIRED)
     }
 
     /// The options of an open request that concern the key.
@@ -82,7 +92,8 @@ impl Client {
         let is_hint = |packet: Packet<'_>| {
             packet.header.kind == MessageKind::Drop && packet.extension.is_none()
         };
-        match signing.key.check(Sender::Server, datagram, &mut signing.packet) {
+        let open = if signing.key.encrypts() { ClientKey::decrypt } else { ClientKey::check };
+        match open(&signing.key, Sender::Server, datagram, &mut signing.packet) {
             Some(packet) => self.take(from, packet),
             None if Packet::parse(datagram).is_ok_and(is_hint) => self.take(from, datagram),
             None => self.drops.count(DropReason::Stranger),

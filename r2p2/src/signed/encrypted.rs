@@ -1,0 +1,159 @@
+//! Encrypted packets between a client and the nodes (wire.md 11). They have the layout and the length of signed packets.
+//! The header stays readable, the payload is encrypted, and the cipher's tag takes the place of the MAC.
+//!
+//! Invariants:
+//! - E1. The tag covers the whole header, with the version that marks the packet as encrypted. No change turns an
+//!   encrypted packet into a valid signed one.
+//! - E2. The nonce is part of the header. Two processes with one session may repeat it, which the cipher tolerates.
+//! - E3. Whether a client encrypts is part of its address, so every node answers an encrypted request encrypted.
+
+use r2p2_mac::cipher::Nonce;
+
+use super::{Buffer, ClientKey, ENCRYPTS, ID, KeyId, MAC_LEN, Sender};
+use crate::extension::{EXTENDED_LEN, VERSION, VERSION_AT};
+use crate::header::{DATAGRAM_MAX, HEADER_LEN};
+use crate::request_id::ClientAddress;
+
+/// The version of the extension in an encrypted packet.
+const ENCRYPTED: u8 = 2;
+
+/// Whether a packet with the extension claims to be encrypted.
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn is_encrypted(datagram: &[u8]) -> bool {
+    datagram.get(VERSION_AT) == Some(&ENCRYPTED)
+}
+
+/// The header's length and the nonce, which is the lower half of the session and the request's number (E2).
+#[inline]
+fn layout(packet: &[u8]) -> Option<(usize, Nonce)> {
+    let header = packet.first_chunk::<EXTENDED_LEN>()?;
+    let len = usize::from(header[1]);
+    let nonce = *header[HEADER_LEN + 4..].first_chunk()?;
+    (EXTENDED_LEN..=packet.len()).contains(&len).then_some((len, nonce))
+}
+
+impl ClientKey {
+    /// The same key for a client that encrypts its packets, and accepts only encrypted ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encrypting(self) -> Self {
+        Self { encrypts: true, ..self }
+    }
+
+    /// Whether a client with this key encrypts.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.encrypts
+    }
+
+    /// Like [`Self::sign`], but also encrypts the payload.
+    #[doc(hidden)]
+    pub fn encrypt<'a>(
+        &self,
+        by: Sender,
+        [head, tail]: [&[u8]; 2],
+        out: &'a mut Buffer,
+    ) -> Option<&'a [u8]> {
+        let len = head.len() + tail.len();
+        let out = out.get_mut(..len + MAC_LEN)?;
+        let (packet, trailer) = out.split_at_mut(len);
+        packet[..head.len()].copy_from_slice(head);
+        packet[head.len()..].copy_from_slice(tail);
+        let (header_len, nonce) = layout(packet)?;
+        let (header, payload) = packet.split_at_mut(header_len);
+        header[ID].copy_from_slice(&self.id.0.get().to_be_bytes());
+        header[VERSION_AT] = ENCRYPTED;
+        let cipher = &self.expanded.ciphers[by as usize];
+        trailer.copy_from_slice(&cipher.encrypt(&nonce, header, payload));
+        Some(out)
+    }
+
+    /// Like [`Self::check`], for an encrypted packet.
+    #[doc(hidden)]
+    pub fn decrypt<'a>(
+        &self,
+        by: Sender,
+        datagram: &[u8],
+        out: &'a mut Buffer,
+    ) -> Option<&'a [u8]> {
+        let (packet, tag) = datagram.split_last_chunk::<MAC_LEN>()?;
+        let named = KeyId::of_packet(packet) == Some(self.id) && datagram.len() <= DATAGRAM_MAX;
+        let (header_len, nonce) = layout(packet).filter(|_| named && is_encrypted(packet))?;
+        let (header, payload) = packet.split_at(header_len);
+        let out = &mut out[..packet.len()];
+        let cipher = &self.expanded.ciphers[by as usize];
+        cipher.decrypt(&nonce, (header, payload, tag), &mut out[header_len..]).then_some(())?;
+        out[..header_len].copy_from_slice(header);
+        out[ID].fill(0);
+        out[VERSION_AT] = VERSION;
+        Some(out)
+    }
+}
+
+impl ClientAddress {
+    /// This address, which has a key, marked as that of a client that encrypts (E3).
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn encrypting(mut self) -> Self {
+        debug_assert!(self.key().is_some());
+        self.ip[1] |= ENCRYPTS;
+        self
+    }
+
+    /// Whether packets to this client are encrypted.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.key().is_some() && self.ip[1] & ENCRYPTS != 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::SocketAddr;
+
+    use super::*;
+    use crate::signed::challenge;
+
+    const BODY: &[u8] = b"a confidential body";
+
+    #[test]
+    fn e1_only_the_very_packet_of_that_key_and_side_decrypts() {
+        let (key, head, out) = (ClientKey::new([1; 16]), challenge(7), &mut [0; DATAGRAM_MAX]);
+        let packet = key.encrypt(Sender::Server, [&head, BODY], out).unwrap().to_vec();
+        assert_eq!(packet.len(), head.len() + BODY.len() + MAC_LEN);
+        assert_eq!(packet[..VERSION_AT], head[..VERSION_AT], "a switch can read the header");
+        assert!(!packet.windows(4).any(|part| BODY.windows(4).any(|it| it == part)));
+        assert_eq!(key.decrypt(Sender::Server, &packet, out).unwrap(), [&head, BODY].concat());
+        assert_eq!(key.decrypt(Sender::Client, &packet, out), None, "reflected");
+        assert_eq!(ClientKey::new([2; 16]).decrypt(Sender::Server, &packet, out), None);
+        for bit in 0..8 * packet.len() {
+            let mut damaged = packet.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(key.decrypt(Sender::Server, &damaged, out), None, "bit {bit}");
+            assert_eq!(key.decrypt(Sender::Server, &packet[..bit / 8], out), None);
+        }
+        let mut downgraded = packet;
+        downgraded[VERSION_AT] = VERSION;
+        assert_eq!(key.check(Sender::Server, &downgraded, out), None);
+        let signed = key.sign(Sender::Server, [&head, BODY], out).unwrap().to_vec();
+        assert_eq!(key.decrypt(Sender::Server, &signed, out), None);
+    }
+
+    #[test]
+    fn e3_the_mark_survives_the_socket_address_and_leaves_with_the_key() {
+        let (id, server) = (ClientKey::new([1; 16]).id(), "fd00:1:2::1".parse().ok());
+        for client in ["10.0.0.1:7", "[fd00:1:9::9]:7", "[::1]:7"] {
+            let client = ClientAddress::from(client.parse::<SocketAddr>().unwrap());
+            let marked = ClientAddress::from(client.with_key(id).encrypting().socket());
+            assert!(marked.encrypts() && !client.encrypts() && !client.with_key(id).encrypts());
+            assert_eq!((marked.key(), marked.without_key_near(server)), (Some(id), client));
+        }
+    }
+}
