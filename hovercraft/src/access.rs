@@ -17,7 +17,7 @@ pub use r2p2::signed::{ClientKey, KeyId};
 pub(crate) const CLUSTER: ClientAddress =
     ClientAddress { ip: (0xFF_u128 << 120).to_be_bytes(), port: 0 };
 
-/// Signs a node's packets to authenticated clients. The driver gives it
+/// Signs a node's packets to authenticated clients, and encrypts them for clients that encrypt. The driver gives it
 /// [`Replica::access`](crate::replica::Replica::access) whenever that changes, and passes all packets of the
 /// application half through it.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +56,8 @@ impl Signer {
             return Some((to, parts));
         };
         let grant = self.lists.iter().flatten().find_map(|list| list.key(id))?;
-        let signed = grant.key.sign(Sender::Server, parts, self.packet.as_mut()?)?;
+        let protect = if client.encrypts() { ClientKey::encrypt } else { ClientKey::sign };
+        let signed = protect(&grant.key, Sender::Server, parts, self.packet.as_mut()?)?;
         Some((client.without_key_near(self.own_ipv6).socket(), [signed, &[]]))
     }
 }

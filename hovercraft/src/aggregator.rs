@@ -30,8 +30,8 @@ use r2p2::Instant;
 
 use crate::totals::totals;
 use crate::wire::{
-    Aggregate, AppliedList, ClusterKeys, Configure, Configured, Encoder, Head, MacKey, PACKET_MAX,
-    Packet, Passing, SLOTS_MAX, SwitchMessage, Ticket, WireError, at_switch,
+    Aggregate, AppliedList, ClusterKeys, Configure, Configured, Encoder, Head, PACKET_MAX, Packet,
+    Passing, Rejected, SLOTS_MAX, SwitchMessage, Ticket, Verifier, WireError, at_switch,
 };
 
 /// How long a cluster has to be silent before another one may take its place.
@@ -44,7 +44,7 @@ totals! {
         packets,
         /// Packets that are corrupt or not node messages.
         bad_packets,
-        /// With a wrong MAC.
+        /// With a wrong MAC, or in clear text where encryption is required.
         bad_mac,
         /// Messages that are not meant for an aggregator.
         unexpected,
@@ -110,7 +110,7 @@ const NOT_DUE: u32 = u32::MAX;
 #[derive(Clone, Debug)]
 pub struct Aggregator {
     encoder: Encoder,
-    second: Option<MacKey>,
+    verifier: Verifier,
     round: Option<Round>,
     packet: Box<Packet>,
     counters: Counters,
@@ -122,8 +122,8 @@ impl Aggregator {
     #[must_use]
     pub fn new(keys: Option<&ClusterKeys>) -> Self {
         Self {
-            encoder: Encoder::new(keys.map(ClusterKeys::first_mac)),
-            second: keys.and_then(ClusterKeys::second_mac),
+            encoder: Encoder::new(keys.and_then(ClusterKeys::sending_key)),
+            verifier: Verifier::new(keys),
             round: None,
             packet: Box::new([0; PACKET_MAX]),
             counters: Counters::default(),
@@ -132,8 +132,8 @@ impl Aggregator {
 
     /// Replaces the keys and keeps all other state.
     pub fn set_keys(&mut self, keys: &ClusterKeys) {
-        self.encoder = Encoder::new(Some(keys.first_mac()));
-        self.second = keys.second_mac();
+        self.encoder = Encoder::new(keys.sending_key());
+        self.verifier = Verifier::new(Some(keys));
     }
 
     /// Totals.
@@ -170,7 +170,7 @@ impl Aggregator {
         bytes: &[u8],
         send: &mut impl FnMut(&[SocketAddr], &[u8]),
     ) {
-        if let Some(message) = self.read(bytes) {
+        if let Some(message) = self.read(bytes, &mut None) {
             self.take(now, from, bytes, &message, send);
         }
     }
@@ -182,13 +182,23 @@ impl Aggregator {
         }
     }
 
-    /// Parses and authenticates a packet (HC13).
-    pub(crate) fn read<'a>(&mut self, bytes: &'a [u8]) -> Option<SwitchMessage<'a>> {
+    /// Parses and authenticates a packet (HC13). `copy` holds it if it must be decrypted.
+    pub(crate) fn read<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        copy: &'a mut Option<Packet>,
+    ) -> Option<SwitchMessage<'a>> {
         self.counters.packets += 1;
-        let first = at_switch(bytes, self.encoder.key());
-        let parsed = match (first, &self.second) {
-            (Err(WireError::Mac), Some(second)) => at_switch(bytes, Some(second)),
-            (first, _) => first,
+        let direct = self.verifier.leaves_to_parser(bytes);
+        let parsed = match direct.then(|| at_switch(bytes, self.encoder.key())) {
+            None | Some(Err(WireError::Mac)) => {
+                match self.verifier.open(bytes, copy.insert([0; PACKET_MAX])) {
+                    Ok(opened) => at_switch(opened.bytes, None),
+                    Err(Rejected::Invalid(error)) => Err(error),
+                    Err(Rejected::NotEncrypted) => Err(WireError::Mac),
+                }
+            }
+            Some(parsed) => parsed,
         };
         match parsed {
             Ok(said) => return Some(said),

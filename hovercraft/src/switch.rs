@@ -42,7 +42,8 @@ impl Switch {
         match &mut self.middlebox {
             Some(middlebox) if !of_node => middlebox.receive(now, from, bytes, send),
             middlebox => {
-                let Some(message) = self.aggregator.read(bytes) else { return };
+                let mut copy = None;
+                let Some(message) = self.aggregator.read(bytes, &mut copy) else { return };
                 match (message, middlebox) {
                     (SwitchMessage::InSystem(head, said), Some(middlebox)) => {
                         middlebox.recount(now, &head, &said);

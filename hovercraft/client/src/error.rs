@@ -39,8 +39,8 @@ pub enum ConnectError {
     /// No node replied to the request for a session before the timeout.
     #[error(
         "no node opened a session within {0:?}. Check that a majority of the cluster is running, that cluster.ron \
-         lists a current member, and that packets from this host reach it. If clients need keys, check that the \
-         cluster knows this one (`hovercraft-ctl clients list`)"
+         lists a current member, and that packets from this host reach it. Nodes also ignore a wrong or removed \
+         client key, so check that the cluster knows this one (`hovercraft-ctl clients list`)"
     )]
     NoAnswer(Duration),
     /// The cluster replied, but refused to open a session until the timeout.
@@ -87,6 +87,13 @@ impl ConnectError {
         let remedy = "install this release on every node, then run `hovercraft-ctl upgrade`. An unreplicated server \
                       needs only the release";
         Self::not_ordered(address, io::ErrorKind::Unsupported, cause, remedy)
+    }
+
+    pub(crate) fn not_encrypted(address: SocketAddr) -> Self {
+        let cause = "the cluster requires encryption";
+        let cause = io::Error::new(io::ErrorKind::PermissionDenied, cause);
+        let remedy = "copy `encryption` and `clients` from a node's cluster.ron, and give this client a key file";
+        Self::Backend(BackendError { address, operation: "open a session", cause, remedy })
     }
 
     pub(crate) fn not_ordered(
@@ -220,7 +227,7 @@ pub fn reason_text(reason: Reason) -> &'static str {
         Reason::TooLarge => "the request is longer than the cluster accepts",
         Reason::NoLeader => "the node knows no leader",
         Reason::NotKept => "executed, reply lost",
-        Reason::Failed => "the service failed or stopped",
+        Reason::Failed => "the service failed or stopped, or the cluster requires encryption",
         Reason::DiskFull => {
             "the cluster's disks are full. It resumes automatically when space is freed"
         }

@@ -6,7 +6,7 @@ use std::io;
 
 use dataplane::error::BackendError;
 use dataplane::udp::{Udp, UdpConfig, stable_source_towards};
-use hovercraft_config::{Cluster, Family, FanOut, Group, Mode, share_prefix};
+use hovercraft_config::{Cluster, Encryption, Family, FanOut, Group, Mode, share_prefix};
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as Numbering};
 use r2p2::signed::ClientKey;
 
@@ -104,6 +104,10 @@ fn with_tc(mut socket: Udp, group: &Group) -> Udp {
 
 /// Fails if no server of this group can give the client such a session.
 pub(crate) fn check_session(group: &Group, builder: &ClientBuilder) -> Result<(), ConnectError> {
+    if builder.plain && builder.cluster.encryption == Encryption::Required {
+        let cause = "the cluster requires encryption, and standard R2P2 cannot be encrypted";
+        return Err(invalid(group, "use standard R2P2", cause, "do not set `plain`"));
+    }
     if builder.keep_alive {
         check_keep_alive(group, builder)?;
     }

@@ -76,8 +76,18 @@ pub(crate) fn cluster(
     }
     let fabric = check.fabric(fabric.as_ref(), key_file.as_deref(), &checked)?;
     let (file, groups, names, clients) = (file.to_owned(), checked, Vec::new(), None);
-    let mut cluster =
-        Cluster { file, name, key_file, clients, own_key: None, groups, fabric, names, warnings };
+    let mut cluster = Cluster {
+        file,
+        name,
+        key_file,
+        clients,
+        encryption: crate::Encryption::Off,
+        own_key: None,
+        groups,
+        fabric,
+        names,
+        warnings,
+    };
     let key_path = cluster.key_path();
     for server in cluster.groups.iter_mut().filter_map(|group| group.server.as_mut()) {
         server.cluster_key_file.clone_from(&key_path);

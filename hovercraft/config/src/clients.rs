@@ -71,6 +71,13 @@ pub struct Clients {
     addresses: Vec<AddressGrant>,
 }
 
+impl Clients {
+    /// Whether any client is admitted without a key.
+    pub(crate) fn has_addresses(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+}
+
 impl Check<'_> {
     pub(crate) fn clients(
         &self,
@@ -215,7 +222,7 @@ impl Cluster {
                     .max_by_key(|(_, may)| **may)
                 {
                     Some((path, _)) => ("clients.keys", path),
-                    None if !clients.addresses.is_empty() => return Ok(None),
+                    None if clients.has_addresses() => return Ok(None),
                     None => {
                         let remedy = "none of these key files is readable on this host; copy one to its configured path, or \
                              set HOVERCRAFT_KEY to its path";
@@ -242,7 +249,7 @@ impl Cluster {
             let remedy = "it contains two keys; give a client's next key its own name and file";
             return Err(self.refused(field, path.display().to_string(), remedy));
         }
-        Ok((file, open))
+        Ok((file.used_with(self.encryption), open))
     }
 
     fn refused(&self, field: &str, found: String, remedy: &'static str) -> ConfigError {

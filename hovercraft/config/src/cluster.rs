@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::path::{Path, PathBuf};
 
 use hovercraft_address::IPV4_UDP_HEADERS;
-use hovercraft_types::keys::ClusterKeys;
+use hovercraft_types::keys::{ClusterKeys, Encryption};
 use hovercraft_types::limits::Limits;
 use hovercraft_types::middlebox::{self, Routing};
 use raft_core::ids::NodeId;
@@ -39,6 +39,8 @@ pub struct Cluster {
     pub key_file: Option<String>,
     /// Client access rights. With `None`, any client that reaches the ports is admitted.
     pub clients: Option<Clients>,
+    /// Whether traffic is encrypted. The keys that this cluster loads carry the setting.
+    pub encryption: Encryption,
     /// The name or file of this program's client key. The program sets it. See [`Cluster::load_own_key`].
     pub own_key: Option<String>,
     /// At least one group.
@@ -314,12 +316,15 @@ impl Cluster {
             let mut settings = ron_options()
                 .from_str::<File>(text)
                 .map_err(|error| unreadable(path, text, &positions, error))?;
-            let clients = settings.clients.take();
+            let (clients, encryption) = (settings.clients.take(), settings.encryption.take());
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
             let mut cluster = check::cluster(path, &positions, settings)?;
             let check = Check { file: path, positions: &positions };
             cluster.clients =
                 clients.map(|clients| check.clients(clients, &cluster)).transpose()?;
+            if let Some(written) = &encryption {
+                cluster.encryption = check.encryption(written, &cluster)?;
+            }
             cluster.names = found.names;
             cluster.warnings.extend(found.warnings);
             Ok(cluster)
@@ -364,8 +369,14 @@ impl Cluster {
     pub fn load_keys(&self) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
         let Some(path) = self.key_path() else { return Ok(None) };
         match KeyFile::load(&path) {
+            Ok((keys, _)) if keys.keys().accepts_none() && self.clients.is_some() => {
+                let found = format!("the line `none` in {}", path.display());
+                let remedy = "`clients` needs authenticated nodes. Add it after every node has dropped that line";
+                Err(self.error_of("key_file", Problem::NotServed { found, remedy }))
+            }
             Ok((keys, open)) => {
-                Ok(Some((keys, open.map(|mode| Warning::KeyReadable { path, mode }))))
+                let warning = open.map(|mode| Warning::KeyReadable { path, mode });
+                Ok(Some((keys.used_with(self.encryption), warning)))
             }
             Err(error) => Err(self.error_of("key_file", Problem::Key { path, error })),
         }

@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 
 use crate::cluster::{Cluster, Dpdk, Group, Member, Middlebox, NodeConfig, Resources};
+use crate::encryption::ENCRYPTIONS;
 use crate::fabric::FabricSettings;
 use crate::file::{DpdkFile, File, GroupFile, MemberFile, XdpFile};
 use crate::nic::Nic;
@@ -10,7 +11,7 @@ use crate::quantity::{Size, Span};
 use crate::settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
 };
-use crate::{keywords, names};
+use crate::{Encryption, keywords, names};
 
 impl From<&Cluster> for File {
     fn from(cluster: &Cluster) -> Self {
@@ -20,6 +21,8 @@ impl From<&Cluster> for File {
             groups: cluster.groups.iter().map(GroupFile::from).collect(),
             fabric: cluster.fabric.as_ref().map(FabricSettings::from),
             clients: cluster.clients.as_ref().map(|clients| clients.written.clone()),
+            encryption: (cluster.encryption != Encryption::Off)
+                .then(|| ENCRYPTIONS.name(cluster.encryption)),
         };
         names::write(&cluster.names, &mut file);
         file

@@ -31,6 +31,8 @@ pub(crate) struct File {
     pub(crate) fabric: Option<FabricSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clients: Option<ClientsSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) encryption: Option<Name>,
 }
 
 /// One replicated group.
@@ -159,6 +161,7 @@ impl Default for File {
             groups: Vec::new(),
             fabric: None,
             clients: None,
+            encryption: None,
         }
     }
 }

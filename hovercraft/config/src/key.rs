@@ -9,6 +9,8 @@
 //! Key rotation without downtime has three steps. Finish each step on all nodes before the next: add the new key as the
 //! second, swap the two, then remove the old key. [`KeyFile::follows`] prevents a node from skipping a step.
 //!
+//! A cluster gets its first key in the same way. The old key is then the line `none`, for messages without a MAC.
+//!
 //! Any user who can read the file can impersonate a node, so loading warns about loose permissions.
 
 use core::fmt;
@@ -17,14 +19,20 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use hovercraft_types::keys::{ClusterKeys, KeyCheck};
+use hovercraft_types::keys::{ClusterKeys, Encryption, KeyCheck};
 use thiserror::Error;
 
 use crate::text;
 
 /// A cluster key. `Debug` does not show it.
 #[derive(Clone, Eq, PartialEq)]
-pub struct ClusterKey([u8; 32]);
+pub struct ClusterKey {
+    bytes: [u8; 32],
+    /// The line `none`. Its bytes are zeros.
+    is_none: bool,
+    /// The setting of the cluster.ron that names the key's file.
+    encryption: Encryption,
+}
 
 /// The keys of one file.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -135,13 +143,14 @@ impl KeyFile {
         let mut second = None;
         if let Some((line, digits)) = lines.next() {
             let key = ClusterKey::from_digits(line, digits)?;
-            if key == first {
+            if key.bytes == first.bytes {
                 return Err(KeyError::Twice { line });
             }
             second = Some(key);
         }
         match lines.next() {
             Some((line, _)) => Err(KeyError::Third { line }),
+            None if first.is_none && second.is_none() => Err(KeyError::Empty),
             None => Ok(Self { first, second }),
         }
     }
@@ -160,7 +169,14 @@ impl KeyFile {
     /// The keys in the form that the replica uses.
     #[must_use]
     pub fn keys(&self) -> ClusterKeys {
-        ClusterKeys::new(*self.first.bytes(), self.second.as_ref().map(|key| *key.bytes()))
+        let line = |key: &ClusterKey| (!key.is_none).then_some(key.bytes);
+        let second = self.second.as_ref().map(line);
+        ClusterKeys::listed(line(&self.first), second, self.first.encryption)
+    }
+
+    pub(crate) fn used_with(self, encryption: Encryption) -> Self {
+        let used = |key| ClusterKey { encryption, ..key };
+        Self { first: used(self.first), second: self.second.map(used) }
     }
 
     /// Checks that a running node may switch from the keys `now` to these. It may keep the first key with any second
@@ -189,17 +205,20 @@ impl ClusterKey {
     /// Creates a key from its bytes.
     #[must_use]
     pub const fn new(bytes: [u8; 32]) -> Self {
-        Self(bytes)
+        Self { bytes, is_none: false, encryption: Encryption::Off }
     }
 
     /// Its bytes.
     #[must_use]
     pub const fn bytes(&self) -> &[u8; 32] {
-        &self.0
+        &self.bytes
     }
 
-    /// Parses the 64 hex digits of one line.
+    /// Parses one line: 64 hex digits, or `none`.
     fn from_digits(line: usize, digits: &str) -> Result<Self, KeyError> {
+        if digits.eq_ignore_ascii_case("none") {
+            return Ok(Self { is_none: true, ..Self::new([0; 32]) });
+        }
         let found = digits.chars().count();
         if found != 64 {
             return Err(KeyError::Length { line, found });
@@ -210,7 +229,7 @@ impl ClusterKey {
             let value = value.ok_or(KeyError::Digit { line, at: at + 1 })?;
             bytes[at / 2] = bytes[at / 2] << 4 | value;
         }
-        Ok(Self(bytes))
+        Ok(Self::new(bytes))
     }
 
     /// Writes the key to a new file that only its owner may read.
@@ -221,7 +240,7 @@ impl ClusterKey {
     pub fn save_new(&self, path: &Path) -> io::Result<()> {
         let mut file =
             fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-        let hex: String = self.0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = self.bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(file, "{hex}")
     }
 }
@@ -251,6 +270,24 @@ mod tests {
         let file = KeyFile::from_text(&text).unwrap();
         assert_eq!(file.second, Some(ClusterKey::new([0x5a; 32])));
         assert_eq!(file.keys().second(), Some(&[0x5a; 32]));
+    }
+
+    #[test]
+    fn the_first_key_replaces_none_by_the_steps_of_a_rotation() {
+        let [added, swapped, alone] = [format!("none\n{HEX}"), format!("{HEX}\nNone"), HEX.into()]
+            .map(|text| KeyFile::from_text(&text).unwrap());
+        let state =
+            |file: &KeyFile| (file.keys().sending_key().is_some(), file.keys().accepts_none());
+        assert_eq!(
+            [&added, &swapped, &alone].map(state),
+            [(false, true), (true, true), (true, false)]
+        );
+        assert_eq!(swapped.follows(&added.keys()).and(alone.follows(&swapped.keys())), Ok(()));
+        let skipped = alone.follows(&added.keys()).unwrap_err().to_string();
+        assert!(skipped.starts_with("none is still in use"), "{skipped}");
+        assert!(matches!(KeyFile::from_text("none"), Err(KeyError::Empty)));
+        let zeros = KeyFile::from_text(&"0".repeat(64)).unwrap();
+        assert_eq!(state(&zeros), (true, false), "a key of zeros stays a key");
     }
 
     #[test]

@@ -9,12 +9,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
 use hovercraft::access::{AccessList, Signer};
 use hovercraft::replica::Replica;
+use hovercraft_config::Encryption;
 
 /// The access settings that a replica enforces.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
     pub(crate) list: Arc<AccessList>,
     pub(crate) asks_for_keys: bool,
+    /// The setting in force, which the cluster's state can make stricter than cluster.ron's.
+    pub(crate) encryption: Encryption,
 }
 
 /// The shared access settings. The halves lock them only after a change.
@@ -43,8 +46,11 @@ impl Publishing {
     pub(crate) fn follow(&mut self, replica: &Replica) {
         if !Arc::ptr_eq(&self.said, replica.access()) {
             self.said = Arc::clone(replica.access());
-            let access =
-                Access { list: Arc::clone(&self.said), asks_for_keys: replica.asks_for_keys() };
+            let access = Access {
+                list: Arc::clone(&self.said),
+                asks_for_keys: replica.asks_for_keys(),
+                encryption: replica.encryption(),
+            };
             *self.in_force.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
             self.in_force.changes.fetch_add(1, Ordering::Release);
         }

@@ -1,4 +1,4 @@
-//! Cluster keys and their rotation (design HC6b, HC13).
+//! Cluster keys and their rotation (design HC6b, HC13, HC30).
 //!
 //! A node accepts packets under two keys and sends under the first. The key of body hashes never changes. Each
 //! configuration carries it, wrapped under a cluster key.
@@ -11,19 +11,22 @@
 //! - K3. A leader rewraps the hash key under its first key after all answers to its rounds have used that key for three
 //!   maximum election timeouts. Every live member then sends under that key, and any node that can verify the new
 //!   configuration can also unwrap the hash key. Only answers to new rounds count, so a replay cannot delay this.
+//! - K4. If the replicated state records that encryption is required, a node with the setting `off` encrypts too, and
+//!   refuses clients that do not. It still accepts clear text from nodes, which may bring the entry that ends this.
 
 use core::time::Duration;
 
-use hovercraft_types::keys::BodyHasher;
+use hovercraft_types::keys::{BodyHasher, Encryption};
 use r2p2::Instant;
 use raft_core::entry::Configuration;
 use raft_core::ids::LogIndex;
 use raft_core::message::Message;
 
 use super::{Replica, Settings, is_leader};
+use crate::access::AccessList;
 use crate::wire::{
-    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, NodeMessage,
-    WireError, WrappedHashKey,
+    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, Verifier,
+    WrappedHashKey,
 };
 
 /// A node's cluster keys, identified by their check values.
@@ -33,7 +36,8 @@ pub struct KeysStatus {
     pub sends: KeyCheck,
     /// The second key that the node accepts.
     pub accepts: Option<KeyCheck>,
-    /// The key that wraps the hash key in the last configuration known to be committed.
+    /// The key that wraps the hash key in the last configuration known to be committed. If that is the key under which
+    /// the node sends, and another one seals the access list, it is that other key.
     pub wraps: Option<KeyCheck>,
     /// A key that the node lacks, and needs to unwrap the hash key of a configuration.
     pub lacks: Option<KeyCheck>,
@@ -42,8 +46,9 @@ pub struct KeysStatus {
 /// The keys other than the one in the replica's encoder.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
-    /// The other key under which packets are accepted.
-    second_mac: Option<MacKey>,
+    verifier: Verifier,
+    /// The setting in force (K4).
+    encryption: Encryption,
     /// The encoder for peers that support the faster MAC.
     fast: Encoder,
     /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
@@ -57,8 +62,9 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
-            second_mac: settings.keys.as_ref().and_then(ClusterKeys::second_mac),
-            fast: Encoder::fast(settings.keys.as_ref().map(ClusterKeys::first_mac)),
+            verifier: Verifier::new(settings.keys.as_ref()),
+            encryption: settings.keys.as_ref().map(ClusterKeys::encryption).unwrap_or_default(),
+            fast: Encoder::fast(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
             rewrap_at: Instant::MAX,
             sealed_under: None,
             hasher: BodyHasher::new(initial_hash_key(settings, 0)),
@@ -83,10 +89,10 @@ impl Keys {
         &self.fast
     }
 
-    /// The second key under which packets are accepted.
+    /// The keys under which messages are accepted.
     #[inline]
-    pub(super) fn second_mac(&self) -> Option<&MacKey> {
-        self.second_mac.as_ref()
+    pub(super) fn verifier(&self) -> &Verifier {
+        &self.verifier
     }
 
     /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
@@ -123,46 +129,73 @@ impl Replica {
     ///
     /// # Panics
     ///
-    /// If this node was started without a cluster key. Authentication is chosen when a cluster is bootstrapped.
+    /// If this node was started without a cluster key.
     pub fn set_keys(&mut self, now: Instant, keys: ClusterKeys) {
-        assert!(
-            self.settings.keys.is_some(),
-            "a cluster that was bootstrapped without a key cannot get one"
-        );
-        self.encoder.set_key(keys.first_mac());
-        self.keys.fast = Encoder::fast(Some(keys.first_mac()));
-        self.keys.second_mac = keys.second_mac();
+        assert!(self.settings.keys.is_some(), "a node needs a restart for its first key file");
+        self.keys.verifier = Verifier::new(Some(&keys));
         self.settings.keys = Some(keys);
+        self.follow_encryption();
         self.keys.sealed_under = None;
         self.follow_configuration(now);
+    }
+
+    /// The encryption setting in force. It is stricter than this node's own setting `off` if the cluster's state records
+    /// that encryption is required.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn encryption(&self) -> Encryption {
+        self.keys.encryption
+    }
+
+    /// Whether every message that this node accepts from a node has a valid MAC.
+    pub(super) fn is_authenticated(&self) -> bool {
+        self.settings.keys.as_ref().is_some_and(|keys| !keys.accepts_none())
+    }
+
+    /// Chooses the sending key, after a change of the keys or of the access list (K4).
+    pub(super) fn follow_encryption(&mut self) {
+        let Some(own) = &self.settings.keys else { return };
+        let sealed = self.dispatch.table().access.as_ref();
+        let is_overruled = own.encryption() == Encryption::Off
+            && sealed.is_some_and(|sealed| AccessList::requires_encryption(sealed));
+        let keys = if is_overruled { &own.requiring_encryption() } else { own };
+        self.keys.encryption = keys.encryption();
+        self.encoder.replace_key(keys.sending_key());
+        self.keys.fast = Encoder::fast(keys.sending_key());
+    }
+
+    /// The key with which this leader seals an access list. Earlier releases know only the one that is derived from the
+    /// hash key, which every earlier cluster key reveals.
+    pub(super) fn sealing_key(&self) -> MacKey {
+        let first = self.cluster_keys().for_sealing(self.membership.cluster_id()).next();
+        match first.filter(|_| self.dispatch.table().level() >= wire::FAST_HASHES) {
+            Some((_, key)) => key,
+            None => self.keys.hash_key().for_sealing(),
+        }
+    }
+
+    /// Decrypts an access list. Also returns the cluster key that sealed it, unless the hash key did.
+    pub(super) fn unseal(&self, sealed: &[u8]) -> Option<(AccessList, Option<KeyCheck>)> {
+        let keys = self.cluster_keys().for_sealing(self.membership.cluster_id());
+        let keys = keys.map(|(check, key)| (Some(check), key));
+        let mut keys = keys.chain([(None, self.keys.hash_key().for_sealing())]);
+        keys.find_map(|(check, key)| Some((AccessList::unseal(sealed, &key)?, check)))
     }
 
     pub(super) fn keys_status(&self) -> Option<KeysStatus> {
         let keys = self.settings.keys.as_ref()?;
         let committed = self.core.committed_configuration();
         let wraps = Some(committed).filter(|configuration| configuration.epoch > LogIndex::ZERO);
+        let wraps = wraps.map(|configuration| configuration.data.wrapped_hash_key.under);
+        let sends = KeyCheck::of(keys.first());
+        let seals = self.intake.access_sealed_under().filter(|_| wraps == Some(sends));
         Some(KeysStatus {
-            sends: KeyCheck::of(keys.first()),
+            sends,
             accepts: keys.second().map(KeyCheck::of),
-            wraps: wraps.map(|configuration| configuration.data.wrapped_hash_key.under),
+            wraps: seals.or(wraps),
             lacks: self.keys.sealed_under,
         })
-    }
-
-    /// Verifies under the second key a packet that failed under the first (K1).
-    #[cold]
-    #[inline(never)]
-    pub(super) fn parse_by_second<'a>(
-        &mut self,
-        bytes: &'a [u8],
-        error: WireError,
-    ) -> Result<(Head, NodeMessage<'a>), WireError> {
-        let Some(second) = self.keys.second_mac.as_ref().filter(|_| error == WireError::Mac) else {
-            return Err(error);
-        };
-        let parsed = wire::parse(bytes, Some(second))?;
-        self.counters.second_key += 1;
-        Ok(parsed)
     }
 
     /// Handles a Raft message under the second key. If it answers a new round, its sender may not have switched keys
@@ -250,7 +283,7 @@ impl Replica {
         self.keys.sealed_under = Some(under);
     }
 
-    fn cluster_keys(&self) -> &ClusterKeys {
+    pub(super) fn cluster_keys(&self) -> &ClusterKeys {
         self.settings.keys.as_ref().unwrap_or(&ClusterKeys::NONE)
     }
 }

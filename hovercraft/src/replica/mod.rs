@@ -168,7 +168,7 @@ impl Replica {
             store: Store::new(settings.store),
             pool: Pool::new(settings.body_bytes),
             heard: Heard::default(),
-            encoder: Encoder::new(settings.keys.as_ref().map(ClusterKeys::first_mac)),
+            encoder: Encoder::new(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
             outbox: Outbox::new(OUTBOX_BYTES, 2 * settings.commands_max as usize),
             counters: Counters::default(),
             multicast_watch: MulticastWatch::default(),

@@ -33,6 +33,7 @@ pub struct Beginning {
     pub(crate) state: ApplicationPart,
     settings: String,
     restricts_clients: bool,
+    requires_encryption: bool,
     renumber: Option<fn(LogIndex, &[Member]) -> LogIndex>,
     /// [`ApplicationPart::notify`] for the type of the service.
     notify: fn(&ApplicationPart, &Context, Event<'_>),
@@ -63,8 +64,10 @@ impl Beginning {
         if !whole {
             return Err(SnapshotError::Hash);
         }
-        let restricts_clients = table.access.is_some_and(|it| !AccessList::is_sealed_open(&it));
-        Ok(Self { restricts_clients, ..Self::new(service, hash, head) })
+        let list = table.access.as_deref();
+        let restricts_clients = list.is_some_and(|it| !AccessList::is_sealed_open(it));
+        let requires_encryption = list.is_some_and(AccessList::requires_encryption);
+        Ok(Self { restricts_clients, requires_encryption, ..Self::new(service, hash, head) })
     }
 
     fn new<S: Service + Send + 'static>(service: S, hash: u64, head: SnapshotHead) -> Self {
@@ -74,6 +77,7 @@ impl Beginning {
             settings: service.machine_info().map_or("", |it| it.settings()).to_owned(),
             state: ApplicationPart::new(KeptReplies::default(), service),
             restricts_clients: false,
+            requires_encryption: false,
             renumber: None,
             notify: ApplicationPart::notify::<S>,
         }
@@ -130,6 +134,12 @@ impl Beginning {
     #[must_use]
     pub fn restricts_clients(&self) -> bool {
         self.restricts_clients
+    }
+
+    /// Whether the snapshot's cluster required encryption. The new cluster does not inherit that either.
+    #[must_use]
+    pub fn requires_encryption(&self) -> bool {
+        self.requires_encryption
     }
 
     /// Hash of the whole snapshot, on which the members of a bootstrap must agree.

@@ -1,5 +1,6 @@
 //! Encodes messages into the caller's buffer, without allocation.
 
+use hovercraft_types::ENCRYPTED_VERSION;
 use raft_core::ids::{LogIndex, Member, Term};
 use raft_core::message::Message;
 use zerocopy::IntoBytes;
@@ -9,6 +10,7 @@ use super::layout::{
     CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead, TRANSFER,
     write_incarnation,
 };
+use super::verifier::nonce;
 use super::{
     BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
     PACKET_MAX, Packet, ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way,
@@ -19,13 +21,18 @@ mod append;
 pub use append::AppendWriter;
 
 /// Writes messages; every function returns how many bytes of the packet to send.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Encoder {
     key: Option<MacKey>,
     /// Its node keeps its log on disk.
     disk: bool,
-    /// Whether it writes [`FAST_VERSION`].
-    fast: bool,
+    version: u8,
+}
+
+impl Default for Encoder {
+    fn default() -> Self {
+        Self::new(None)
+    }
 }
 
 /// A packet being filled from the front.
@@ -38,21 +45,30 @@ pub(super) struct Writer<'a> {
 }
 
 impl Encoder {
-    /// With `key` every message gets a MAC.
+    /// With `key` every message gets a MAC, or is encrypted if the key's setting says so.
     #[must_use]
     pub fn new(key: Option<MacKey>) -> Self {
-        Self { key, disk: false, fast: false }
+        let encrypts = key.as_ref().is_some_and(MacKey::encrypts);
+        Self { key, disk: false, version: if encrypts { ENCRYPTED_VERSION } else { VERSION } }
     }
 
-    /// One that writes [`FAST_VERSION`], if there is a key.
+    /// One that writes [`FAST_VERSION`], if there is a key that does not encrypt.
     #[must_use]
     pub fn fast(key: Option<MacKey>) -> Self {
-        Self { fast: key.is_some(), ..Self::new(key) }
+        match key {
+            Some(ref it) if !it.encrypts() => Self { version: FAST_VERSION, ..Self::new(key) },
+            _ => Self::new(key),
+        }
     }
 
     /// Every message gets a MAC by this key from now on.
     pub fn set_key(&mut self, key: MacKey) {
-        self.key = Some(key);
+        self.replace_key(Some(key));
+    }
+
+    pub(crate) fn replace_key(&mut self, key: Option<MacKey>) {
+        let new = if self.version == FAST_VERSION { Self::fast(key) } else { Self::new(key) };
+        *self = Self { disk: self.disk, ..new };
     }
 
     /// From now on, reports state that the node keeps its log on disk.
@@ -301,8 +317,7 @@ impl Encoder {
     }
 
     pub(super) fn begin<'a>(&'a self, packet: &'a mut Packet) -> Writer<'a> {
-        let version = if self.fast { FAST_VERSION } else { VERSION };
-        Writer { packet, version, len: HEAD_LEN, key: self.key.as_ref() }
+        Writer { packet, version: self.version, len: HEAD_LEN, key: self.key.as_ref() }
     }
 }
 
@@ -350,7 +365,12 @@ impl Writer<'_> {
         debug_assert_eq!(kind.check(&raw), Ok(()), "a receiver would refuse this {kind:?}");
         self.packet[..HEAD_LEN].copy_from_slice(raw.as_bytes());
         if let Some(key) = self.key {
-            let mac = key.of_version(self.version, &self.packet[..self.len]);
+            let mac = if self.version == ENCRYPTED_VERSION {
+                let (header, payload) = self.packet[..self.len].split_at_mut(HEAD_LEN);
+                key.cipher().encrypt(&nonce(header), header, payload)
+            } else {
+                key.of_version(self.version, &self.packet[..self.len])
+            };
             self.put_mac(mac);
         }
         self.len

@@ -39,6 +39,7 @@ mod slots;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 pub(crate) use body::WANTED_MAX;
 pub use body::{
@@ -63,6 +64,7 @@ pub use slots::{
     SwitchMessage, at_switch,
 };
 pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
+pub(crate) use verifier::{Rejected, Verifier};
 
 /// Version of this layout.
 pub const VERSION: u8 = 1;
@@ -75,7 +77,8 @@ pub const VERSION: u8 = 1;
 /// - 4 adds [`Notice`].
 /// - 5 adds upgrade entries and ordered sessions.
 /// - 6 adds messages 28 to 34, which report progress, route around faults and confirm reads. Its upgrade entry enables
-///   the faster body hash and client MAC.
+///   the faster body hash and client MAC, and access lists that are sealed under the cluster key. Its nodes accept
+///   encrypted packets.
 pub const PROTOCOL: u16 = 6;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.

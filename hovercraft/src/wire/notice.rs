@@ -7,7 +7,7 @@ use zerocopy::byteorder::network_endian::{U16, U64};
 use super::encode::{flag, of_term};
 use super::layout::{Kind, LONG, RawHead, TROUBLE};
 use super::parse::{open, read_head};
-use super::{Encoder, Head, MacKey, PACKET_MAX, Packet};
+use super::{Encoder, Head, MAC_LEN, MacKey, PACKET_MAX, Packet};
 
 /// The [`PROTOCOL`](super::PROTOCOL) level that introduced the first notices.
 pub(crate) const NOTICES: u16 = 4;
@@ -111,7 +111,9 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
             is_stuck: has(TROUBLE),
         },
         Kind::Probe => {
-            Notice::Probe { number, is_long: packet.len() == PACKET_MAX, is_narrow: has(TROUBLE) }
+            // An opened message has lost its MAC.
+            let is_long = [PACKET_MAX, PACKET_MAX - MAC_LEN].contains(&packet.len());
+            Notice::Probe { number, is_long, is_narrow: has(TROUBLE) }
         }
         Kind::Echo => Notice::Echo { number, is_long: has(LONG) },
         Kind::Relay => Notice::Relay(term, number),

@@ -8,7 +8,8 @@
 //!                      · count 1 of addresses, each: right 1, IPv4 address 4, prefix 1 · MAC 16 of all before it
 //! ```
 //!
-//! Secret `n` is XORed with the MAC of "pad", the nonce and `n`.
+//! Secret `n` is XORed with the MAC of "pad", the nonce and `n`. Version 2 has the same layout, and records that the
+//! cluster requires encryption (HC30).
 //!
 //! Invariants:
 //! - A1. The keys of a list have distinct IDs. A list has at most [`KEYS_MAX`] keys and [`ADDRESSES_MAX`] addresses.
@@ -39,6 +40,7 @@ const SEALED_MIN: usize = 35;
 pub const SEALED_MAX: usize = SEALED_MIN + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
 
 const VERSION: u8 = 1;
+const REQUIRES_ENCRYPTION: u8 = 2;
 
 /// An access right. Each right includes the ones before it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -166,9 +168,17 @@ impl AccessList {
     /// Encodes and seals the list. Never use a `nonce` twice with the same key.
     #[must_use]
     pub fn seal(&self, under: &MacKey, nonce: u128) -> Vec<u8> {
+        self.seal_recording(under, nonce, false)
+    }
+
+    /// Like [`Self::seal`], and records whether the cluster requires encryption.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn seal_recording(&self, under: &MacKey, nonce: u128, is_required: bool) -> Vec<u8> {
+        let version = if is_required { REQUIRES_ENCRYPTION } else { VERSION };
         let count = |len: usize| u8::try_from(len).unwrap_or(u8::MAX);
         let nonce = nonce.to_be_bytes();
-        let mut out = [&[VERSION], &nonce[..], &[count(self.keys.len())]].concat();
+        let mut out = [&[version], &nonce[..], &[count(self.keys.len())]].concat();
         for (place, one) in (0..).zip(&self.keys) {
             out.push(one.may as u8);
             out.extend(masked(one.key.secret(), under, &nonce, place));
@@ -190,6 +200,13 @@ impl AccessList {
         sealed.len() == SEALED_MIN
     }
 
+    /// Whether a sealed list records that its cluster requires encryption. This needs no key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requires_encryption(sealed: &[u8]) -> bool {
+        sealed.first() == Some(&REQUIRES_ENCRYPTION)
+    }
+
     /// Decodes a sealed list. Returns `None` if the bytes are malformed or were not sealed with this key.
     #[must_use]
     pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
@@ -199,7 +216,9 @@ impl AccessList {
         }
         let right =
             |byte: u8| [Right::Read, Right::Write, Right::Operate].get(usize::from(byte)).copied();
-        let [VERSION, nonce @ .., count] = take::<18>(&mut rest)? else { return None };
+        let [VERSION | REQUIRES_ENCRYPTION, nonce @ .., count] = take::<18>(&mut rest)? else {
+            return None;
+        };
         let mut keys = Vec::new();
         for place in 0..count {
             let [may, secret @ .., len] = take::<18>(&mut rest)?;

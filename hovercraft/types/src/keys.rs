@@ -8,6 +8,11 @@
 //! A key is identified by its check value, which reveals nothing else about it.
 //!
 //! A cluster without a key derives its hash key from zeros. That protects only against accidents.
+//!
+//! While such a cluster gets its first key, one of a node's two keys is `none`. It stands for messages without a MAC,
+//! and for zeros wherever a key is derived. The first key then arrives by the steps of a rotation.
+//!
+//! Keys carry the setting `encryption` of the file that names them (HC30), so no user of a key can overlook it.
 
 use core::fmt;
 use core::hash::Hasher;
@@ -15,6 +20,7 @@ use std::sync::Arc;
 
 use r2p2::signed::ClientKey;
 use r2p2_mac::FastMac;
+use r2p2_mac::cipher::Cipher;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
@@ -28,6 +34,22 @@ pub const CLUSTER_KEY_LEN: usize = 32;
 pub struct ClusterKeys {
     first: [u8; CLUSTER_KEY_LEN],
     second: Option<[u8; CLUSTER_KEY_LEN]>,
+    /// Whether the first key, and whether the second, is `none`.
+    is_none: [bool; 2],
+    encryption: Encryption,
+}
+
+/// Whether traffic is encrypted (HC30). A node that has a key accepts encrypted traffic with every setting.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub enum Encryption {
+    /// Send in clear text.
+    #[default]
+    Off,
+    /// Encrypt, and still serve the nodes and clients that do not.
+    Preferred,
+    /// Encrypt, and refuse clear text.
+    Required,
 }
 
 /// A 32-bit hash that identifies a cluster key, for operators and for unwrapping.
@@ -45,7 +67,11 @@ pub struct WrappedHashKey {
 
 /// The key that authenticates messages between the nodes of a cluster.
 #[derive(Clone)]
-pub struct MacKey([u8; 16], Arc<FastMac>);
+pub struct MacKey {
+    key: [u8; 16],
+    expanded: Arc<(FastMac, Cipher)>,
+    encrypts: bool,
+}
 
 /// The key of the hashes that identify request bodies.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -66,7 +92,71 @@ impl ClusterKeys {
     /// A key for sending, and an optional second key that is also accepted.
     #[must_use]
     pub const fn new(first: [u8; CLUSTER_KEY_LEN], second: Option<[u8; CLUSTER_KEY_LEN]>) -> Self {
-        Self { first, second }
+        Self { first, second, is_none: [false; 2], encryption: Encryption::Off }
+    }
+
+    /// The keys as a key file lists them. An inner `None` is the line `none`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn listed(
+        first: Option<[u8; CLUSTER_KEY_LEN]>,
+        second: Option<Option<[u8; CLUSTER_KEY_LEN]>>,
+        encryption: Encryption,
+    ) -> Self {
+        let is_none = [first.is_none(), second == Some(None)];
+        let keys = Self::new(first.unwrap_or_default(), second.map(Option::unwrap_or_default));
+        Self { is_none, encryption, ..keys }
+    }
+
+    /// The setting under which these keys are used.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn encryption(&self) -> Encryption {
+        self.encryption
+    }
+
+    /// The same keys with [`Encryption::Required`], and without `none`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requiring_encryption(&self) -> Self {
+        let keys = match (self.is_none, self.second) {
+            ([true, _], Some(second)) => Self::new(second, None),
+            ([_, true], _) => Self::new(self.first, None),
+            _ => Self::new(self.first, self.second),
+        };
+        Self { encryption: Encryption::Required, ..keys }
+    }
+
+    /// Whether one of the keys is `none`, so that nothing is authenticated yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_none(&self) -> bool {
+        self.is_none != [false; 2]
+    }
+
+    /// The key of outgoing messages. `None` if they have no MAC.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sending_key(&self) -> Option<MacKey> {
+        self.accepted().next().flatten()
+    }
+
+    /// The keys of incoming messages, in order. `None` stands for messages without a MAC.
+    #[doc(hidden)]
+    pub fn accepted(&self) -> impl Iterator<Item = Option<MacKey>> + use<> {
+        let keys = [Some(self.first_mac()), self.second_mac()].into_iter().flatten();
+        keys.zip(self.is_none).map(|(key, is_none)| (!is_none).then_some(key))
+    }
+
+    /// For each key in order, its check value and the key with which it seals this cluster's access lists.
+    #[doc(hidden)]
+    pub fn for_sealing(&self, cluster_id: u64) -> impl Iterator<Item = (KeyCheck, MacKey)> {
+        let keys = [Some(&self.first), self.second.as_ref()].into_iter().flatten();
+        keys.map(move |key| (KeyCheck::of(key), MacKey::new(derive(key, b"access", cluster_id))))
+    }
+
+    fn mac_key(&self, key: &[u8; CLUSTER_KEY_LEN], is_none: bool) -> MacKey {
+        MacKey { encrypts: self.encryption != Encryption::Off && !is_none, ..MacKey::derive(key) }
     }
 
     /// The key that the node sends with.
@@ -84,13 +174,13 @@ impl ClusterKeys {
     /// The MAC key for outgoing messages.
     #[must_use]
     pub fn first_mac(&self) -> MacKey {
-        MacKey::derive(&self.first)
+        self.mac_key(&self.first, self.is_none[0])
     }
 
     /// The additional MAC key for incoming messages.
     #[must_use]
     pub fn second_mac(&self) -> Option<MacKey> {
-        self.second.as_ref().map(MacKey::derive)
+        self.second.as_ref().map(|key| self.mac_key(key, self.is_none[1]))
     }
 
     /// The key whose check value is `check`.
@@ -121,8 +211,12 @@ impl KeyCheck {
     }
 }
 
+/// Eight hex digits, or `none` for a cluster without a key.
 impl fmt::Display for KeyCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::of(ClusterKeys::NONE.first()) {
+            return f.write_str("none");
+        }
         write!(f, "{:08x}", self.0)
     }
 }
@@ -142,7 +236,25 @@ impl MacKey {
     }
 
     fn new(key: [u8; 16]) -> Self {
-        Self(key, Arc::new(FastMac::new(wide_hash(&key, [b"hovercraft fast"]))))
+        let fast = FastMac::new(wide_hash(&key, [b"hovercraft fast"]));
+        let cipher = Cipher::new(wide_hash(&key, [b"hovercraft cipher"]));
+        Self { key, expanded: Arc::new((fast, cipher)), encrypts: false }
+    }
+
+    /// Whether what is sent under this key must be encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn encrypts(&self) -> bool {
+        self.encrypts
+    }
+
+    /// The cipher of messages between nodes.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn cipher(&self) -> &Cipher {
+        &self.expanded.1
     }
 
     /// The MAC of a message of this version.
@@ -150,13 +262,13 @@ impl MacKey {
     #[must_use]
     #[inline(always)]
     pub fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
-        if version == FAST_VERSION { self.1.mac(bytes) } else { self.mac(bytes) }
+        if version == FAST_VERSION { self.expanded.0.mac(bytes) } else { self.mac(bytes) }
     }
 
     /// The MAC of `bytes`.
     #[must_use]
     pub fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
-        wide_bytes(SipHasher24Wide::new_with_key(&self.0).hash(bytes))
+        wide_bytes(SipHasher24Wide::new_with_key(&self.key).hash(bytes))
     }
 
     /// Verifies the MAC of `bytes` with a constant-time comparison.
@@ -176,7 +288,7 @@ pub fn are_equal(one: &[u8; MAC_LEN], other: &[u8; MAC_LEN]) -> bool {
 
 impl PartialEq for MacKey {
     fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
+        self.key == other.key
     }
 }
 
@@ -185,14 +297,15 @@ impl Eq for MacKey {}
 /// A client key file has the format of a cluster key file. The client's secret is the MAC key derived from it.
 impl From<MacKey> for ClientKey {
     fn from(key: MacKey) -> Self {
-        Self::new(key.0)
+        let client = Self::new(key.key);
+        if key.encrypts { client.encrypting() } else { client }
     }
 }
 
 /// Authenticates a client's commands at the admin port.
 impl From<&ClientKey> for MacKey {
     fn from(key: &ClientKey) -> Self {
-        Self::new(*key.secret())
+        Self { encrypts: key.encrypts(), ..Self::new(*key.secret()) }
     }
 }
 
@@ -203,7 +316,7 @@ impl BodyHashKey {
         Self(derive(cluster_key, b"body hash", cluster_id))
     }
 
-    /// The key that seals client keys in the log. Like the hash key, it survives a rotation of the cluster key.
+    /// The key that seals client keys in the log before protocol level 6. It survives a rotation of the cluster key.
     #[doc(hidden)]
     #[must_use]
     pub fn for_sealing(&self) -> MacKey {
@@ -305,85 +418,4 @@ impl fmt::Debug for BodyHashKey {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Key and message of the SipHash paper (Aumasson and Bernstein, appendix A), and its 64-bit result.
-    #[test]
-    fn the_hash_of_the_papers_example() {
-        let key = BodyHashKey(core::array::from_fn(|at| u8::try_from(at).unwrap()));
-        let message: [u8; 15] = core::array::from_fn(|at| u8::try_from(at).unwrap());
-        assert_eq!(body_hash(&key, &message), 0xa129_ca61_49be_45e5);
-    }
-
-    /// Logs on disk hold these hashes. The expected values are from OpenSSL's SipHash and AES-GCM-SIV.
-    #[test]
-    fn hc6b_the_fast_hash_is_that_of_independent_code() {
-        let hasher = BodyHasher::new(BodyHashKey(core::array::from_fn(|at| at.to_le_bytes()[0])));
-        let hashes = [0, 24, 6_000].map(|len| hasher.fast_hash(&vec![7; len]));
-        assert_eq!(hashes, [0xee50_24c6_f077_f22b, 0x6d5c_f223_e4a0_dcf6, 0x1494_bdb1_4e1d_aa7a]);
-    }
-
-    /// First and second vector of the reference implementation's `vectors_sip128`.
-    #[test]
-    fn the_macs_of_the_reference_vectors() {
-        let key = MacKey::new(core::array::from_fn(|at| u8::try_from(at).unwrap()));
-        let empty = [
-            0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55,
-            0x02, 0x93,
-        ];
-        let zero = [
-            0xda, 0x87, 0xc1, 0xd8, 0x6b, 0x99, 0xaf, 0x44, 0x34, 0x76, 0x59, 0x11, 0x9b, 0x22,
-            0xfc, 0x45,
-        ];
-        assert_eq!(key.mac(&[]), empty);
-        assert_eq!(key.mac(&[0]), zero);
-        assert!(key.is_mac_of(&[0], &zero));
-        for at in 0..MAC_LEN {
-            let mut wrong = zero;
-            wrong[at] ^= 1;
-            assert!(!key.is_mac_of(&[0], &wrong), "byte {at} was not looked at");
-        }
-    }
-
-    #[test]
-    fn hc6b_the_hash_key_outlives_the_cluster_key() {
-        let (old, new) = ([1; 32], [2; 32]);
-        let [before, between, after] =
-            [(old, None), (new, Some(old)), (new, None)].map(|(a, b)| ClusterKeys::new(a, b));
-        let key = BodyHashKey::at_birth(&old, 7);
-        let wrapped = key.wrap(&old, 7);
-        assert_eq!(BodyHashKey::unwrap(&wrapped, &before, 7), Some(key));
-        assert_eq!(BodyHashKey::unwrap(&wrapped, &between, 7), Some(key), "by the second");
-        assert_eq!(BodyHashKey::unwrap(&wrapped, &after, 7), None, "not by another");
-        let anew = key.wrap(&new, 7);
-        assert_eq!((wrapped.under, anew.under), (KeyCheck::of(&old), KeyCheck::of(&new)));
-        assert_eq!(BodyHashKey::unwrap(&anew, &after, 7), Some(key));
-        assert_ne!(MacKey::derive(&old), MacKey::derive(&new));
-    }
-
-    #[test]
-    fn keys_differ_by_use_cluster_and_every_byte_of_the_cluster_key() {
-        let base = [0; 32];
-        let key = BodyHashKey::at_birth(&base, 7);
-        assert_ne!(key.0, MacKey::derive(&base).0);
-        assert_ne!(key, BodyHashKey::at_birth(&base, 8));
-        assert_ne!(key.wrap(&base, 7).bytes, key.0);
-        for at in 0..32 {
-            let mut other = base;
-            other[at] = 1;
-            assert_ne!(MacKey::derive(&base), MacKey::derive(&other), "byte {at}");
-            assert_ne!(key, BodyHashKey::at_birth(&other, 7), "byte {at}");
-            assert_ne!(KeyCheck::of(&base), KeyCheck::of(&other), "byte {at}");
-        }
-    }
-
-    #[test]
-    fn keys_are_not_printed() {
-        assert_eq!(format!("{:?}", BodyHashKey([1; 16])), "BodyHashKey(secret)");
-        assert_eq!(format!("{:?}", MacKey::new([1; 16])), "MacKey(secret)");
-        assert_eq!(format!("{:?}", ClusterKeys::NONE), "ClusterKeys(secret)");
-        let check = KeyCheck::of(&[1; 32]);
-        assert_eq!(check.to_string(), format!("{:08x}", check.to_wire()));
-    }
-}
+mod tests;

@@ -25,3 +25,7 @@ pub const MAC_LEN: usize = 16;
 
 /// The message version with the layout of version 1 and a faster MAC. It is sent only to peers that advertise support.
 pub const FAST_VERSION: u8 = 2;
+
+/// The message version with the layout of version 1 and an encrypted payload.
+#[doc(hidden)]
+pub const ENCRYPTED_VERSION: u8 = 3;

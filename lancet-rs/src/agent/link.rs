@@ -67,6 +67,11 @@ pub(super) fn load_keys(path: &Path) -> anyhow::Result<KeyFile> {
         }
         error => anyhow!("--key-file {file}: {error}"),
     })?;
+    if keys.keys().accepts_none() {
+        return Err(anyhow!(
+            "--key-file {file}: it has the line `none`. Use a file with only a key"
+        ));
+    }
     if mode.is_some() {
         eprintln!("lancet: warning: other users can read {file}. Run `chmod 600` on it");
     }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use hovercraft_config::KeyFile;
+use hovercraft_config::{ClusterKey, KeyFile};
 use sha2::{Digest, Sha256};
 
 pub(crate) const DIFFERS: &str = "its server.secret_file, or else the first key of its key_file, is not that of the \
@@ -40,8 +40,13 @@ impl Secret {
             (None, Some(path)) => {
                 let (keys, _) = KeyFile::load(path)
                     .map_err(|error| format!("key_file {}: {error}", path.display()))?;
-                let keys = [keys.first].into_iter().chain(keys.second);
-                Ok(keys.map(|key| Self(key.bytes().to_vec())).collect())
+                let are_keys = keys.keys().accepted().map(|key| key.is_some());
+                let keys = [keys.first].into_iter().chain(keys.second).zip(are_keys);
+                // The line `none` is the empty secret of a cluster without a key.
+                let secret = |(key, is_key): (ClusterKey, bool)| {
+                    Self(if is_key { key.bytes().to_vec() } else { Vec::new() })
+                };
+                Ok(keys.map(secret).collect())
             }
             (None, None) => Ok(vec![Self(Vec::new())]),
         }

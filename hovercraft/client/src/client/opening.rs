@@ -90,6 +90,9 @@ impl<Q: Queue> Client<Q> {
             if self.needs_upgrade() {
                 return Err(ConnectError::not_upgraded(first_member(group)));
             }
+            if self.endpoint.needs_encryption() {
+                return Err(ConnectError::not_encrypted(first_member(group)));
+            }
             let left = until.saturating_sub(self.queue.now());
             if left.is_zero() || stopped() {
                 return Err(match self.endpoint.opening_refusal() {

@@ -61,7 +61,7 @@ impl Guard<'_> {
 
     /// Authorizes a command.
     pub(crate) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
-        if self.cluster.is_none() {
+        if self.is_unauthenticated() {
             return Ok(());
         }
         self.key_of(request, Right::Operate).map(drop)
@@ -70,10 +70,16 @@ impl Guard<'_> {
     /// Authorizes a request that no client key may make. Returns the cluster key of its MAC, or the zero key if the
     /// cluster has none.
     pub(super) fn cluster_key_of(self, request: &Request<'_>) -> Result<MacKey, Answer> {
-        if self.cluster.is_none() {
+        let has_no_mac = request.header("hovercraft-mac").is_none();
+        if self.cluster.is_none() || (self.is_unauthenticated() && has_no_mac) {
             return Ok(ClusterKeys::NONE.first_mac());
         }
         Self { access: Access::default(), ..self }.key_of(request, Right::Operate)
+    }
+
+    /// Whether the cluster has no key, or is still getting its first one.
+    fn is_unauthenticated(&self) -> bool {
+        self.cluster.as_ref().is_none_or(ClusterKeys::accepts_none)
     }
 
     /// Verifies the request's MAC, and returns the key that made it.

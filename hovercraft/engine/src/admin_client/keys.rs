@@ -10,11 +10,10 @@ pub(crate) struct KeyedNode {
 
 /// The nodes whose sending key no other node accepts, each with a description.
 pub(crate) fn with_wrong_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
-    let takes = |receiver: &KeyedNode, sender: &KeyedNode| match (&receiver.keys, &sender.keys) {
-        (Some(own), Some(its)) => {
-            own.sends == its.sends || own.accepts.as_ref() == Some(&its.sends)
-        }
-        (own, its) => own.is_none() && its.is_none(),
+    let sends = |node: &KeyedNode| node.keys.as_ref().map_or("none", |keys| &keys.sends).to_owned();
+    let takes = |receiver: &KeyedNode, sender: &KeyedNode| {
+        let second = receiver.keys.as_ref().and_then(|keys| keys.accepts.clone());
+        sends(receiver) == sends(sender) || second == Some(sends(sender))
     };
     let is_lone = |one: &&KeyedNode| {
         let mut others = nodes.iter().filter(|other| other.id != one.id).peekable();
@@ -53,6 +52,8 @@ mod tests {
         assert_eq!(found(&[node(1, old), node(2, old), node(3, None)]), [3]);
         assert!(found(&[node(1, None), node(2, None)]).is_empty());
         assert!(found(&[node(1, new), node(2, both), node(3, both)]).is_empty(), "keys change");
+        let first = Some(("none", Some("a")));
+        assert!(found(&[node(1, first), node(2, None), node(3, None)]).is_empty(), "the first key");
         assert!(found(&[node(1, old)]).is_empty());
     }
 }

@@ -26,8 +26,8 @@ pub enum ReloadError {
     File(#[from] ConfigError),
     /// The configuration had no key file when the node started.
     #[error(
-        "cluster.ron has no key_file, and a key cannot be added to an existing cluster. Save a backup, and restore it \
-         into a new cluster that has a key (docs/operations/recovery.md)"
+        "cluster.ron had no key_file when this node started. To give the cluster its first key, restart the nodes as \
+         docs/operations/encryption.md describes"
     )]
     NoKey,
     /// The network thread did not respond. It may still apply the keys.

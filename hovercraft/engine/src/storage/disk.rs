@@ -42,9 +42,8 @@ pub(crate) use port::DiskPort;
 const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new \
     node, or one whose data is lost, create the directory";
 
-const BOOTSTRAPPED_WITHOUT_KEY: &str = "its cluster has no cluster key, and a key cannot be added in place. Remove `key_file` from \
-    cluster.ron to start it again. To add a key, save a backup and restore it into empty directories \
-    (docs/operations/recovery.md)";
+const BOOTSTRAPPED_WITHOUT_KEY: &str = "its cluster has no cluster key yet. Put the line `none` above the key in the \
+    key file, and follow the steps for the first key in docs/operations/encryption.md";
 
 /// The mode in the identity of an observer's directory. No member starts on it.
 pub const OBSERVER_MODE: &str = "observer";

@@ -4,6 +4,7 @@ use std::io::{BufRead as _, Seek as _};
 use std::path::Path;
 
 use hovercraft::snapshot::Beginning;
+use hovercraft_config::Encryption;
 use hovercraft_config::Mode;
 use r2p2::service::{Service, snapshot_hash};
 use raft_core::ids::{LogIndex, Member};
@@ -42,8 +43,13 @@ fn first_index(backup: LogIndex, founders: &[Member]) -> LogIndex {
     )
 }
 
-/// Refuses a restore that would turn client authentication off, and logs each value that cluster.ron replaces.
+/// Refuses a restore that would turn client authentication or encryption off, and logs each value that cluster.ron replaces.
 pub(crate) fn compare(file: &Path, origin: &Beginning, plan: &Plan) -> Result<(), StartError> {
+    if origin.requires_encryption() && plan.cluster.encryption == Encryption::Off {
+        let why = "the backup's cluster required encryption, but cluster.ron does not set `encryption`. Set it to \
+                   `required`, or to `preferred` to admit clients that do not encrypt";
+        return Err(refusal(file, why.to_owned()));
+    }
     if origin.restricts_clients() {
         if plan.access.is_open() && !plan.restore_open {
             let why = "the backup's cluster had a client access list, but cluster.ron has no `clients`. Add them, or \

@@ -1,34 +1,39 @@
-//! Client authentication and access control (design HC16).
+//! Client authentication and access control (design HC16, HC30).
 //!
 //! Invariants:
-//! - G1. A packet without a valid MAC, from an address that needs one, changes only a counter.
+//! - G1. A packet without a valid MAC, from an address that needs one, changes only a counter. Where encryption is
+//!   required, so does any packet in clear text, and its client is told why.
 //! - G2. The leader checks a request's rights when it orders the request, against the last access list before its
 //!   entry. It orders nothing while a new list is in flight.
 //! - G3. The list from the configuration file applies until the log has a list, and only its address grants apply. No
 //!   entry names a client key before all members support client keys.
 //! - G4. An access list that cannot be decrypted admits no client.
+//! - G5. A leader appends the list in force again if another cluster key seals it, or if it does not record the leader's
+//!   setting `required` or `preferred`.
 
 use std::sync::Arc;
 
+use hovercraft_types::keys::Encryption;
 use r2p2::Instant;
-use r2p2::header::{DATAGRAM_MAX, MessageKind};
+use r2p2::header::{DATAGRAM_MAX, MessageKind, Place};
 use r2p2::packet::Packet;
+use r2p2::refusal::Refusal;
 use r2p2::request_id::{ClientAddress, RequestId};
-use r2p2::signed::{self, Buffer, KeyId, Sender};
+use r2p2::signed::{self, Buffer, ClientKey, KeyId, Sender};
 use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 use thiserror::Error;
 
-use super::packets::Arrival;
+use super::packets::{Arrival, form_of};
 use crate::access::{AccessList, CLUSTER, Right};
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
 use crate::replica::log::is_inline;
-use crate::replica::{Mode, NotNewer, Replica};
+use crate::replica::{Mode, NotNewer, Replica, Settings};
 use crate::replier::Work;
 use crate::store::{BodyKey, BodyRef, Origin};
 use crate::totals::totals;
-use crate::wire::{FAST_HASHES, body_hash};
+use crate::wire::{ClusterKeys, FAST_HASHES, KeyCheck, body_hash};
 
 /// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
 pub(in crate::replica) const LISTS: u16 = 3;
@@ -44,6 +49,14 @@ totals! {
         clients_too_late,
         /// Writes from read-only clients.
         clients_read_only,
+        /// Packets in clear text from clients, refused because encryption is required.
+        clients_not_encrypted,
+        /// The same from nodes and switches.
+        peers_not_encrypted,
+        /// Packets in clear text from clients, accepted because encryption is only preferred.
+        clients_in_clear_text,
+        /// The same from nodes and switches.
+        peers_in_clear_text,
     }
 }
 
@@ -55,11 +68,17 @@ pub enum AccessError {
     #[error(transparent)]
     Cluster(#[from] NotNewer),
     /// Without a cluster key, any host could forward requests as if it were a node.
-    #[error("the cluster runs without a key_file")]
+    #[error("the cluster runs without a key_file, or that file still has the line `none`")]
     NoClusterKey,
     /// A read-only key cannot get write access, because a replay of a write that was refused could then be executed.
     #[error("key {0} is read-only and cannot be given write access: create a new key for writing")]
     Raised(String),
+    /// Clients without keys cannot encrypt.
+    #[error(
+        "the cluster requires encryption, so it admits only clients with keys. Restart the nodes with `encryption: \
+         preferred` first"
+    )]
+    NeedsKeys,
 }
 
 /// The access list in force.
@@ -71,11 +90,33 @@ pub(super) struct AccessControl {
     first: Option<Arc<AccessList>>,
     /// The index of this leader's last entry with an access list.
     newest: LogIndex,
+    /// The cluster key that seals the list in force, unless the hash key does.
+    sealed_under: Option<KeyCheck>,
+    /// Whether this node would append the list again as leader (G5).
+    is_outdated: bool,
     packet: Option<Box<Buffer>>,
     pub(super) counters: AccessCounters,
 }
 
+impl AccessControl {
+    /// Where encryption is required, no client is admitted before there is a list.
+    pub(super) fn new(settings: &Settings) -> Self {
+        let encryption = settings.keys.as_ref().map(ClusterKeys::encryption);
+        Self { closed: encryption == Some(Encryption::Required), ..Self::default() }
+    }
+}
+
 impl super::Intake {
+    /// The cluster key that seals the list in force, unless the hash key does.
+    pub(in crate::replica) fn access_sealed_under(&self) -> Option<KeyCheck> {
+        self.access.sealed_under
+    }
+
+    /// The counters of refused and unencrypted packets.
+    pub(in crate::replica) fn access_counters(&mut self) -> &mut AccessCounters {
+        &mut self.access.counters
+    }
+
     /// Whether the access list lets a request of a session be ordered as it is.
     #[inline(never)]
     pub(in crate::replica) fn permits(&self, origin: &Origin) -> bool {
@@ -122,8 +163,12 @@ impl Replica {
         if !self.leads() {
             return Err(NotNewer::NotLeader.into());
         }
-        if self.settings.keys.is_none() {
+        if !self.is_authenticated() {
             return Err(AccessError::NoClusterKey);
+        }
+        let needs_no_key = list.keys().is_empty() || !list.addresses().is_empty();
+        if needs_no_key && self.encryption() == Encryption::Required {
+            return Err(AccessError::NeedsKeys);
         }
         if self.intake.access.newest > self.dispatch.dispatched()
             || self.core.first_of_term() > Some(self.dispatch.dispatched())
@@ -149,24 +194,59 @@ impl Replica {
     pub(in crate::replica) fn receive_checked(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let client = ClientAddress::from(arrival.from);
         let Some(id) = KeyId::of_packet(arrival.bytes) else {
-            if arrival.from.is_ipv6() || self.intake.access.list.right_of(client).is_none() {
+            let is_listed = self.intake.access.list.right_of(client).is_some();
+            if self.encryption() != Encryption::Required && (arrival.from.is_ipv6() || !is_listed) {
                 return self.intake.access.counters.clients_without_key += 1;
             }
-            return self.receive_admitted(now, arrival);
+            return self.receive_clear_text(now, arrival);
         };
         let mut packet = self.intake.access.packet.take();
         // The reply could not reach an IPv6 client whose first 32 bits differ from this node's.
         let is_near = arrival.from.is_ipv4()
             || client.with_key(id).without_key_near(self.outbox.signer.own_ipv6) == client;
+        // A replier of an earlier release would not understand the address of a client that encrypts.
+        let is_encrypted = signed::is_encrypted(arrival.bytes)
+            && (self.encryption() != Encryption::Off
+                || self.dispatch.table().level() >= FAST_HASHES);
+        let open = if is_encrypted { ClientKey::decrypt } else { ClientKey::check };
         let known = self.intake.access.list.key(id).filter(|_| is_near).zip(packet.as_mut());
-        match known.and_then(|(grant, out)| grant.key.check(Sender::Client, arrival.bytes, out)) {
+        match known.and_then(|(grant, out)| open(&grant.key, Sender::Client, arrival.bytes, out)) {
             None => self.intake.access.counters.clients_wrong_key += 1,
+            Some(bytes) if is_encrypted => {
+                let from = client.with_key(id).encrypting().socket();
+                self.receive_admitted(now, &Arrival { from, bytes, ..*arrival });
+            }
             Some(bytes) => {
-                let arrival = Arrival { from: client.with_key(id).socket(), bytes, ..*arrival };
-                self.receive_admitted(now, &arrival);
+                let from = client.with_key(id).socket();
+                self.receive_clear_text(now, &Arrival { from, bytes, ..*arrival });
             }
         }
         self.intake.access.packet = packet;
+    }
+
+    /// Handles a packet that was not encrypted, and passed all other checks of its sender (G1).
+    #[inline(always)]
+    fn receive_clear_text(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        match self.encryption() {
+            Encryption::Required => return self.refuse_clear_text(arrival),
+            Encryption::Preferred => self.intake.access.counters.clients_in_clear_text += 1,
+            _ => {}
+        }
+        self.receive_admitted(now, arrival);
+    }
+
+    #[cold]
+    fn refuse_clear_text(&mut self, arrival: &Arrival<'_>) {
+        self.intake.access.counters.clients_not_encrypted += 1;
+        let Ok(packet) = Packet::parse(arrival.bytes) else { return };
+        let to_all = arrival.group || packet.extension.is_some_and(|it| it.flags.copies);
+        let starts_request = packet.header.kind == MessageKind::Request
+            && matches!(packet.header.place, Place::First { .. })
+            && !packet.asks_members();
+        if starts_request && (!to_all || self.leads()) {
+            let refusal = form_of(&packet).refusal(Refusal::ENCRYPTION_REQUIRED);
+            self.outbox.to_client(arrival.from, &[&refusal]);
+        }
     }
 
     /// The window field of the reply to an opening. It grants the faster MAC if the client asks for it, and every member
@@ -245,11 +325,13 @@ impl Replica {
     /// Whether the last access list in this leader's log is in force, so that the leader may order requests (G2, G3).
     #[inline]
     pub(in crate::replica) fn is_access_in_force(&mut self, now: Instant) -> bool {
-        if self.intake.access.newest <= self.dispatch.dispatched()
-            && let Some(first) = self.intake.access.first.clone()
+        let access = &self.intake.access;
+        if (access.first.is_some() || access.is_outdated)
+            && access.newest <= self.dispatch.dispatched()
         {
+            let list = Arc::clone(access.first.as_ref().unwrap_or(&access.list));
             // This is retried in each turn. `hovercraft-ctl clients apply` reports why it fails.
-            let _ = self.append_access(now, &first);
+            let _ = self.append_access(now, &list);
         }
         self.intake.access.newest <= self.dispatch.dispatched()
     }
@@ -275,11 +357,24 @@ impl Replica {
     /// Decrypts the access list of the tables and puts it in force. Called when the list or the hash key has changed.
     #[cold]
     pub(in crate::replica) fn follow_access(&mut self) {
+        let before = self.encryption();
+        self.follow_encryption();
         let Some(sealed) = &self.dispatch.table().access else { return };
-        let list = AccessList::unseal(sealed, &self.keys.hash_key().for_sealing());
-        let closed = list.as_ref().is_none_or(|list| !list.is_open()); // G4
+        let (list, sealed_under) = self.unseal(sealed).unzip();
+        let is_required = self.encryption() == Encryption::Required;
+        let closed = is_required || list.as_ref().is_none_or(|list| !list.is_open()); // G4
+        let is_outdated = list.is_some()
+            && self.is_authenticated()
+            && (is_required != AccessList::requires_encryption(sealed)
+                || sealed_under
+                    .flatten()
+                    .is_some_and(|under| under != KeyCheck::of(self.cluster_keys().first())));
+        // A new `Arc` also tells the driver of another setting.
+        let is_new = before != self.encryption();
         let (access, list) = (&mut self.intake.access, list.unwrap_or_default());
-        if access.first.take().is_some() || (closed, &list) != (access.closed, &access.list) {
+        (access.sealed_under, access.is_outdated) = (sealed_under.flatten(), is_outdated);
+        let is_new = access.first.take().is_some() || is_new;
+        if is_new || (closed, &list) != (access.closed, &access.list) {
             (access.closed, access.list) = (closed, Arc::new(list));
             access.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
             self.outbox.signer.follow(&access.list);
@@ -296,7 +391,8 @@ impl Replica {
         }
         let (term, index) = (self.core.term(), self.core.last_index().next());
         let nonce = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
-        let sealed = list.seal(&self.keys.hash_key().for_sealing(), nonce);
+        let is_required = self.encryption() == Encryption::Required;
+        let sealed = list.seal_recording(&self.sealing_key(), nonce, is_required);
         self.intake.access.newest = self.append_own(now, &sealed, 0)?;
         Ok(())
     }

@@ -85,7 +85,7 @@ pub(super) struct View<'a> {
 impl Intake {
     pub(super) fn new(settings: &Settings, now: Instant) -> Self {
         Self {
-            access: AccessControl::default(),
+            access: AccessControl::new(settings),
             reassembly: Reassembly::new(settings.reassembly(), settings.seed),
             forwards: Forwards::new(settings.reassembly_max),
             overload: Overload::default(),

@@ -303,7 +303,7 @@ fn id_of(form: &AnswerForm, client: ClientAddress) -> RequestId {
     }
 }
 
-fn form_of(packet: &Packet<'_>) -> AnswerForm {
+pub(super) fn form_of(packet: &Packet<'_>) -> AnswerForm {
     match packet.extension {
         None => AnswerForm::Plain { request_id: packet.header.request_id },
         Some(extension) => {

@@ -181,7 +181,7 @@ impl Replica {
     pub fn snapshot_limits(&self) -> Limits {
         let of_log = newest_configuration(&self.core).data.limits;
         let other =
-            if self.settings.keys.is_some() { Limits::LARGEST } else { self.settings.group.limits };
+            if self.is_authenticated() { Limits::LARGEST } else { self.settings.group.limits };
         of_log.with_sizes_of(&other)
     }
 }

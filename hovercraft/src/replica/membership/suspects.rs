@@ -128,7 +128,7 @@ impl Replica {
             let index = self.conflict_with(append, entries);
             // Without a cluster key, a packet from an unknown node must not stop this node.
             let is_member = || newest_configuration(&self.core).names(leader);
-            if index.is_some() && self.settings.keys.is_none() && !is_member() {
+            if index.is_some() && !self.is_authenticated() && !is_member() {
                 self.counters.unexpected_packets += 1;
                 return true;
             }

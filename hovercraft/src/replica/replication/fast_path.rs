@@ -10,6 +10,7 @@ use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 use raft_core::message::{Append, Message};
 
+use super::messages::Verified;
 use crate::entry::Request;
 use crate::parked::{Came, ParkedAppend};
 use crate::replica::log::bind;
@@ -25,15 +26,17 @@ impl Replica {
         &mut self,
         now: Instant,
         arrival: &Arrival<'_>,
+        verified: Verified,
     ) -> Option<()> {
         if !self.fast_path || self.membership.stage() != Stage::Member {
             return None;
         }
-        if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.encoder.key()) {
+        if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.parser_key(verified))
+        {
             return self.hear_member(&head, arrival).map(|()| self.on_aggregate(now, &said));
         }
         if self.leads() {
-            let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
+            let (head, ack) = wire::parse_ack(arrival.bytes, self.parser_key(verified))?;
             self.hear_member(&head, arrival)?;
             if self.take_steady_ack(now, &head, ack).is_none() {
                 self.on_general_ack(now, &head, ack);
@@ -41,7 +44,7 @@ impl Replica {
             return Some(());
         }
         let mut entries = core::mem::take(&mut self.replication.scratch);
-        let taken = self.receive_requests(now, arrival, &mut entries);
+        let taken = self.receive_requests(now, arrival, verified, &mut entries);
         self.replication.scratch = entries;
         taken
     }
@@ -51,10 +54,11 @@ impl Replica {
         &mut self,
         now: Instant,
         arrival: &Arrival<'_>,
+        verified: Verified,
         entries: &mut Vec<Entry<Request>>,
     ) -> Option<()> {
         let (head, append, bodies) =
-            wire::parse_requests(arrival.bytes, self.encoder.key(), entries)?;
+            wire::parse_requests(arrival.bytes, self.parser_key(verified), entries)?;
         if append.term != self.core.term() || append.previous_index > self.core.last_index() {
             return None;
         }

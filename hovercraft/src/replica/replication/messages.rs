@@ -9,30 +9,75 @@ use raft_core::message::Message;
 use crate::parked::{Came, ParkedAppend};
 use crate::replica::{Arrival, Replica, Stage};
 use crate::spans::Span;
-use crate::wire::{self, Head, NodeMessage, WireError};
+use crate::wire::{self, Head, MacKey, NodeMessage, PACKET_MAX, Rejected, WireError};
+
+/// How far a message is authenticated.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Verified {
+    /// The parser checks it, if the cluster has a key.
+    NotYet,
+    ByFirstKey,
+    BySecondKey,
+}
 
 impl Replica {
-    #[inline(never)]
+    #[inline(always)]
     pub(in crate::replica) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
-        if self.receive_fast_message(now, arrival).is_none() {
-            self.receive_general_message(now, arrival);
+        if self.keys.verifier().leaves_to_parser(arrival.bytes) {
+            self.receive_message(now, arrival, Verified::NotYet);
+        } else {
+            self.open_message(now, arrival);
+        }
+    }
+
+    /// Handles a message that is encrypted, or is not under the first key.
+    #[inline(never)]
+    fn open_message(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        let (verifier, mut copy) = (self.keys.verifier(), [0; PACKET_MAX]);
+        match verifier.open(arrival.bytes, &mut copy) {
+            Ok(opened) => {
+                let is_clear = !opened.was_encrypted && verifier.expects_encryption();
+                self.intake.access_counters().peers_in_clear_text += u64::from(is_clear);
+                self.counters.second_key += u64::from(opened.by_second);
+                let by =
+                    if opened.by_second { Verified::BySecondKey } else { Verified::ByFirstKey };
+                self.receive_message(now, &Arrival { bytes: opened.bytes, ..*arrival }, by);
+            }
+            Err(Rejected::Invalid(error)) => self.count_wire_error(arrival.from, error),
+            Err(Rejected::NotEncrypted) => self.intake.access_counters().peers_not_encrypted += 1,
         }
     }
 
     #[inline(never)]
-    fn receive_general_message(&mut self, now: Instant, arrival: &Arrival<'_>) {
-        let bytes = arrival.bytes;
+    fn receive_message(&mut self, now: Instant, arrival: &Arrival<'_>, verified: Verified) {
+        if verified == Verified::BySecondKey
+            || self.receive_fast_message(now, arrival, verified).is_none()
+        {
+            self.receive_general_message(now, arrival, verified);
+        }
+    }
+
+    /// The key under which the parser must check a message.
+    #[inline(always)]
+    pub(super) fn parser_key(&self, verified: Verified) -> Option<&MacKey> {
+        self.encoder.key().filter(|_| verified == Verified::NotYet)
+    }
+
+    #[inline(never)]
+    fn receive_general_message(&mut self, now: Instant, arrival: &Arrival<'_>, verified: Verified) {
+        let (bytes, by_second) = (arrival.bytes, verified == Verified::BySecondKey);
         // These are frequent, and would otherwise have their MAC checked twice.
-        if wire::is_about_reads(bytes) && self.receive_notice(now, arrival) {
+        if wire::is_about_reads(bytes) && self.receive_notice(now, arrival, verified) {
             return;
         }
-        match wire::parse(bytes, self.encoder.key()) {
-            Ok((ref head, ref message)) => self.on_node_message(now, arrival, head, message, false),
-            Err(error) => match self.parse_by_second(bytes, error) {
-                Ok((head, message)) => self.on_node_message(now, arrival, &head, &message, true),
-                Err(WireError::Kind(_)) if self.receive_notice(now, arrival) => {}
-                Err(error) => self.count_wire_error(arrival.from, error),
-            },
+        match wire::parse(bytes, self.parser_key(verified)) {
+            Ok((ref head, ref message)) => {
+                self.on_node_message(now, arrival, head, message, by_second);
+            }
+            // Only a parser with a key reports this, so an opened message does not come back here.
+            Err(WireError::Mac) => self.open_message(now, arrival),
+            Err(WireError::Kind(_)) if self.receive_notice(now, arrival, verified) => {}
+            Err(error) => self.count_wire_error(arrival.from, error),
         }
     }
 

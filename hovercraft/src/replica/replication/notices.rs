@@ -5,9 +5,10 @@ use core::time::Duration;
 use r2p2::Instant;
 use raft_core::ids::{NodeId, NodeSet};
 
+use super::messages::Verified;
 use crate::log_time::micros;
 use crate::replica::{Arrival, Replica, Stage};
-use crate::wire::{self, Half, Head, MacKey, Notice, PACKET_MAX};
+use crate::wire::{self, Half, Head, Notice, PACKET_MAX};
 
 /// HC13: a notice that is older than this may be a replay.
 const RECENT: Duration = Duration::from_secs(3);
@@ -29,15 +30,20 @@ impl Replica {
 
     /// Handles a notice or a half. Returns false for any other packet.
     #[inline(never)]
-    pub(super) fn receive_notice(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
-        let bytes = arrival.bytes;
-        if let Some((head, notice)) = self.under_any_key(|key| wire::parse_notice(bytes, key)) {
+    pub(super) fn receive_notice(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        verified: Verified,
+    ) -> bool {
+        let (bytes, key) = (arrival.bytes, self.parser_key(verified));
+        if let Some((head, notice)) = wire::parse_notice(bytes, key) {
             if !self.is_from_member(&head, arrival) || !self.on_notice(now, &head, notice) {
                 self.counters.unexpected_packets += 1;
             }
             return true;
         }
-        let Some((head, half)) = self.under_any_key(|key| wire::parse_half(bytes, key)) else {
+        let Some((head, half)) = wire::parse_half(bytes, key) else {
             return false;
         };
         if self.is_from_member(&head, arrival) {
@@ -46,10 +52,6 @@ impl Replica {
             self.counters.unexpected_packets += 1;
         }
         true
-    }
-
-    fn under_any_key<T>(&self, parse: impl Fn(Option<&MacKey>) -> Option<T>) -> Option<T> {
-        parse(self.encoder.key()).or_else(|| parse(Some(self.keys.second_mac()?)))
     }
 
     fn is_from_member(&mut self, head: &Head, arrival: &Arrival<'_>) -> bool {

@@ -24,7 +24,7 @@ impl Replica {
             && !self.is_silenced()
             && !self.dispatch.is_stopped()
             && self.leaving() == Leaving::Stays
-            && self.encoder.key().is_none()
+            && self.settings.keys.is_none()
             && self.settings.aggregators.is_empty()
             && core.is_voter()
             && !configuration.is_joint()

@@ -15,13 +15,14 @@ use crate::report::Totals;
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Counters of the replica.
-const OF_REPLICA: [&str; 32] = [
+const OF_REPLICA: [&str; 34] = [
     "aggregator_lost",
     "audit_lost",
     "bad_mac",
     "bad_packets",
     "bodies_not_here",
     "bodies_wrong_hash",
+    "clients_not_encrypted",
     "clients_without_key",
     "clients_wrong_key",
     "forwards_dropped",
@@ -37,6 +38,7 @@ const OF_REPLICA: [&str; 32] = [
     "outbox_dropped",
     "own_packets",
     "parked_dropped",
+    "peers_not_encrypted",
     "quorums_lost",
     "recovery_throttled",
     "refused_overload",
@@ -66,7 +68,23 @@ const OF_BACKEND: [&str; 9] = [
     "device_refusals",
 ];
 
-const WRONG_KEY: &str = " (wrong key: a node uses a different cluster key, and `hovercraft-ctl health` shows which node)";
+/// The cause behind a counter, if it has only one.
+fn hint(counter: &str) -> &'static str {
+    match counter {
+        "bad_mac" => {
+            " (wrong key: a node uses a different cluster key, and `hovercraft-ctl health` shows which node)"
+        }
+        "clients_not_encrypted" => {
+            " (encryption is required: a client's cluster.ron lacks `encryption`, or it runs an earlier release or \
+             standard R2P2)"
+        }
+        "peers_not_encrypted" => {
+            " (encryption is required: the cluster.ron of a node or switch lacks `encryption`, or it runs an earlier \
+             release)"
+        }
+        _ => "",
+    }
+}
 
 /// The counts that have been logged.
 #[derive(Debug)]
@@ -109,8 +127,7 @@ impl Losses {
         for (name, &total) in replica.chain(application).chain(backend) {
             let before = self.seen.insert(name.clone(), total).unwrap_or(0);
             if total > before && !(stood_outside && name == "other_cluster") {
-                let hint = if name == "bad_mac" { WRONG_KEY } else { "" };
-                words.push(format!("{name} +{}{hint}", total - before));
+                words.push(format!("{name} +{}{}", total - before, hint(name)));
             }
         }
         if !words.is_empty() {

@@ -1,0 +1,198 @@
+//! Authenticates and decrypts the messages between nodes, under all keys of a node or switch (design HC13, HC30).
+//!
+//! The parser itself checks a MAC under the first key, which is the common case and needs no copy. Every other message
+//! is opened here, and then parsed like that of a cluster without a key.
+//!
+//! Invariants:
+//! - V1. Where encryption is required, no other message is opened, even with a valid MAC.
+//! - V2. A message counts as unauthenticated only after both keys have failed, and only while the key file lists `none`.
+//!   A parser would otherwise take its MAC for payload.
+
+use core::mem::offset_of;
+
+use hovercraft_types::ENCRYPTED_VERSION;
+use hovercraft_types::keys::{Encryption, are_equal};
+
+use super::layout::RawHead;
+use super::{
+    ClusterKeys, FAST_VERSION, HEAD_LEN, MAC_LEN, MacKey, PACKET_MAX, Packet, VERSION, WireError,
+};
+
+const VERSION_AT: usize = offset_of!(RawHead, version);
+
+/// The keys under which messages are accepted.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Verifier {
+    /// The first key and the second. `None` stands for the line `none`.
+    keys: Vec<Option<MacKey>>,
+    encryption: Encryption,
+    /// Whether the parser may check a message in clear text under the first key.
+    parser_checks: bool,
+}
+
+/// A message without its MAC or tag, in clear text.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Opened<'a> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) by_second: bool,
+    pub(crate) was_encrypted: bool,
+}
+
+/// Why a message was not opened.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Rejected {
+    Invalid(WireError),
+    /// V1.
+    NotEncrypted,
+}
+
+/// The sender's incarnation and log time, so that few messages of a cluster share a nonce.
+pub(super) fn nonce(header: &[u8]) -> [u8; 12] {
+    let (time, incarnation) = (offset_of!(RawHead, log_time), offset_of!(RawHead, incarnation));
+    core::array::from_fn(|at| header[if at < 8 { time + at } else { incarnation + at - 4 }])
+}
+
+impl Verifier {
+    pub(crate) fn new(keys: Option<&ClusterKeys>) -> Self {
+        let Some(keys) = keys else { return Self { parser_checks: true, ..Self::default() } };
+        let encryption = keys.encryption();
+        let parser_checks = encryption == Encryption::Off && !keys.accepts_none();
+        Self { keys: keys.accepted().collect(), encryption, parser_checks }
+    }
+
+    /// Whether to try the parser first. If that reports [`WireError::Mac`], the message may still [open](Self::open).
+    #[inline(always)]
+    pub(crate) fn leaves_to_parser(&self, packet: &[u8]) -> bool {
+        self.parser_checks && packet.get(VERSION_AT) != Some(&ENCRYPTED_VERSION)
+    }
+
+    /// Whether this node's setting asks for encryption.
+    pub(crate) fn expects_encryption(&self) -> bool {
+        self.encryption != Encryption::Off
+    }
+
+    /// Writes the message to `out` as a cluster without a key would send it.
+    pub(crate) fn open<'a>(
+        &self,
+        packet: &[u8],
+        out: &'a mut Packet,
+    ) -> Result<Opened<'a>, Rejected> {
+        if !(HEAD_LEN..=PACKET_MAX).contains(&packet.len()) {
+            return Err(Rejected::Invalid(WireError::Length(packet.len())));
+        }
+        let version = packet[VERSION_AT];
+        if self.keys.is_empty() || ![VERSION, FAST_VERSION, ENCRYPTED_VERSION].contains(&version) {
+            return Err(Rejected::Invalid(WireError::Version(version)));
+        }
+        let was_encrypted = version == ENCRYPTED_VERSION;
+        if !was_encrypted && self.encryption == Encryption::Required {
+            return Err(Rejected::NotEncrypted);
+        }
+        let by_key = self.keys.iter().position(|key| {
+            key.as_ref().is_some_and(|key| is_authentic(key, packet, &mut out[HEAD_LEN..]))
+        });
+        let (place, len) = match by_key {
+            Some(place) => (place, packet.len() - MAC_LEN),
+            None => {
+                let none =
+                    self.keys.iter().position(Option::is_none).filter(|_| version == VERSION);
+                (none.ok_or(Rejected::Invalid(WireError::Mac))?, packet.len())
+            }
+        };
+        let copied = if was_encrypted { HEAD_LEN } else { len };
+        out[..copied].copy_from_slice(&packet[..copied]);
+        out[VERSION_AT] = VERSION;
+        Ok(Opened { bytes: &out[..len], by_second: place > 0, was_encrypted })
+    }
+}
+
+/// An encrypted message's payload is written to `payload`.
+fn is_authentic(key: &MacKey, packet: &[u8], payload: &mut [u8]) -> bool {
+    let Some((message, tag)) = packet.split_last_chunk::<MAC_LEN>() else { return false };
+    let Some((header, rest)) = message.split_at_checked(HEAD_LEN) else { return false };
+    match header[VERSION_AT] {
+        ENCRYPTED_VERSION => {
+            key.cipher().decrypt(&nonce(header), (header, rest, tag), &mut payload[..rest.len()])
+        }
+        version => are_equal(&key.of_version(version, message), tag),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::ids::{Incarnation, Member, NodeId};
+
+    use super::*;
+    use crate::wire::{Encoder, Head, SnapshotChunk};
+
+    const BYTES: &[u8] = b"a confidential snapshot";
+
+    fn keys(first: u8, second: Option<u8>, encryption: Encryption) -> ClusterKeys {
+        let key = |byte| (byte > 0).then_some([byte; 32]);
+        ClusterKeys::listed(key(first), second.map(key), encryption)
+    }
+
+    fn message(keys: Option<&ClusterKeys>) -> Vec<u8> {
+        let sender = Member { id: NodeId::new(2).unwrap(), incarnation: Incarnation::from_wire(9) };
+        let head = Head { sender, log_time_us: 5, ..Head::default() };
+        let chunk = SnapshotChunk { stream: 3, number: 1, last: true, bytes: BYTES };
+        let mut packet = [0; PACKET_MAX];
+        let encoder = Encoder::new(keys.and_then(ClusterKeys::sending_key));
+        let len = encoder.snapshot_chunk(&mut packet, &head, &chunk);
+        packet[..len].to_vec()
+    }
+
+    /// Whether the second key opened it.
+    fn open(keys: &ClusterKeys, packet: &[u8]) -> Result<bool, Rejected> {
+        let mut out = [0; PACKET_MAX];
+        let opened = Verifier::new(Some(keys)).open(packet, &mut out)?;
+        assert_eq!(opened.bytes, message(None));
+        Ok(opened.by_second)
+    }
+
+    #[test]
+    fn an_encrypted_message_shows_only_its_header_and_fails_after_any_change() {
+        let required = keys(1, None, Encryption::Required);
+        let (packet, clear) = (message(Some(&required)), message(None));
+        assert_eq!((packet.len(), packet[8]), (clear.len() + MAC_LEN, 3));
+        assert_eq!(packet[9..HEAD_LEN], clear[9..HEAD_LEN]);
+        assert_eq!(nonce(&packet), [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9]);
+        assert!(!packet.windows(4).any(|part| BYTES.windows(4).any(|it| it == part)));
+        for encryption in [Encryption::Off, Encryption::Required] {
+            let receiver = keys(1, None, encryption);
+            assert_eq!(open(&receiver, &packet), Ok(false));
+            for bit in 0..8 * packet.len() {
+                let mut damaged = packet.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                assert!(open(&receiver, &damaged).is_err(), "bit {bit}");
+                assert!(open(&receiver, &packet[..bit / 8]).is_err());
+            }
+        }
+        assert_eq!(open(&keys(2, Some(1), Encryption::Required), &packet), Ok(true));
+        let wrong = Err(Rejected::Invalid(WireError::Mac));
+        assert_eq!(open(&keys(2, None, Encryption::Required), &packet), wrong);
+    }
+
+    #[test]
+    fn v1_a_valid_mac_is_not_enough_where_encryption_is_required() {
+        let signed = message(Some(&keys(1, None, Encryption::Off)));
+        assert_eq!(open(&keys(1, None, Encryption::Preferred), &signed), Ok(false));
+        let required = keys(1, None, Encryption::Required);
+        assert_eq!(open(&required, &signed), Err(Rejected::NotEncrypted));
+        assert_eq!(open(&required, &message(None)), Err(Rejected::NotEncrypted));
+    }
+
+    #[test]
+    fn v2_each_step_to_the_first_key_understands_its_neighbours() {
+        for encryption in [Encryption::Off, Encryption::Preferred] {
+            let [added, swapped, alone] =
+                [(0, Some(1)), (1, Some(0)), (1, None)].map(|(a, b)| keys(a, b, encryption));
+            assert_eq!(message(Some(&added)), message(None));
+            assert_eq!(open(&added, &message(None)), Ok(false));
+            assert_eq!(open(&added, &message(Some(&swapped))), Ok(true));
+            assert_eq!(open(&swapped, &message(Some(&added))), Ok(true));
+            assert_eq!(open(&swapped, &message(Some(&alone))), Ok(false));
+            assert_eq!(open(&alone, &message(None)), Err(Rejected::Invalid(WireError::Mac)));
+        }
+    }
+}
