@@ -64,6 +64,8 @@ pub use slots::{
     SwitchMessage, at_switch,
 };
 pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
+#[doc(hidden)]
+pub use verifier::decrypt;
 pub(crate) use verifier::{Rejected, Verifier};
 
 /// Version of this layout.

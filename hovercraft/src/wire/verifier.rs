@@ -99,11 +99,24 @@ impl Verifier {
                 (none.ok_or(Rejected::Invalid(WireError::Mac))?, packet.len())
             }
         };
-        let copied = if was_encrypted { HEAD_LEN } else { len };
-        out[..copied].copy_from_slice(&packet[..copied]);
-        out[VERSION_AT] = VERSION;
-        Ok(Opened { bytes: &out[..len], by_second: place > 0, was_encrypted })
+        Ok(Opened { bytes: complete(&packet[..len], out), by_second: place > 0, was_encrypted })
     }
+}
+
+/// An encrypted message as a cluster without a key would send it. `None` for any other packet.
+#[doc(hidden)]
+pub fn decrypt<'a>(packet: &[u8], key: &MacKey, out: &'a mut Packet) -> Option<&'a [u8]> {
+    let is_encrypted = packet.get(VERSION_AT) == Some(&ENCRYPTED_VERSION);
+    (is_encrypted && packet.len() <= PACKET_MAX && is_authentic(key, packet, &mut out[HEAD_LEN..]))
+        .then(|| complete(&packet[..packet.len() - MAC_LEN], out))
+}
+
+/// Copies what [`is_authentic`] has not written.
+fn complete<'a>(message: &[u8], out: &'a mut Packet) -> &'a [u8] {
+    let copied = if message[VERSION_AT] == ENCRYPTED_VERSION { HEAD_LEN } else { message.len() };
+    out[..copied].copy_from_slice(&message[..copied]);
+    out[VERSION_AT] = VERSION;
+    &out[..message.len()]
 }
 
 /// An encrypted message's payload is written to `payload`.

@@ -122,20 +122,20 @@ impl Replica {
                 .expect("a configuration in force was checked");
         }
         let carried = answer.configuration.then_some(&self.membership.configuration_bytes[..]);
-        let head = Head { state_hash: self.membership.bootstrap.origin(), ..self.head(now) };
+        let own = Head { state_hash: self.membership.bootstrap.origin(), ..self.head(now) };
         let mut packet = [0; PACKET_MAX];
-        let lives = [head.sender];
+        let lives = [own.sender];
         let about =
             ReportHead { nonce, memory: answer.memory, raft: self.settings.mode == Mode::Raft };
-        let report = self.encoder.report(&mut packet, &head, about, &lives, carried);
+        let report = self.encoder.report(&mut packet, &own, about, &lives, carried);
         self.outbox.to_nodes(NodeSet::only(from.id), &packet[..report], Seq::ZERO);
         self.on_applicant(now, from, arrival.from);
-        self.pass_question_on(from, arrival);
+        self.pass_question_on(head, nonce, arrival);
     }
 
     /// Forwards a query to the leader, once and unchanged. The file of a restarted node may not list the leader.
-    fn pass_question_on(&mut self, asker: Member, arrival: &Arrival<'_>) {
-        let core = &self.core;
+    fn pass_question_on(&mut self, head: &Head, nonce: u64, arrival: &Arrival<'_>) {
+        let (core, asker) = (&self.core, head.sender);
         if is_leader(core) {
             return;
         }
@@ -144,7 +144,10 @@ impl Replica {
         let passed_on = addresses.any(|one| self.is_at(one, arrival.from) && one.id != asker.id);
         let leader = core.leader().filter(|_| !configuration.names(asker) && !passed_on);
         if let Some(leader) = leader {
-            self.outbox.to_nodes(NodeSet::only(leader), arrival.bytes, Seq::ZERO);
+            // The packet that arrived may have been opened, and so lost its MAC.
+            let mut packet = [0; PACKET_MAX];
+            let len = self.encoder.question(&mut packet, head, nonce);
+            self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);
             self.counters.questions_passed_on += 1;
         }
     }

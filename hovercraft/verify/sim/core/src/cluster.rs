@@ -10,6 +10,7 @@ use dataplane::backend::{Arrival as SimArrival, ArrivedAt};
 use dataplane::sim::{SimNetwork, Weather};
 use hovercraft::replica::{Arrival, Mode, Role, Status};
 use hovercraft::wire::ClusterKeys;
+use hovercraft::wire::keys::Encryption;
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as ClientMode};
 use raft_core::ids::NodeId;
 
@@ -124,7 +125,7 @@ impl<W: Workload> Cluster<W> {
             let epoch = random.time_below(Duration::from_secs(1_000));
             let mut node = Node::with_disk(
                 (id, endpoint),
-                None,
+                (None, switch::keys(&knobs)),
                 (&knobs, &workload),
                 0,
                 epoch,
@@ -222,7 +223,9 @@ impl<W: Workload> Cluster<W> {
         let client = SimClient::new(name, seed, at, config, habits, self.now);
         let mut client = client.expect("habits that make a client");
         if self.knobs.closed && habits.mode == ClientMode::Session {
-            client.set_key(crate::access::key_of(host - 1));
+            let key = crate::access::key_of(host - 1);
+            let encrypts = crate::access::encryption(&self.knobs) != Encryption::Off;
+            client.set_key(if encrypts { key.encrypting() } else { key });
         }
         self.clients.push(client);
     }
@@ -325,12 +328,7 @@ impl<W: Workload> Cluster<W> {
 
     /// The node has other cluster keys from now on.
     pub fn set_keys(&mut self, node: u8, first: [u8; 32], second: Option<[u8; 32]>) {
-        let now = self.own_time(node);
-        let keys = ClusterKeys::new(first, second);
-        let node = &mut self.nodes[usize::from(node - 1)];
-        node.mac = Some(keys.first_mac());
-        node.replica.set_keys(now, &keys);
-        node.touched = true;
+        self.reload(node, &ClusterKeys::new(first, second));
     }
 
     /// A node gets once more what was delivered before, as if it came now.
@@ -359,13 +357,17 @@ impl<W: Workload> Cluster<W> {
 
     /// It comes back: with a fresh life (HC11a), or with the one that its disk remembers (HC11d).
     pub fn restart(&mut self, node: u8) {
+        self.start(node, switch::keys(&self.knobs));
+    }
+
+    pub(crate) fn start(&mut self, node: u8, keys: Option<ClusterKeys>) {
         let place = usize::from(node - 1);
         let epoch = self.random.time_below(Duration::from_secs(1_000));
         let old = &mut self.nodes[place];
         let lives = old.lives + 1;
         let mut fresh = Node::with_disk(
             (old.id, old.endpoint),
-            old.disk.take(),
+            (old.disk.take(), keys),
             (&self.knobs, &self.workload),
             lives,
             epoch,

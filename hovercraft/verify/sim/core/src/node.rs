@@ -10,7 +10,7 @@ use hovercraft::audit::AuditEntry;
 use hovercraft::command::Command;
 use hovercraft::replica::Settings;
 use hovercraft::store::StoreSettings;
-use hovercraft::wire::{GroupConfig, MacKey, MemberAddress, WrappedHashKey};
+use hovercraft::wire::{ClusterKeys, GroupConfig, MacKey, MemberAddress, WrappedHashKey};
 
 use raft_core::ids::{Incarnation, Member, NodeId};
 
@@ -89,20 +89,27 @@ impl<W: Workload> Node<W> {
     where
         W: Default,
     {
-        Self::with_disk((id, endpoint), None, (knobs, &W::default()), lives, epoch, now)
+        Self::with_disk(
+            (id, endpoint),
+            (None, switch::keys(knobs)),
+            (knobs, &W::default()),
+            lives,
+            epoch,
+            now,
+        )
     }
 
     /// The same, or the life that `disk` remembers.
     pub(crate) fn with_disk(
         (id, endpoint): (NodeId, EndpointId),
-        disk: Option<Disk>,
+        (disk, keys): (Option<Disk>, Option<ClusterKeys>),
         (knobs, workload): (&Knobs, &W),
         lives: u64,
         epoch: Duration,
         now: Duration,
     ) -> Self {
         let clock = Clock::new(now, epoch, knobs.clock_rates[usize::from(id.number() - 1)]);
-        let mut settings = settings(id, knobs, lives);
+        let mut settings = Settings { keys, ..settings(id, knobs, lives) };
         let mut disk = disk.or_else(|| Some(Disk::new(knobs.disk?, settings.seed)));
         let fresh = Member { id, incarnation: settings.incarnation };
         let opened = disk.as_mut().map(|disk| disk.open(fresh, workload.depth()));
@@ -129,6 +136,7 @@ impl<W: Workload> Node<W> {
         (clock, now): (Clock, Duration),
     ) -> Self {
         let (id, own) = (settings.me, clock.own(now));
+        let mac = settings.keys.as_ref().and_then(ClusterKeys::sending_key);
         let mut replica = match workload.depth() {
             Depth::Twin => Beside::new(settings, own),
             _ => Beside::single(settings, own),
@@ -154,7 +162,7 @@ impl<W: Workload> Node<W> {
             local: W::Local::default(),
             disk: None,
             clock,
-            mac: knobs.key.then(|| MacKey::derive(&CLUSTER_KEY)),
+            mac,
             paused_until: Duration::ZERO,
             application_paused_until: Duration::ZERO,
             hangs_until: None,

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use dataplane::sim::{EndpointId, Weather};
+use hovercraft::wire::ClusterKeys;
 use r2p2::client::Mode;
 
 use crate::checks::{Found, Violation};
@@ -37,6 +38,20 @@ pub const fn ms(milliseconds: u64) -> Duration {
 }
 
 impl<W: Workload> Cluster<W> {
+    /// Gives a running node other keys.
+    pub fn reload(&mut self, node: u8, keys: &ClusterKeys) {
+        let now = self.own_time(node);
+        let node = self.node_mut(node);
+        node.mac = keys.sending_key();
+        node.replica.set_keys(now, keys);
+        node.touched = true;
+    }
+
+    /// Restarts a crashed node with other keys than those of the knobs.
+    pub fn restart_with(&mut self, node: u8, keys: &ClusterKeys) {
+        self.start(node, Some(keys.clone()));
+    }
+
     /// The node with this ID.
     pub fn node(&self, node: u8) -> &Node<W> {
         &self.nodes[usize::from(node - 1)]

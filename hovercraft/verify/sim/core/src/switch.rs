@@ -25,7 +25,9 @@ pub fn address() -> SocketAddr {
 }
 
 pub(crate) fn keys(knobs: &Knobs) -> Option<ClusterKeys> {
-    knobs.key.then(|| ClusterKeys::new(CLUSTER_KEY, None))
+    knobs
+        .key
+        .then(|| ClusterKeys::listed(Some(CLUSTER_KEY), None, crate::access::encryption(knobs)))
 }
 
 /// See the module.

@@ -34,7 +34,7 @@ fn closed(seed: u64, mode: Mode) -> Cluster {
     cluster
 }
 
-fn total(cluster: &Cluster, name: &str) -> u64 {
+pub(super) fn total(cluster: &Cluster, name: &str) -> u64 {
     let all = cluster
         .nodes
         .iter()
@@ -42,7 +42,7 @@ fn total(cluster: &Cluster, name: &str) -> u64 {
     all.filter(|(other, _)| *other == name).map(|(_, total)| total).sum()
 }
 
-fn change(cluster: &mut Cluster, list: &AccessList) -> Result<bool, AccessError> {
+pub(super) fn change(cluster: &mut Cluster, list: &AccessList) -> Result<bool, AccessError> {
     let leader = cluster.settle().unwrap();
     let now = cluster.own_time(leader);
     let node = cluster.node_mut(leader);

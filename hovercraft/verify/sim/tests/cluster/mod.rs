@@ -3,6 +3,7 @@
 mod closed;
 mod contacts;
 mod disasters;
+mod encryption;
 mod hazards;
 mod hints;
 mod keys;

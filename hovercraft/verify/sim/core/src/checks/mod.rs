@@ -309,6 +309,8 @@ impl Checks {
         if !self.is_on {
             return Ok(());
         }
+        let (key, decrypted) = (mac, crate::access::decrypted(packet, mac));
+        let (packet, mac) = decrypted.as_deref().map_or((packet, mac), |clear| (clear, None));
         let parsed = parse(packet, mac);
         if parsed.is_err() && hovercraft::wire::parse_notice(packet, mac).is_some() {
             return Ok(());
@@ -320,7 +322,7 @@ impl Checks {
                 self.first_half = Some(half.to_vec());
                 return Ok(());
             };
-            return self.says(now, place, to, &[&first, half].concat(), mac);
+            return self.says(now, place, to, &[&first, half].concat(), key);
         }
         let (_, message) = parsed.map_err(|error| {
             Violation::new("wire", format!("n{} says what cannot be read: {error}", place + 1))

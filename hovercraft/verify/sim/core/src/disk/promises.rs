@@ -119,6 +119,8 @@ impl Promises {
 impl Disk {
     /// Its node sends a message to others.
     pub(crate) fn backs(&self, packet: &[u8], mac: Option<&MacKey>) -> Found {
+        let decrypted = crate::access::decrypted(packet, mac);
+        let (packet, mac) = decrypted.as_deref().map_or((packet, mac), |clear| (clear, None));
         let Ok((head, message)) = wire::parse(packet, mac) else { return Ok(()) };
         let log = &self.promises.synced;
         let (rule, term, is_backed) = match message {

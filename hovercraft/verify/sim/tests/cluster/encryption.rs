@@ -1,0 +1,291 @@
+//! Clusters that encrypt (design HC30), and the way there from a cluster without a key.
+
+use core::net::SocketAddr;
+
+use dataplane::sim::Weather;
+use evidence::history::OperationOutcome;
+use hovercraft::access::{AccessList, Right};
+use hovercraft::replica::{AccessError, Mode, Role};
+use hovercraft::wire::keys::Encryption::{self, Off, Preferred, Required};
+use hovercraft::wire::{BodyHashKey, ClusterKeys, KeyCheck};
+use hovercraft_sim::access::{key_of, list_of};
+use hovercraft_sim::client::Habits;
+use hovercraft_sim::cluster::{Cluster, Recorded};
+use hovercraft_sim::knobs::Knobs;
+use hovercraft_sim::node::CLUSTER_KEY;
+use hovercraft_sim_core::disk::DiskKnobs;
+use hovercraft_sim_core::steps::ms;
+use r2p2::service::state_hash;
+use r2p2::signed::{KeyId, Sender};
+
+use super::closed::{change, total};
+use super::{pass, stop};
+
+/// Seeds with which a closed cluster requires encryption, and with which it has none.
+const ENCRYPTED: u64 = 100;
+const CLEAR: u64 = 104;
+
+const MARKER: &[u8] = b"confidential-marker";
+
+const DISK: Option<DiskKnobs> = Some(DiskKnobs { latency: ms(1), snapshot_after: 64 << 10 });
+
+fn closed(seed: u64, mode: Mode) -> Knobs {
+    Knobs { closed: true, ..Knobs::usual(seed, 3, mode) }
+}
+
+fn started(knobs: Knobs) -> Cluster {
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster
+}
+
+fn keys(encryption: Encryption) -> ClusterKeys {
+    ClusterKeys::listed(Some(CLUSTER_KEY), None, encryption)
+}
+
+/// Restarts a node with these keys, and waits until it votes again.
+fn restart(cluster: &mut Cluster, node: u8, keys: &ClusterKeys) {
+    cluster.crash(node);
+    cluster.restart_with(node, keys);
+    let votes = |it: &Cluster| {
+        let replica = &it.node(node).replica;
+        let is_settled =
+            replica.core().is_some_and(|it| it.is_voter() && !it.configuration().is_joint());
+        is_settled && replica.status().leader.is_some() && replica.is_configuration_committed()
+    };
+    cluster.wait_for("the restarted node votes", votes).unwrap();
+    pass(cluster, 300);
+}
+
+fn apply(cluster: &mut Cluster, list: &AccessList) {
+    while !change(cluster, list).unwrap() {
+        pass(cluster, 5);
+    }
+    pass(cluster, 100);
+}
+
+fn has_marker(packet: &[u8]) -> bool {
+    packet.windows(MARKER.len()).any(|part| part == MARKER)
+}
+
+/// All packets of writes and reads under loss, of a path that needs halves, and of a snapshot.
+fn traffic(mut knobs: Knobs) -> Vec<Vec<u8>> {
+    knobs.room.log_entries = 256;
+    let mut cluster = started(knobs);
+    cluster.tap_max = usize::MAX;
+    let [leader, narrow, restarted] = cluster.roles().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    cluster.network.limit_size(cluster.endpoint(leader), cluster.endpoint(narrow), 1_250);
+    cluster.set_loss(5);
+    for count in [1, 70, 300, 1].repeat(80) {
+        cluster.write(0, &MARKER.repeat(count)).unwrap();
+    }
+    cluster.write(0, &MARKER.repeat(100)).unwrap();
+    cluster.crash(restarted);
+    cluster.restart(restarted);
+    cluster.add_client(Habits { keys: 1, ..Habits::USUAL });
+    let has_state = |it: &Cluster| it.status(restarted).applied.to_wire() > 320;
+    cluster.wait_for("the restarted node has the state", has_state).unwrap();
+    cluster.tapped
+}
+
+#[test]
+fn hc30a_no_packet_shows_a_body_or_a_snapshot() {
+    for (mode, switch) in [(Mode::Raft, false), (Mode::Hovercraft, false), (Mode::Hovercraft, true)]
+    {
+        let [clear, encrypted] =
+            [CLEAR, ENCRYPTED].map(|seed| traffic(Knobs { switch, ..closed(seed, mode) }));
+        // The R2P2 type of a request, and the kinds of a body chunk and a snapshot chunk.
+        let is_request = |it: &[u8]| it[2] >> 4 == 0;
+        let is_kind = |kind| move |it: &[u8]| (5..=7).contains(&(it[2] >> 4)) && it[9] == kind;
+        let paths: [&dyn Fn(&[u8]) -> bool; 3] = [&is_request, &is_kind(9), &is_kind(17)];
+        for (place, is_of_path) in paths.iter().enumerate() {
+            assert!(clear.iter().any(|it| is_of_path(it) && has_marker(it)), "{mode:?} {place}");
+            assert!(encrypted.iter().any(|it| is_of_path(it)), "{mode:?} {place}");
+        }
+        assert!(encrypted.iter().any(|it| is_kind(32)(it)), "{mode:?}: no halves");
+        assert!(!encrypted.iter().any(|it| has_marker(it)), "{mode:?}");
+        let through_switch = encrypted.iter().filter(|it| is_kind(7)(it)).count();
+        assert_eq!(through_switch > 0, switch);
+    }
+}
+
+#[test]
+fn hc30b_altered_replayed_and_downgraded_packets_change_nothing() {
+    for mode in [Mode::Hovercraft, Mode::Raft] {
+        let mut cluster = started(closed(ENCRYPTED, mode));
+        pass(&mut cluster, 100);
+        cluster.recorded = Some(Vec::new());
+        cluster.add_client(Habits { long_value: 2_000, ..Habits::USUAL });
+        pass(&mut cluster, 40);
+        stop(&mut cluster);
+        let recorded = cluster.recorded.take().unwrap();
+        let state = |it: &Cluster| {
+            let status = it.status(1);
+            (state_hash(it.node(1).application.service()), status.sessions, status.term)
+        };
+        let before = state(&cluster);
+        let play = |cluster: &mut Cluster, packet: &Recorded, bytes: &[u8]| {
+            let node = u8::try_from(packet.place + 1).unwrap();
+            cluster.replay(node, &Recorded { bytes: bytes.to_vec(), ..*packet });
+        };
+        let mut downgraded = 0;
+        for (number, packet) in recorded.iter().enumerate() {
+            let mut altered = packet.bytes.clone();
+            altered[40 + number % (packet.bytes.len() - 40)] ^= 1;
+            play(&mut cluster, packet, &altered);
+            let (opened, signed) = (&mut [0; 1_472], &mut [0; 1_472]);
+            // Even the key's holder cannot send the request in clear text.
+            if let Some(clear) = key_of(0).decrypt(Sender::Client, &packet.bytes, opened) {
+                play(
+                    &mut cluster,
+                    packet,
+                    key_of(0).sign(Sender::Client, [clear, &[]], signed).unwrap(),
+                );
+                play(&mut cluster, packet, clear);
+                downgraded += 2;
+            } else {
+                altered.clone_from(&packet.bytes);
+                altered[8] = 1;
+                play(&mut cluster, packet, &altered);
+                downgraded += 1;
+            }
+            pass(&mut cluster, 1);
+        }
+        let sum = |names: [&str; 2]| names.map(|name| total(&cluster, name)).iter().sum::<u64>();
+        assert!(recorded.iter().any(|it| KeyId::of_packet(&it.bytes).is_some()));
+        assert_eq!(sum(["bad_mac", "clients_wrong_key"]), recorded.len() as u64);
+        assert_eq!(sum(["peers_not_encrypted", "clients_not_encrypted"]), downgraded);
+        let elsewhere = SocketAddr::from(([10, 9, 9, 9], 9));
+        for packet in recorded.iter().chain(recorded.iter().rev()) {
+            let from =
+                if KeyId::of_packet(&packet.bytes).is_some() { elsewhere } else { packet.from };
+            play(&mut cluster, &Recorded { from, bytes: Vec::new(), ..*packet }, &packet.bytes);
+            pass(&mut cluster, 1);
+        }
+        assert_eq!(state(&cluster), before, "{mode:?}");
+    }
+}
+
+/// The steps of docs/operations/encryption.md.
+#[test]
+fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
+    for (mode, disk) in [(Mode::Hovercraft, None), (Mode::Raft, DISK)] {
+        let mut cluster = started(Knobs { key: false, disk, ..Knobs::usual(ENCRYPTED, 3, mode) });
+        upgrade(&mut cluster);
+        let habits = Habits { give_up_after: ms(10_000), pause: ms(3), ..Habits::USUAL };
+        cluster.add_client(habits);
+        let key = Some(CLUSTER_KEY);
+        for node in 1..=3 {
+            restart(&mut cluster, node, &ClusterKeys::listed(None, Some(key), Preferred));
+        }
+        let with_keys = list_of(&[Right::Write; 3]);
+        assert_eq!(change(&mut cluster, &with_keys), Err(AccessError::NoClusterKey));
+        for second in [Some(None), None] {
+            for node in 1..=3 {
+                cluster.reload(node, &ClusterKeys::listed(key, second, Preferred));
+                pass(&mut cluster, 200);
+            }
+            let wraps = |it: &Cluster, node| it.status(node).keys.unwrap().wraps;
+            let is_done = |it: &Cluster| {
+                (1..=3).all(|node| wraps(it, node) == Some(KeyCheck::of(&CLUSTER_KEY)))
+            };
+            cluster.wait_for("the key wraps the hash key", is_done).unwrap();
+        }
+        apply(&mut cluster, &with_keys);
+        (cluster.knobs.key, cluster.knobs.closed) = (true, true);
+        cluster.add_client(habits);
+        assert!(total(&cluster, "clients_in_clear_text") > 0);
+        cluster.clients[0].stopping = true;
+        cluster.wait_for_client(0).unwrap();
+        apply(&mut cluster, &AccessList::new(with_keys.keys().to_vec(), Vec::new()).unwrap());
+        assert_eq!(total(&cluster, "bad_mac") + total(&cluster, "bad_packets"), 0);
+        for node in 1..=3 {
+            restart(&mut cluster, node, &keys(Required));
+        }
+        stop(&mut cluster);
+        assert_eq!(total(&cluster, "peers_not_encrypted"), 0);
+        for client in &cluster.clients {
+            assert!(client.history.len() > 100);
+            assert!(client.history.iter().all(|it| it.outcome == OperationOutcome::Answered));
+        }
+        assert_eq!(change(&mut cluster, &with_keys), Err(AccessError::NeedsKeys));
+    }
+}
+
+fn upgrade(cluster: &mut Cluster) {
+    let leader = cluster.settle().unwrap();
+    pass(cluster, 100);
+    let now = cluster.own_time(leader);
+    cluster.node_mut(leader).touched = true;
+    cluster.node_mut(leader).replica.both(|replica| replica.take_newer_rules(now)).unwrap();
+    pass(cluster, 100);
+}
+
+#[test]
+fn hc30c_an_empty_node_with_an_outdated_file_gets_nothing() {
+    let mut cluster = started(closed(ENCRYPTED, Mode::Hovercraft));
+    cluster.add_client(Habits::USUAL);
+    pass(&mut cluster, 100);
+    let [_, outdated, _] = cluster.roles().unwrap();
+    cluster.crash(outdated);
+    cluster.restart_with(outdated, &keys(Off));
+    pass(&mut cluster, 2_000);
+    let status = cluster.status(outdated);
+    assert_eq!((status.role, status.applied.to_wire()), (Role::Joining, 0));
+    assert_eq!(cluster.node(outdated).replica.counters().request_packets, 0);
+    assert!(total(&cluster, "peers_not_encrypted") > 0);
+    restart(&mut cluster, outdated, &keys(Required));
+}
+
+#[test]
+fn hc30c_only_preferred_leads_back_to_clear_text() {
+    let mut cluster = started(Knobs { disk: DISK, ..closed(ENCRYPTED, Mode::Raft) });
+    upgrade(&mut cluster);
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    cluster.write(0, MARKER).unwrap();
+    pass(&mut cluster, 200);
+    for (setting, in_force) in [(Off, Required), (Preferred, Preferred), (Off, Off)] {
+        (1..=3).for_each(|node| cluster.crash(node));
+        (1..=3).for_each(|node| cluster.restart_with(node, &keys(setting)));
+        (cluster.tapped, cluster.tap_max) = (Vec::new(), usize::MAX);
+        cluster.settle().unwrap();
+        for _ in 0..3 {
+            cluster.write(0, MARKER).unwrap();
+            pass(&mut cluster, 100);
+        }
+        assert!((1..=3).all(|node| cluster.node(node).replica.encryption() == in_force));
+        assert_eq!(cluster.tapped.iter().any(|it| has_marker(it)), in_force == Off, "{setting:?}");
+    }
+}
+
+#[test]
+fn hc30e_an_old_cluster_key_opens_no_later_access_list() {
+    const NEW: [u8; 32] = [8; 32];
+    let mut cluster = started(closed(CLEAR, Mode::Raft));
+    upgrade(&mut cluster);
+    let id = cluster.status(1).cluster_id;
+    // In mode raft and without encryption, an append shows its list. A data directory or a backup does so too.
+    let opens_with = |cluster: &Cluster, key: [u8; 32], list: &AccessList| {
+        let keys = ClusterKeys::new(key, None);
+        let mut known: Vec<_> = keys.for_sealing(id).map(|(_, key)| key).collect();
+        known.push(BodyHashKey::at_birth(&key, id).for_sealing());
+        let len = list.seal(&known[0], 0).len();
+        let mut parts = cluster.tapped.iter().flat_map(|packet| packet.windows(len));
+        parts.any(|part| known.iter().any(|key| AccessList::unseal(part, key).is_some()))
+    };
+    let [before, after] = [2, 3].map(|keys| list_of(&vec![Right::Operate; keys]));
+    cluster.tap_max = usize::MAX;
+    apply(&mut cluster, &before);
+    assert!(opens_with(&cluster, CLUSTER_KEY, &before));
+    for (first, second) in [(CLUSTER_KEY, Some(NEW)), (NEW, Some(CLUSTER_KEY)), (NEW, None)] {
+        (1..=3).for_each(|node| cluster.set_keys(node, first, second));
+        pass(&mut cluster, 1_000);
+        let wraps = |node| cluster.status(node).keys.unwrap().wraps;
+        assert!((1..=3).all(|node| wraps(node) == Some(KeyCheck::of(&first))));
+        assert!((1..=3).all(|node| **cluster.node(node).replica.access() == before));
+    }
+    cluster.tapped.clear();
+    apply(&mut cluster, &after);
+    assert!(opens_with(&cluster, NEW, &after) && !opens_with(&cluster, CLUSTER_KEY, &after));
+}
