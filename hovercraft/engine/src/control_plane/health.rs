@@ -145,7 +145,7 @@ impl Handle {
         let group = &self.plan().group;
         let sleeps = matches!(group.node.idle, Idle::Sleep | Idle::Auto);
         if sleeps {
-            crate::data_path::turn::longest_sleep(group.limits.plain_window)
+            crate::data_path::idling::longest_sleep(group.limits.plain_window)
         } else {
             Duration::ZERO
         }

@@ -9,6 +9,7 @@ pub mod board;
 pub(crate) mod deputy;
 mod destinations;
 pub(crate) mod ends;
+pub(crate) mod idling;
 #[cfg(feature = "xdp")]
 pub mod kernel;
 pub(crate) mod link;

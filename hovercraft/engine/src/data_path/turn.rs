@@ -11,21 +11,14 @@ use std::thread::{self, Thread};
 
 use crossbeam::atomic::AtomicCell;
 use dataplane::backend::{Instant, Queue};
-use hovercraft_config::{Durability, Idle};
 use r2p2::service::Service;
 
 use super::application::ApplicationHalf;
+use super::idling::{Idling, POLLS_FOR};
 use super::link::Turn;
 use super::network::Network;
 use super::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::access::Signing;
-
-/// After request activity, a thread polls and yields for this long before it sleeps. A request's next step often comes
-/// within that time.
-const POLLS_FOR: Duration = Duration::from_micros(50);
-
-/// The polling time with a disk, where the next step can be the sync of a fast disk.
-const POLLS_FOR_DISK: Duration = Duration::from_micros(500);
 
 /// Application work that takes this long may let more than one burst of packets queue up.
 const LONG_WORK: Duration = Duration::from_micros(100);
@@ -34,62 +27,6 @@ const LONG_WORK: Duration = Duration::from_micros(100);
 /// each takeover, up to the maximum, so that a service with regular long executions keeps two threads.
 const CALM_FIRST: Duration = Duration::from_secs(1);
 const CALM_MAX: Duration = Duration::from_secs(64);
-
-/// The longest sleep between two turns (HC8).
-pub(crate) fn longest_sleep(plain_window: Duration) -> Duration {
-    plain_window / 20
-}
-
-/// The action after an idle turn.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Idling {
-    policy: Idle,
-    /// The longest sleep.
-    longest: Duration,
-    polls_for: Duration,
-    /// The time of the last work on a request.
-    busy_at: Instant,
-}
-
-impl Idling {
-    /// Applies the policy. [`Idle::Auto`] polls for [`POLLS_FOR`] and then sleeps. A sleeping loop wakes at least every
-    /// twentieth of `plain_window` (HC8).
-    pub(crate) fn new(policy: Idle, plain_window: Duration) -> Self {
-        Self {
-            policy,
-            longest: longest_sleep(plain_window),
-            polls_for: POLLS_FOR,
-            busy_at: Instant::ZERO,
-        }
-    }
-
-    /// Adjusts the policy for the network half's thread, which also waits for the disk if there is one.
-    pub(crate) fn of_network(self, durability: Durability) -> Self {
-        let polls_for = if durability == Durability::Disk { POLLS_FOR_DISK } else { POLLS_FOR };
-        Self { polls_for, ..self }
-    }
-
-    /// Call this after each turn. Returns the time to sleep on the thread's queue, if any.
-    #[inline]
-    fn after(&mut self, turn: Turn, deadline: impl FnOnce() -> Instant) -> Option<Duration> {
-        if turn.requests {
-            self.busy_at = turn.now;
-        }
-        if turn.busy {
-            return None;
-        }
-        match self.policy {
-            Idle::Spin => core::hint::spin_loop(),
-            Idle::Yield => thread::yield_now(),
-            Idle::Auto if turn.now < self.busy_at + self.polls_for => thread::yield_now(),
-            Idle::Auto | Idle::Sleep => {
-                let until = deadline().saturating_sub(turn.now).min(self.longest);
-                return (until > Duration::ZERO).then_some(until);
-            }
-        }
-        None
-    }
-}
 
 /// `threads: split`, the network's thread.
 pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, idling: Idling) {
@@ -333,29 +270,5 @@ impl<Q: Queue> Drop for Ends<'_, Q> {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::SeqCst);
         self.0.wake();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_with_a_disk_polls_through_a_quick_sync_and_then_sleeps() {
-        let sleeps_after = |durability, us| {
-            let mut idling = Idling::new(Idle::Auto, Duration::from_secs(1)).of_network(durability);
-            let now = Instant::from_secs(1);
-            let request = Turn { now, busy: true, requests: true, stop: false };
-            let empty = Turn {
-                now: now + Duration::from_micros(us),
-                busy: false,
-                requests: false,
-                stop: false,
-            };
-            assert_eq!(idling.after(request, || Instant::MAX), None);
-            idling.after(empty, || Instant::MAX).is_some()
-        };
-        assert_eq!([40, 400].map(|us| sleeps_after(Durability::Memory, us)), [false, true]);
-        assert_eq!([400, 600].map(|us| sleeps_after(Durability::Disk, us)), [false, true]);
     }
 }
