@@ -229,8 +229,14 @@ impl Lab {
         state.nics = nics.clone();
         let text = service_settings.map(ron::to_string).transpose()?;
         let lines = [memcached::section(&plan.service), text.map(|it| format!("settings: {it},"))];
-        fs::write(&file, releases::text_of(&settings, lines.iter().flatten().map(String::as_str)))?;
+        fs::write(
+            &file,
+            releases::text_of(&settings, nics, lines.iter().flatten().map(String::as_str)),
+        )?;
         ClusterKey::new(rand::random()).save_new(&directory.file("cluster.key"))?;
+        if nics.encryption {
+            ClusterKey::new(rand::random()).save_new(&directory.file(releases::CLIENT_KEY))?;
+        }
         let cluster = Cluster::load(&file)?;
         directory.record(&state)?;
         let view = View { path: directory.path().to_owned(), state, cluster };

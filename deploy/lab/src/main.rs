@@ -176,7 +176,7 @@ fn check_nics(command: &AnyCommand, nics: &Nics) -> anyhow::Result<()> {
     let starts_lab = matches!(command, AnyCommand::Released(it) if matches!(**it, Command::Up(_) | Command::Run(_) | Command::Torment(_)));
     ensure!(
         *nics == Nics::default() || starts_lab,
-        "--ipv6 and --rdma: only with `up`, `run` and `chaos`"
+        "--ipv6, --rdma and --encryption: only with `up`, `run` and `chaos`"
     );
     Ok(())
 }

@@ -160,5 +160,6 @@ impl Clients {
 }
 
 pub(crate) fn client_key(shape: Shape) -> Option<ClientKey> {
-    shape.client_key.then(|| ClientKey::new([8; 16]))
+    let key = ClientKey::new([8; 16]);
+    if shape.encryption { Some(key.encrypting()) } else { shape.client_key.then_some(key) }
 }

@@ -37,6 +37,7 @@ const fn shape(mode: Mode, nodes: u8, batch: usize, request: usize, reply: usize
         replier,
         key: false,
         client_key: false,
+        encryption: false,
         wire,
         sessions: 0,
         service: ServiceName::Synthetic,

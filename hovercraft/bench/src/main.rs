@@ -95,6 +95,9 @@ struct Options {
     /// Use a client key, so that requests and replies carry MACs.
     #[arg(long, conflicts_with = "no_key")]
     client_key: bool,
+    /// Encrypt all packets, as with `encryption: required`. This implies --client-key.
+    #[arg(long, conflicts_with = "no_key")]
+    encryption: bool,
     /// Operations per round.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     ops: u64,
@@ -132,7 +135,7 @@ struct Options {
 }
 
 /// The options that describe rows.
-const SHAPE_OPTIONS: [&str; 13] = [
+const SHAPE_OPTIONS: [&str; 14] = [
     "mode",
     "nodes",
     "request",
@@ -146,6 +149,7 @@ const SHAPE_OPTIONS: [&str; 13] = [
     "wire",
     "no_key",
     "client_key",
+    "encryption",
 ];
 
 /// The further options that have no effect with `--costs`.
@@ -226,6 +230,7 @@ impl Options {
             replier: self.replier,
             key: !self.no_key,
             client_key: self.client_key,
+            encryption: self.encryption,
             wire: self.wire,
             sessions: 0,
             service: self.service,

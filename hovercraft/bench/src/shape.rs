@@ -31,6 +31,9 @@ pub(crate) struct Shape {
     /// Whether the client has a key too.
     #[serde(default)]
     pub client_key: bool,
+    /// Whether nodes and clients encrypt (HC30). It implies `client_key`.
+    #[serde(default)]
+    pub encryption: bool,
     /// The network.
     #[serde(default)]
     pub wire: Wire,
@@ -135,6 +138,7 @@ impl Shape {
         let flags = [
             (!key).then_some("--no-key"),
             client_key.then_some("--client-key"),
+            self.encryption.then_some("--encryption"),
             self.read_index.then_some("--read-index"),
         ];
         named.chain(flags.into_iter().flatten().map(str::to_owned)).collect()

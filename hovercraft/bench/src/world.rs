@@ -13,6 +13,7 @@ use hovercraft::application::{Application, ApplicationSettings};
 use hovercraft::limits::Limits;
 use hovercraft::replica::{Replica, Role, Settings};
 use hovercraft::wire::ClusterKeys;
+use hovercraft::wire::keys::Encryption;
 use hovercraft_config::Cluster;
 use hovercraft_engine::Plan;
 use r2p2::Instant;
@@ -234,7 +235,8 @@ fn cluster(shape: Shape) -> Result<Cluster> {
 
 /// What messages between nodes and aggregator are signed with.
 pub(crate) fn keys(shape: Shape) -> Option<ClusterKeys> {
-    shape.key.then_some(ClusterKeys::new([7; 32], None))
+    let encryption = if shape.encryption { Encryption::Required } else { Encryption::Off };
+    shape.key.then(|| ClusterKeys::listed(Some([7; 32]), None, encryption))
 }
 
 fn machine(cluster: &Cluster, shape: Shape, id: u8, now: Instant) -> Result<Machine> {

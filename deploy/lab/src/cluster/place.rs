@@ -114,7 +114,11 @@ impl Lab {
         let is_kept = |line: &&str| line.starts_with("server:") || line.starts_with("settings:");
         fs::write(
             &new,
-            super::releases::text_of(settings, old.lines().map(str::trim).filter(is_kept)),
+            super::releases::text_of(
+                settings,
+                &self.view.state.nics,
+                old.lines().map(str::trim).filter(is_kept),
+            ),
         )?;
         fs::rename(new, &file).with_context(|| format!("cannot write {}", file.display()))?;
         self.view.cluster = Cluster::load(&file)?;

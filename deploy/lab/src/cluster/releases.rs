@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use hovercraft_config::Settings;
 
 use super::Lab;
+use crate::network::Nics;
 use crate::state::State;
 
 /// The fields that are left out of cluster.ron. A lab uses their defaults.
@@ -37,13 +38,29 @@ impl State {
     }
 }
 
+/// The key file of the clients, if the lab encrypts.
+pub(super) const CLIENT_KEY: &str = "client.key";
+
 /// Formats a lab's cluster.ron so that nodes of every release can read it. [`Settings`] lacks the fields `server` and
 /// `settings`, so the caller passes their lines.
-pub(super) fn text_of<'a>(settings: &Settings, lines: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn text_of<'a>(
+    settings: &Settings,
+    nics: &Nics,
+    lines: impl Iterator<Item = &'a str>,
+) -> String {
     let is_known = |line: &&str| !LATER.iter().any(|name| line.trim_start().starts_with(name));
     let text: String = settings.to_ron().split_inclusive('\n').filter(is_known).collect();
     let lines: String = lines.flat_map(|line| [" ", line, "\n     "]).collect();
-    text.replacen(" service:", &format!("{lines} service:"), 1)
+    let text = text.replacen(" service:", &format!("{lines} service:"), 1);
+    if !nics.encryption {
+        return text;
+    }
+    let clients = format!(r#"(keys: [(name: "lab", may: operate, file: "{CLIENT_KEY}")])"#);
+    text.replacen(
+        " groups:",
+        &format!(" clients: {clients},\n  encryption: required,\n  groups:"),
+        1,
+    )
 }
 
 impl Lab {

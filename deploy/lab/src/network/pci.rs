@@ -16,7 +16,7 @@ use super::{Namespaces, Network};
 use crate::cluster::Plan;
 use crate::wire::{self, Wire};
 
-/// The NICs and the address family of a lab. The default is virtual devices and IPv4.
+/// The NICs, address family and encryption of a lab. The default is virtual devices, IPv4 and clear text.
 #[derive(Args, Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Nics {
@@ -40,6 +40,10 @@ pub struct Nics {
     #[arg(long, global = true, conflicts_with = "pci")]
     #[serde(default)]
     pub ipv6: bool,
+    /// With `up`, `run` and `chaos`: give the clients a key, and require encryption.
+    #[arg(long, global = true)]
+    #[serde(default)]
+    pub encryption: bool,
 }
 
 impl Nics {
