@@ -8,6 +8,7 @@ use std::{env, fs};
 use hovercraft_types::access::{
     ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, Right,
 };
+use hovercraft_types::keys::Encryption;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Check;
@@ -194,8 +195,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the selected key cannot be read, or if no key is readable and no address is admitted without
-    /// one.
+    /// [`ConfigError`] if the selected key cannot be read, or if no key is readable and the client cannot do without
+    /// one. It can if some address is admitted, and `encryption` is off.
     pub fn load_own_key(&self) -> Result<Option<KeyFile>, ConfigError> {
         let named = self.own_key.clone().map(OsString::from).or_else(|| env::var_os(KEY_VARIABLE));
         let mut keys = self.clients.iter().flat_map(|all| all.written.keys.iter().zip(&all.rights));
@@ -222,7 +223,11 @@ impl Cluster {
                     .max_by_key(|(_, may)| **may)
                 {
                     Some((path, _)) => ("clients.keys", path),
-                    None if clients.has_addresses() => return Ok(None),
+                    None if clients.has_addresses()
+                        && (self.encryption == Encryption::Off || clients.rights.is_empty()) =>
+                    {
+                        return Ok(None);
+                    }
                     None => {
                         let remedy = "none of these key files is readable on this host; copy one to its configured path, or \
                              set HOVERCRAFT_KEY to its path";

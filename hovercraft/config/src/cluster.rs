@@ -392,6 +392,11 @@ impl Cluster {
         now: &ClusterKeys,
     ) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
         let Some((keys, warning)) = self.load_keys()? else { return Ok(None) };
+        if keys.keys().accepts_none() && !now.accepts_none() {
+            let remedy = "it would turn authentication off. Remove that line";
+            let found = "the line `none`, which this node has dropped".to_owned();
+            return Err(self.error_of("key_file", Problem::NotServed { found, remedy }));
+        }
         match (keys.follows(now), self.key_path()) {
             (Err(error), Some(path)) => {
                 Err(self.error_of("key_file", Problem::KeyStep { path, error }))

@@ -13,6 +13,7 @@
 //!   configuration can also unwrap the hash key. Only answers to new rounds count, so a replay cannot delay this.
 //! - K4. If the replicated state records that encryption is required, a node with the setting `off` encrypts too, and
 //!   refuses clients that do not. It still accepts clear text from nodes, which may bring the entry that ends this.
+//! - K5. Once the state has an access list, the key `none` is ignored.
 
 use core::time::Duration;
 
@@ -132,7 +133,6 @@ impl Replica {
     /// If this node was started without a cluster key.
     pub fn set_keys(&mut self, now: Instant, keys: ClusterKeys) {
         assert!(self.settings.keys.is_some(), "a node needs a restart for its first key file");
-        self.keys.verifier = Verifier::new(Some(&keys));
         self.settings.keys = Some(keys);
         self.follow_encryption();
         self.keys.sealed_under = None;
@@ -153,26 +153,31 @@ impl Replica {
         self.settings.keys.as_ref().is_some_and(|keys| !keys.accepts_none())
     }
 
-    /// Chooses the sending key, after a change of the keys or of the access list (K4).
+    /// Chooses the keys in use, after a change of the key file or of the access list (K4, K5).
     pub(super) fn follow_encryption(&mut self) {
         let Some(own) = &self.settings.keys else { return };
         let sealed = self.dispatch.table().access.as_ref();
+        let own = if sealed.is_some() { &own.without_none() } else { own };
         let is_overruled = own.encryption() == Encryption::Off
             && sealed.is_some_and(|sealed| AccessList::requires_encryption(sealed));
         let keys = if is_overruled { &own.requiring_encryption() } else { own };
+        self.keys.verifier = Verifier::new(Some(own));
         self.keys.encryption = keys.encryption();
         self.encoder.replace_key(keys.sending_key());
         self.keys.fast = Encoder::fast(keys.sending_key());
     }
 
-    /// The key with which this leader seals an access list. Earlier releases know only the one that is derived from the
-    /// hash key, which every earlier cluster key reveals.
-    pub(super) fn sealing_key(&self) -> MacKey {
-        let first = self.cluster_keys().for_sealing(self.membership.cluster_id()).next();
-        match first.filter(|_| self.dispatch.table().level() >= wire::FAST_HASHES) {
-            Some((_, key)) => key,
-            None => self.keys.hash_key().for_sealing(),
-        }
+    /// The key that seals access lists under this cluster key, or under the hash key. `None` if this node lacks that
+    /// cluster key, or if the hash key is public because the cluster was bootstrapped without a key.
+    pub(super) fn sealing_key(&self, under: Option<KeyCheck>) -> Option<MacKey> {
+        let (keys, cluster_id) = (self.cluster_keys(), self.membership.cluster_id());
+        let Some(under) = under else {
+            let zeros = ClusterKeys::NONE.first();
+            let is_public = *self.keys.hash_key() == BodyHashKey::at_birth(zeros, cluster_id)
+                && keys.first() != zeros;
+            return (!is_public).then(|| self.keys.hash_key().for_sealing());
+        };
+        keys.for_sealing(cluster_id).find_map(|(check, key)| (check == under).then_some(key))
     }
 
     /// Decrypts an access list. Also returns the cluster key that sealed it, unless the hash key did.

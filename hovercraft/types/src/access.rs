@@ -165,6 +165,13 @@ impl AccessList {
         Self { keys: Vec::new(), addresses: self.addresses.clone() }
     }
 
+    /// This list with only the keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_addresses(self) -> Self {
+        Self { addresses: Vec::new(), ..self }
+    }
+
     /// Encodes and seals the list. Never use a `nonce` twice with the same key.
     #[must_use]
     pub fn seal(&self, under: &MacKey, nonce: u128) -> Vec<u8> {

@@ -119,12 +119,19 @@ impl ClusterKeys {
     #[doc(hidden)]
     #[must_use]
     pub fn requiring_encryption(&self) -> Self {
+        Self { encryption: Encryption::Required, ..self.without_none() }
+    }
+
+    /// The same keys without `none`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_none(&self) -> Self {
         let keys = match (self.is_none, self.second) {
             ([true, _], Some(second)) => Self::new(second, None),
             ([_, true], _) => Self::new(self.first, None),
             _ => Self::new(self.first, self.second),
         };
-        Self { encryption: Encryption::Required, ..keys }
+        Self { encryption: self.encryption, ..keys }
     }
 
     /// Whether one of the keys is `none`, so that nothing is authenticated yet.

@@ -112,6 +112,18 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
                 .to_owned()
         }
         (Some(sends), Some(other)) if wraps.iter().all(|wraps| **wraps == sends) => {
+            if other == "none" {
+                return format!(
+                    "none may be dropped: all members send with {sends}, which also encrypts the hash key"
+                );
+            }
+            if sends == "none" {
+                let step =
+                    if has_two { "it may be made the first" } else { "restart the others with it" };
+                return format!(
+                    "messages have no MAC yet. The members with a key file accept {other}: {step}"
+                );
+            }
             let step = if has_two {
                 format!("every member accepts {other}: it may be made the first")
             } else {

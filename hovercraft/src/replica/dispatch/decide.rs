@@ -167,6 +167,8 @@ impl Replica {
         } else if request.is_access_list() {
             self.dispatch.table.access = body.map(Into::into);
             self.follow_access();
+        } else if request.upgrade_level().is_some() {
+            self.follow_access();
         }
     }
 

@@ -26,6 +26,7 @@ use crate::limits::Limits;
 use crate::totals::Refusals;
 
 mod access;
+mod access_lists;
 mod announce;
 mod continuation;
 mod deaf_leader;
@@ -40,9 +41,9 @@ mod packets;
 #[cfg(test)]
 pub(super) mod test_hooks;
 
-pub use access::AccessError;
-pub(super) use access::LISTS;
 use access::{AccessControl, AccessCounters};
+pub use access_lists::AccessError;
+pub(super) use access_lists::LISTS;
 use deaf_leader::DeafLeader;
 use detours::Detours;
 pub(super) use duplicates::kind_of;

@@ -189,7 +189,7 @@ impl Replica {
     }
 
     /// The level of the last upgrade entry in this node's log, decided or not. It is 0 without one.
-    fn level_in_log(&self) -> u16 {
+    pub(in crate::replica) fn level_in_log(&self) -> u16 {
         let undecided = self.dispatch.dispatched().next();
         let indexes = core::iter::successors(Some(undecided), |index| Some(index.next()));
         let entries = indexes.map_while(|index| self.core.entry(index));

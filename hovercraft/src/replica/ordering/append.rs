@@ -19,13 +19,13 @@ impl Replica {
             return;
         }
         // HC7a: nothing is ordered before this leader's log has a configuration.
-        if !self.are_limits_in_force(&self.core) || !self.is_access_in_force(now) {
+        if !self.are_limits_in_force(&self.core) {
             return;
         }
         if self.membership.wants_first_upgrade() {
             self.append_first_upgrade(now);
         }
-        if !self.is_service_ready(now) {
+        if !self.is_access_in_force(now) || !self.is_service_ready(now) {
             return;
         }
         self.store.expire(now, self.heard.passed_us(), self.unordered_for(true), &mut self.pool);

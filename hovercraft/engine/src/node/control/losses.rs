@@ -15,7 +15,7 @@ use crate::report::Totals;
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Counters of the replica.
-const OF_REPLICA: [&str; 34] = [
+const OF_REPLICA: [&str; 35] = [
     "aggregator_lost",
     "audit_lost",
     "bad_mac",
@@ -24,6 +24,7 @@ const OF_REPLICA: [&str; 34] = [
     "bodies_wrong_hash",
     "clients_not_encrypted",
     "clients_without_key",
+    "clients_without_list",
     "clients_wrong_key",
     "forwards_dropped",
     "forwards_too_late",
@@ -77,6 +78,9 @@ fn hint(counter: &str) -> &'static str {
         "clients_not_encrypted" => {
             " (encryption is required: a client's cluster.ron lacks `encryption`, or it runs an earlier release or \
              standard R2P2)"
+        }
+        "clients_without_list" => {
+            " (a dropped cluster key seals the access list. Run `hovercraft-ctl clients apply`)"
         }
         "peers_not_encrypted" => {
             " (encryption is required: the cluster.ron of a node or switch lacks `encryption`, or it runs an earlier \

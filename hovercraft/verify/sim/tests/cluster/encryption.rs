@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 use dataplane::sim::Weather;
 use evidence::history::OperationOutcome;
-use hovercraft::access::{AccessList, Right};
+use hovercraft::access::{AccessList, ClientKey, KeyGrant, Right};
 use hovercraft::replica::{AccessError, Mode, Role};
 use hovercraft::wire::keys::Encryption::{self, Off, Preferred, Required};
 use hovercraft::wire::{BodyHashKey, ClusterKeys, KeyCheck};
@@ -172,7 +172,6 @@ fn hc30b_altered_replayed_and_downgraded_packets_change_nothing() {
 fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
     for (mode, disk) in [(Mode::Hovercraft, None), (Mode::Raft, DISK)] {
         let mut cluster = started(Knobs { key: false, disk, ..Knobs::usual(ENCRYPTED, 3, mode) });
-        upgrade(&mut cluster);
         let habits = Habits { give_up_after: ms(10_000), pause: ms(3), ..Habits::USUAL };
         cluster.add_client(habits);
         let key = Some(CLUSTER_KEY);
@@ -192,13 +191,14 @@ fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
             };
             cluster.wait_for("the key wraps the hash key", is_done).unwrap();
         }
+        assert_eq!(change(&mut cluster, &with_keys), Err(AccessError::NeedsUpgrade));
+        upgrade(&mut cluster);
         apply(&mut cluster, &with_keys);
         (cluster.knobs.key, cluster.knobs.closed) = (true, true);
         cluster.add_client(habits);
         assert!(total(&cluster, "clients_in_clear_text") > 0);
         cluster.clients[0].stopping = true;
         cluster.wait_for_client(0).unwrap();
-        apply(&mut cluster, &AccessList::new(with_keys.keys().to_vec(), Vec::new()).unwrap());
         assert_eq!(total(&cluster, "bad_mac") + total(&cluster, "bad_packets"), 0);
         for node in 1..=3 {
             restart(&mut cluster, node, &keys(Required));
@@ -210,6 +210,8 @@ fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
             assert!(client.history.iter().all(|it| it.outcome == OperationOutcome::Answered));
         }
         assert_eq!(change(&mut cluster, &with_keys), Err(AccessError::NeedsKeys));
+        // The list in the log still has its addresses.
+        assert!((1..=3).all(|node| cluster.node(node).replica.access().addresses().is_empty()));
     }
 }
 
@@ -219,6 +221,8 @@ fn upgrade(cluster: &mut Cluster) {
     let now = cluster.own_time(leader);
     cluster.node_mut(leader).touched = true;
     cluster.node_mut(leader).replica.both(|replica| replica.take_newer_rules(now)).unwrap();
+    // The checks date an entry by the turn in which they first see it.
+    cluster.step_nodes().unwrap();
     pass(cluster, 100);
 }
 
@@ -241,7 +245,6 @@ fn hc30c_an_empty_node_with_an_outdated_file_gets_nothing() {
 #[test]
 fn hc30c_only_preferred_leads_back_to_clear_text() {
     let mut cluster = started(Knobs { disk: DISK, ..closed(ENCRYPTED, Mode::Raft) });
-    upgrade(&mut cluster);
     cluster.add_scripted_client(Habits::USUAL).unwrap();
     cluster.write(0, MARKER).unwrap();
     pass(&mut cluster, 200);
@@ -288,4 +291,42 @@ fn hc30e_an_old_cluster_key_opens_no_later_access_list() {
     cluster.tapped.clear();
     apply(&mut cluster, &after);
     assert!(opens_with(&cluster, NEW, &after) && !opens_with(&cluster, CLUSTER_KEY, &after));
+}
+
+#[test]
+fn hc30e_an_abandoned_rotation_keeps_the_access_list_readable() {
+    let mut cluster = started(Knobs { disk: DISK, ..closed(ENCRYPTED, Mode::Hovercraft) });
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    let (old, new) = (Some(CLUSTER_KEY), Some([8; 32]));
+    let leader = cluster.leader().unwrap();
+    (1..=3).for_each(|node| cluster.reload(node, &ClusterKeys::listed(old, Some(new), Required)));
+    cluster.reload(leader, &ClusterKeys::listed(new, Some(old), Required));
+    pass(&mut cluster, 2_000);
+    (1..=3).for_each(|node| cluster.crash(node));
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    assert_eq!(cluster.clients[1].answered(), 1);
+}
+
+/// Release 0.2.0 would apply the entries of such a client differently, and a rollback is allowed until the upgrade.
+#[test]
+fn hc14_no_client_encrypts_before_the_upgrade() {
+    let mut cluster = started(closed(CLEAR, Mode::Hovercraft));
+    cluster.knobs.seed = ENCRYPTED;
+    cluster.add_client(Habits::USUAL);
+    pass(&mut cluster, 300);
+    assert_eq!(cluster.status(1).sessions, 0);
+    upgrade(&mut cluster);
+    cluster.wait_for("a reply", |it| it.clients[0].answered() > 0).unwrap();
+}
+
+#[test]
+fn a_new_key_does_not_inherit_the_id_of_another() {
+    let mut cluster = started(closed(CLEAR, Mode::Raft));
+    let mut candidates = (0_u128..).map(|secret| ClientKey::new(secret.to_be_bytes()));
+    let key = candidates.find(|it| (0..3).any(|client| it.id() == key_of(client).id())).unwrap();
+    let grant = KeyGrant { name: "twin".to_owned(), key, may: Right::Read };
+    let list = AccessList::new(vec![grant], Vec::new()).unwrap();
+    assert_eq!(change(&mut cluster, &list), Err(AccessError::IdInUse("twin".to_owned())));
 }

@@ -1,0 +1,287 @@
+//! Access lists in the log: appending, sealing and putting them in force (design HC16d, HC30).
+//!
+//! Invariants, which continue those of [`super::access`]:
+//! - G3. The list from the configuration file applies until the log has a list, and only its address grants apply. No
+//!   entry names a client key before all members support client keys.
+//! - G4. An access list that cannot be decrypted admits no client.
+//! - G5. A leader appends the list in force again if it would seal it differently. If the leader encrypts, it first
+//!   appends the upgrade entry that encrypting clients need.
+//! - G6. Where encryption is required, the addresses of a list admit no client.
+
+use std::sync::Arc;
+
+use hovercraft_types::keys::Encryption;
+use r2p2::Instant;
+use r2p2::header::DATAGRAM_MAX;
+use r2p2::request_id::RequestId;
+use raft_core::entry::Payload;
+use raft_core::ids::LogIndex;
+use thiserror::Error;
+
+use crate::access::{AccessList, CLUSTER, Right};
+use crate::entry::{EntryKind, Request};
+use crate::replica::log::is_inline;
+use crate::replica::{Mode, NotNewer, Replica};
+use crate::replier::Work;
+use crate::store::BodyKey;
+use crate::wire::{FAST_HASHES, KeyCheck, body_hash};
+
+/// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
+pub(in crate::replica) const LISTS: u16 = 3;
+
+/// Why the access list was not changed.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+#[non_exhaustive]
+pub enum AccessError {
+    /// This node is not the leader, another change is in progress, or a member may not support access lists.
+    #[error(transparent)]
+    Cluster(#[from] NotNewer),
+    /// Without a cluster key, any host could forward requests as if it were a node.
+    #[error("the cluster runs without a key_file, or that file still has the line `none`")]
+    NoClusterKey,
+    /// A read-only key cannot get write access, because a replay of a write that was refused could then be executed.
+    #[error("key {0} is read-only and cannot be given write access: create a new key for writing")]
+    Raised(String),
+    /// Clients without keys cannot encrypt.
+    #[error(
+        "the cluster requires encryption, so it admits only clients with keys. Restart the nodes with `encryption: \
+         preferred` first"
+    )]
+    NeedsKeys,
+    /// Sessions and streams know a key only by its ID, so another key with that ID would inherit them.
+    #[error("key {0} has the ID of another key that is in force: generate it again")]
+    IdInUse(String),
+    /// Earlier releases need lists that are sealed under the hash key.
+    #[error(
+        "the cluster was bootstrapped without a key, so earlier releases' rules would reveal the client keys. Run \
+         `hovercraft-ctl upgrade` first"
+    )]
+    NeedsUpgrade,
+}
+
+impl Replica {
+    /// Sets the access list from this node's configuration file. As leader, the node appends it to a log that has no
+    /// list.
+    ///
+    /// # Panics
+    ///
+    /// If this node has no cluster key, or runs in mode `unreplicated`.
+    pub fn set_first_access(&mut self, list: AccessList) {
+        assert!(self.settings.keys.is_some() && self.settings.mode != Mode::Unreplicated, "HC16");
+        if self.dispatch.table().access.is_none() && !list.is_open() {
+            self.intake.access.closed = true;
+            self.intake.access.list = Arc::new(list.without_keys());
+            self.intake.access.first = Some(Arc::new(list));
+        }
+    }
+
+    /// Requests a new access list. Returns whether it is in force. Call this again until it is.
+    ///
+    /// # Errors
+    ///
+    /// [`AccessError`].
+    pub fn change_access(&mut self, now: Instant, list: &AccessList) -> Result<bool, AccessError> {
+        if !self.leads() {
+            return Err(NotNewer::NotLeader.into());
+        }
+        if !self.is_authenticated() {
+            return Err(AccessError::NoClusterKey);
+        }
+        let needs_no_key = list.keys().is_empty() || !list.addresses().is_empty();
+        if needs_no_key && self.encryption() == Encryption::Required {
+            return Err(AccessError::NeedsKeys);
+        }
+        if self.intake.access.newest > self.dispatch.dispatched()
+            || self.core.first_of_term() > Some(self.dispatch.dispatched())
+        {
+            return Ok(false);
+        }
+        let is_in_force = match &self.intake.access.logged {
+            Some(logged) => *list == **logged,
+            None => list.is_open() && !self.intake.access.closed,
+        };
+        if is_in_force {
+            return Ok(true);
+        }
+        for new in list.keys() {
+            let Some(old) = self.intake.access.list.key(new.key.id()) else { continue };
+            if old.key != new.key {
+                return Err(AccessError::IdInUse(new.name.clone()));
+            }
+            if old.may == Right::Read && new.may > Right::Read {
+                return Err(AccessError::Raised(new.name.clone()));
+            }
+        }
+        self.append_access(now, list)?;
+        self.core.end_burst(now);
+        self.drain_core(now, now);
+        Ok(false)
+    }
+
+    /// Whether the last access list in this leader's log is in force, so that the leader may order requests (G2, G3).
+    #[inline]
+    pub(in crate::replica) fn is_access_in_force(&mut self, now: Instant) -> bool {
+        let access = &self.intake.access;
+        if (access.first.is_some() || access.is_outdated)
+            && access.newest <= self.dispatch.dispatched()
+        {
+            self.update_access(now);
+        }
+        self.intake.access.newest <= self.dispatch.dispatched()
+    }
+
+    /// G3 and G5. What fails is retried in each turn, and `hovercraft-ctl clients apply` reports why.
+    #[cold]
+    fn update_access(&mut self, now: Instant) {
+        if self.encryption() != Encryption::Off
+            && self.level_in_log() < FAST_HASHES
+            && self.all_understand(FAST_HASHES).is_ok()
+            && self.append_own(now, &[], FAST_HASHES).is_err()
+        {
+            return;
+        }
+        let access = &self.intake.access;
+        let again = access.logged.as_ref().filter(|_| !self.is_sealed_as_wanted());
+        if let Some(list) = access.first.as_ref().or(again).cloned() {
+            let _ = self.append_access(now, &list);
+        }
+    }
+
+    /// How this node would seal a list now: under which cluster key, and whether it records that encryption is required.
+    /// Earlier releases know neither. A node needs the key that wraps the hash key anyway, so it cannot drop that one.
+    fn wanted_seal(&self) -> (Option<KeyCheck>, bool) {
+        let is_upgraded = self.level_in_log() >= FAST_HASHES;
+        let wraps = self.core.configuration().data.wrapped_hash_key.under;
+        (is_upgraded.then_some(wraps), is_upgraded && self.encryption() == Encryption::Required)
+    }
+
+    fn is_sealed_as_wanted(&self) -> bool {
+        self.dispatch.table().access.as_ref().is_none_or(|sealed| {
+            let is_required = AccessList::requires_encryption(sealed);
+            (self.intake.access.sealed_under, is_required) == self.wanted_seal()
+        })
+    }
+
+    /// Whether a node must support access lists to follow this leader's log.
+    pub(in crate::replica) fn has_lists(&self) -> bool {
+        self.dispatch.table().access.is_some() || self.intake.access.newest > LogIndex::ZERO
+    }
+
+    /// Searches a new leader's log for an access list that is not yet in force.
+    pub(in crate::replica) fn find_newest_access(&mut self) {
+        let is_list = |&index: &LogIndex| {
+            let payload = self.core.entry(index).map(|entry| &entry.payload);
+            matches!(payload, Some(Payload::Command(request))
+                if request.is_access_list())
+        };
+        let undispatched =
+            self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();
+        self.intake.access.newest =
+            undispatched.map(LogIndex::from_wire).rfind(is_list).unwrap_or(LogIndex::ZERO);
+    }
+
+    /// Decrypts the access list of the tables and puts it in force. Called when the list, the keys or the rules have
+    /// changed.
+    #[cold]
+    pub(in crate::replica) fn follow_access(&mut self) {
+        let before = self.encryption();
+        self.follow_encryption();
+        let Some(sealed) = &self.dispatch.table().access else { return };
+        let (logged, sealed_under) = self.unseal(sealed).unzip();
+        let is_required = self.encryption() == Encryption::Required;
+        let closed = is_required || logged.as_ref().is_none_or(|list| !list.is_open()); // G4
+        let list = logged.clone().unwrap_or_default();
+        let list = if is_required { list.without_addresses() } else { list }; // G6
+        self.intake.access.sealed_under = sealed_under.flatten();
+        let needs_upgrade =
+            self.encryption() != Encryption::Off && self.dispatch.table().level() < FAST_HASHES;
+        let is_outdated = logged.is_some() && (needs_upgrade || !self.is_sealed_as_wanted());
+        // A new `Arc` also tells the driver of another setting.
+        let is_new = before != self.encryption();
+        let access = &mut self.intake.access;
+        (access.logged, access.is_outdated) = (logged.map(Arc::new), is_outdated);
+        let is_new = access.first.take().is_some() || is_new;
+        if is_new || (closed, &list) != (access.closed, &access.list) {
+            (access.closed, access.list) = (closed, Arc::new(list));
+            access.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
+            self.outbox.signer.follow(&access.list);
+            self.outbox.signer.set_own_ipv6(self.own_ipv6());
+        }
+    }
+
+    /// Appends an access list.
+    #[cold]
+    fn append_access(&mut self, now: Instant, list: &AccessList) -> Result<(), AccessError> {
+        // Every member that joined after the first list supports lists, even if this node has not heard from it.
+        if !self.has_lists() {
+            self.all_understand(LISTS)?;
+        }
+        let (under, is_required) = self.wanted_seal();
+        let key = match self.sealing_key(under) {
+            _ if !self.is_authenticated() => return Err(AccessError::NoClusterKey),
+            None if under.is_none() => return Err(AccessError::NeedsUpgrade),
+            key => key.ok_or(NotNewer::Busy)?,
+        };
+        // The nonce depends on the list, because two clones of a cluster may append different lists at one position.
+        let (term, index) = (self.core.term(), self.core.last_index().next());
+        let position = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
+        let nonce = key.mac(&[b"nonce", &list.seal(&key, position)[..]].concat());
+        let sealed = list.seal_recording(&key, u128::from_be_bytes(nonce), is_required);
+        self.intake.access.newest = self.append_own(now, &sealed, 0)?;
+        Ok(())
+    }
+
+    /// Appends an `Open` entry whose client is the cluster: an access list with `level` 0, or an upgrade entry (HC14).
+    /// Followers recover a list like any other body.
+    #[cold]
+    pub(in crate::replica) fn append_own(
+        &mut self,
+        now: Instant,
+        body: &[u8],
+        level: u16,
+    ) -> Result<LogIndex, NotNewer> {
+        self.append_numbered(now, body, level, self.core.last_index().next().to_wire())
+    }
+
+    /// Like [`Self::append_own`], with another request number than the entry's index.
+    #[cold]
+    pub(in crate::replica) fn append_numbered(
+        &mut self,
+        now: Instant,
+        body: &[u8],
+        level: u16,
+        number: u64,
+    ) -> Result<LogIndex, NotNewer> {
+        if !self.are_limits_in_force(&self.core)
+            || self.core.is_transferring()
+            || self.keys.sealed_under().is_some()
+        {
+            return Err(NotNewer::Busy);
+        }
+        let (term, index) = (self.core.term(), self.core.last_index().next());
+        let id = RequestId::new(CLUSTER, 0, number);
+        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), body) };
+        if self.store.find(&key).is_none() {
+            let body = self.pool.copy(body).ok_or(NotNewer::Busy)?;
+            self.take_body(now, key, body);
+        }
+        let at = self.store.find(&key).ok_or(NotNewer::Busy)?;
+        let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        let request = Request {
+            id,
+            client: CLUSTER,
+            plain: false,
+            kind: EntryKind::Open,
+            hash: key.hash,
+            len,
+            above_floor: level,
+            stamp_us: self.log_time_us(now),
+            replier: self.settings.me,
+            inline: self.settings.mode == Mode::Raft && is_inline(len),
+        };
+        self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
+        self.bind_own(index, &request, at, term, now);
+        self.ordering.appended(Work::Write);
+        Ok(index)
+    }
+}
