@@ -3,6 +3,7 @@
 
 mod alerts;
 mod drivers;
+mod encryption;
 mod firewall;
 mod ipv6;
 mod rdma;

@@ -102,6 +102,7 @@ pub(super) const STEPS: &[Step] = &[
     release("lab-2", "HOVERCRAFT_PROGRAMS=$RELEASE in_full nextest debug -E 'package(hovercraft-lab)' --partition count:2/2")
         .after("build build-release").programs("etcd:etcd-server"),
     rooted("ops-ipv6", r#"deploy/tests/ipv6.sh "$RELEASE" memory; deploy/tests/ipv6.sh "$RELEASE" disk"#),
+    rooted("ops-encryption", r#"deploy/tests/encryption.sh "$RELEASE""#).programs("tcpdump openssl python3 redis-server memcached"),
     rooted("ops-firewall", r#"deploy/tests/firewall.sh "$RELEASE""#),
     rooted("ops-rolling", r#"deploy/tests/rolling.sh 100 "$RELEASE""#),
     rooted("ops-alerts", r#"deploy/tests/alerts.sh "$RELEASE""#),
@@ -125,6 +126,7 @@ pub(super) const STEPS: &[Step] = &[
     rooted("chaos-redis-cache", "chaos --minutes 10 --wire udp --service redis --maxmemory cache"),
     rooted("chaos-redis-queue", "chaos --minutes 10 --wire udp --durability disk --service redis --maxmemory queue"),
     rooted("chaos-memcached", "chaos --minutes 10 --wire udp --durability disk --service memcached"),
+    rooted("chaos-encryption", "chaos --minutes 5 --encryption --durability disk"),
     rooted("chaos-ipv6", "chaos --minutes 5 --ipv6"),
     rooted("soak", "lab soak --minutes 18 --wire af_packet --seed $SEED"),
 

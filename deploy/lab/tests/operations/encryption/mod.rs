@@ -1,0 +1,6 @@
+//! Encryption with real processes (design HC30).
+
+mod capture;
+mod migration;
+
+use super::*;
