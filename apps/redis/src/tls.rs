@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, bail};
+use hovercraft_tls::files;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -20,7 +21,6 @@ use rustls::{
 use stdio::eprintln;
 
 mod connector;
-mod files;
 mod verifier;
 
 pub(crate) use connector::Connector;

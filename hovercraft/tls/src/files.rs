@@ -18,7 +18,7 @@ use rustls::sign::CertifiedKey;
 
 /// A bundle of all public CAs has about 200 kB.
 const FILE_MAX: u64 = 4 << 20;
-pub(super) const DER_SEQUENCE: u8 = 0x30;
+pub const DER_SEQUENCE: u8 = 0x30;
 
 const DECRYPT: &str = "the key has a passphrase. Remove it with `openssl pkey -in FILE -out NEW`";
 
@@ -73,7 +73,7 @@ fn lacks(wanted: &str, blocks: &[Block]) -> anyhow::Error {
     }
 }
 
-pub(super) fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let blocks = read(path)?;
     let mut found = Vec::new();
     for (n, block) in (1..).zip(&blocks) {
@@ -111,7 +111,7 @@ fn private_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
 }
 
 /// A certificate chain and its key. The key's certificate may be anywhere in the file.
-pub(super) fn identity(chain_file: &Path, key_file: &Path) -> anyhow::Result<CertifiedKey> {
+pub fn identity(chain_file: &Path, key_file: &Path) -> anyhow::Result<CertifiedKey> {
     let mut chain = certificates(chain_file)
         .with_context(|| format!("certificate file {}", chain_file.display()))?;
     let key = private_key(key_file).and_then(|key| {
@@ -138,7 +138,7 @@ pub(super) fn identity(chain_file: &Path, key_file: &Path) -> anyhow::Result<Cer
     Ok(CertifiedKey::new(chain, key))
 }
 
-pub(super) fn authorities(path: &Path) -> anyhow::Result<RootCertStore> {
+pub fn authorities(path: &Path) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path).with_context(|| format!("CA file {}", path.display()))? {
         roots.add(certificate)?;

@@ -1,0 +1,5 @@
+//! Certificate files.
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod files;
