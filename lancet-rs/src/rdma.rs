@@ -130,6 +130,7 @@ impl Dialer {
     fn exchange(&self, member: &Member, offer: Offer) -> io::Result<Offer> {
         let send = |method, path: &str, headers: &[(&str, &str)]| {
             let response = Request::new(member.admin, method, path, TIMEOUT)
+                .key(self.key.as_ref())
                 .headers(headers)
                 .send()
                 .map_err(io::Error::other)?;

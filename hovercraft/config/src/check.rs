@@ -82,6 +82,7 @@ pub(crate) fn cluster(
         key_file,
         clients,
         encryption: crate::Encryption::Off,
+        admin_tls: None,
         own_key: None,
         groups,
         fabric,

@@ -11,6 +11,7 @@ use hovercraft_types::middlebox::{self, Routing};
 use raft_core::ids::NodeId;
 use ron::error::SpannedError;
 
+use crate::admin_tls::AdminTls;
 use crate::bounds::Check;
 use crate::check;
 use crate::clients::Clients;
@@ -41,6 +42,7 @@ pub struct Cluster {
     pub clients: Option<Clients>,
     /// Whether traffic is encrypted. The keys that this cluster loads carry the setting.
     pub encryption: Encryption,
+    pub(crate) admin_tls: Option<AdminTls>,
     /// The name or file of this program's client key. The program sets it. See [`Cluster::load_own_key`].
     pub own_key: Option<String>,
     /// At least one group.
@@ -317,6 +319,7 @@ impl Cluster {
                 .from_str::<File>(text)
                 .map_err(|error| unreadable(path, text, &positions, error))?;
             let (clients, encryption) = (settings.clients.take(), settings.encryption.take());
+            let admin_tls = settings.admin_tls.take();
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
             let mut cluster = check::cluster(path, &positions, settings)?;
             let check = Check { file: path, positions: &positions };
@@ -325,6 +328,7 @@ impl Cluster {
             if let Some(written) = &encryption {
                 cluster.encryption = check.encryption(written, &cluster)?;
             }
+            cluster.admin_tls = admin_tls.map(|files| check.admin_tls(files)).transpose()?;
             cluster.names = found.names;
             cluster.warnings.extend(found.warnings);
             Ok(cluster)

@@ -23,6 +23,7 @@ impl From<&Cluster> for File {
             clients: cluster.clients.as_ref().map(|clients| clients.written.clone()),
             encryption: (cluster.encryption != Encryption::Off)
                 .then(|| ENCRYPTIONS.name(cluster.encryption)),
+            admin_tls: cluster.admin_tls.clone(),
         };
         names::write(&cluster.names, &mut file);
         file

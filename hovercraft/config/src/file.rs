@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::admin_tls::AdminTls;
 use crate::clients::ClientsSettings;
 use crate::fabric::FabricSettings;
 use crate::quantity::{Size, Span};
@@ -33,6 +34,8 @@ pub(crate) struct File {
     pub(crate) clients: Option<ClientsSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) admin_tls: Option<AdminTls>,
 }
 
 /// One replicated group.
@@ -162,6 +165,7 @@ impl Default for File {
             fabric: None,
             clients: None,
             encryption: None,
+            admin_tls: None,
         }
     }
 }

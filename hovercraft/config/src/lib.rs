@@ -16,6 +16,7 @@
 //! 4. [`Group`] holds the settings that must be equal on all nodes. [`NodeConfig`] holds those that may differ.
 #![forbid(unsafe_code)]
 
+mod admin_tls;
 pub mod advice;
 mod bounds;
 mod check;

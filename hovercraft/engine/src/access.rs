@@ -20,6 +20,13 @@ pub(crate) struct Access {
     pub(crate) encryption: Encryption,
 }
 
+impl Access {
+    /// Whether clients need keys that this node has not learned from the log yet.
+    pub(crate) fn lacks_keys(&self) -> bool {
+        self.asks_for_keys && self.list.keys().is_empty()
+    }
+}
+
 /// The shared access settings. The halves lock them only after a change.
 #[derive(Debug, Default)]
 pub(crate) struct InForce {

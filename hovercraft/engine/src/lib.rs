@@ -12,8 +12,9 @@
 //! |---|---|
 //! | `admin_client` | the admin endpoint's types and client, and the evaluation of a cluster's health |
 //! | `os` | core pinning, signals, standard error, the allocator and the service manager |
-//! | `http` | the HTTP server, with probes and the format of metrics |
 //! | `access` | the client access list in force |
+//! | `credentials` | the keys and the certificate of the admin port |
+//! | `http` | the HTTP server, with TLS, probes and the format of metrics |
 //! | `service` | the boxed service, its version, settings and metrics |
 //! | `plan` | a node's settings, and why it cannot start |
 //! | `storage` | the data directory, replay, backups and restores |
@@ -37,6 +38,7 @@
 //! | control | signals and logging | `node/control.rs` |
 //! | stderr | writes the log lines | `os/stderr.rs` |
 //! | admin | the HTTP endpoint for tools | `http/accept.rs` |
+//! | admin-tls | its connections with TLS, once a client has opened one | `http/handoff.rs` |
 //! | gateway | event streams, once a client listens | `gateway/hub.rs` |
 //!
 //! [`stepped`] provides nodes without these threads, whose event loops the caller drives.
@@ -54,6 +56,7 @@ mod admin;
 pub mod admin_client;
 mod compat;
 mod control_plane;
+mod credentials;
 #[doc(hidden)]
 pub mod data_path;
 mod gateway;

@@ -1,17 +1,19 @@
 //! A blocking HTTP/1.1 client for the admin endpoints of nodes and switches.
 //!
 //! It sends one request without a body per connection, and reads the response until the server closes the connection.
-//! Every step has a timeout. TLS, redirects and chunked encoding are not supported, because no admin endpoint uses them.
+//! Every step has a timeout. Redirects and chunked encoding are not supported, because no admin endpoint uses them.
 #![forbid(unsafe_code)]
 
 #[cfg(test)]
 mod tests;
 
 use core::time::Duration;
-use std::io::{self, ErrorKind, Read as _, Write};
+use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
+use hovercraft_tls::Stream;
+use hovercraft_types::keys::MacKey;
 use thiserror::Error;
 
 /// The size limit of a response's status line and headers, in bytes.
@@ -66,6 +68,7 @@ pub struct Request<'a> {
     read_timeout: Duration,
     deadline: Option<Instant>,
     body_max: u64,
+    key: Option<&'a MacKey>,
 }
 
 /// A complete response with status 200.
@@ -99,12 +102,18 @@ impl<'a> Request<'a> {
             read_timeout: timeout,
             deadline: None,
             body_max: BODY_MAX,
+            key: None,
         }
     }
 
     /// Sets additional headers.
     pub fn headers(self, headers: &'a [(&'a str, &'a str)]) -> Self {
         Self { headers, ..self }
+    }
+
+    /// Uses TLS if this key comes from a cluster.ron with `encryption`. Only a node that has the key can then answer.
+    pub fn key(self, key: Option<&'a MacKey>) -> Self {
+        Self { key, ..self }
     }
 
     /// Sets a different timeout for each read.
@@ -135,7 +144,8 @@ impl<'a> Request<'a> {
     ///
     /// # Errors
     ///
-    /// As [`Self::send`], and when `out` fails. A truncated body is detected only if it has a `Content-Length`.
+    /// As [`Self::send`], and when `out` fails. A truncated body is detected only with TLS, or if it has a
+    /// `Content-Length`.
     pub fn send_into(&self, out: &mut dyn Write) -> Result<Response, Error> {
         self.exchange(Some(out))
     }
@@ -173,33 +183,36 @@ impl<'a> Request<'a> {
     }
 
     /// Connects and sends the request.
-    fn open(&self) -> Result<TcpStream, Error> {
+    fn open(&self) -> Result<Stream, Error> {
         let Self { address, method, target, timeout, .. } = *self;
-        let mut stream = TcpStream::connect_timeout(&address, timeout).map_err(Error::Connect)?;
+        let socket = TcpStream::connect_timeout(&address, timeout).map_err(Error::Connect)?;
+        let mut stream = Stream::client(socket, self.key).map_err(Error::Connect)?;
         let mut head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\n");
         for (name, value) in self.headers {
             head.extend([name, ": ", value, "\r\n"]);
         }
         head.push_str("Connection: close\r\nContent-Length: 0\r\n\r\n");
-        stream.set_write_timeout(Some(timeout)).map_err(Error::Io)?;
+        stream.socket().set_write_timeout(Some(timeout)).map_err(Error::Io)?;
         stream.write_all(head.as_bytes()).map_err(Error::Io)?;
         Ok(stream)
     }
 
-    fn read(&self, stream: &mut TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read(&self, stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let left = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
             let timeout = left.unwrap_or(Duration::MAX).min(self.read_timeout);
             if timeout.is_zero() {
                 return Err(ErrorKind::TimedOut.into());
             }
-            stream.set_read_timeout(Some(timeout))?;
-            match stream.read(buffer) {
+            stream.socket().set_read_timeout(Some(timeout))?;
+            match stream.read_once(buffer) {
+                Ok(None) => {}
+                Ok(Some(len)) => return Ok(len),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     return Err(ErrorKind::TimedOut.into());
                 }
-                result => return result,
+                Err(error) => return Err(error),
             }
         }
     }

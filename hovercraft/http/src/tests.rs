@@ -1,3 +1,4 @@
+use std::io::Read as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::thread;

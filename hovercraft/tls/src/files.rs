@@ -18,6 +18,8 @@ use rustls::sign::CertifiedKey;
 
 /// A bundle of all public CAs has about 200 kB.
 const FILE_MAX: u64 = 4 << 20;
+
+/// The first byte of a certificate or a key in DER.
 pub const DER_SEQUENCE: u8 = 0x30;
 
 const DECRYPT: &str = "the key has a passphrase. Remove it with `openssl pkey -in FILE -out NEW`";
@@ -73,6 +75,7 @@ fn lacks(wanted: &str, blocks: &[Block]) -> anyhow::Error {
     }
 }
 
+/// The certificates in a file, at least one.
 pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let blocks = read(path)?;
     let mut found = Vec::new();
@@ -138,6 +141,7 @@ pub fn identity(chain_file: &Path, key_file: &Path) -> anyhow::Result<CertifiedK
     Ok(CertifiedKey::new(chain, key))
 }
 
+/// The certificate authorities in a file.
 pub fn authorities(path: &Path) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path).with_context(|| format!("CA file {}", path.display()))? {

@@ -3,12 +3,12 @@
 use core::mem::MaybeUninit;
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::io::{self, Write as _};
-use std::net::TcpStream;
+use std::io::{self, Read as _, Write as _};
 use std::time::Instant;
 
 use hovercraft_streams::frame::{Channel, Frame, Role};
 use hovercraft_streams::wire::{End, RECORD_FRAME_MAX, Record, UPGRADE, UPGRADED};
+use hovercraft_tls::{Refusal, Stream};
 use hovercraft_types::keys::MacKey;
 use socket2::{Domain, Socket, Type};
 
@@ -20,7 +20,7 @@ pub(super) type Failure = (End, String);
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub(super) socket: TcpStream,
+    pub(super) socket: Stream,
     pub(super) node: SocketAddr,
     key: Option<MacKey>,
     /// `None` until the node has sent its nonce.
@@ -34,12 +34,17 @@ pub(super) struct Connection {
     pub(super) active_at: Instant,
     /// Whether the last read filled its buffer, so that more may have arrived.
     pub(super) has_input: bool,
-    /// The duration of the handshake, which takes two round trips.
+    /// The duration of the handshake, which takes two round trips, or three with TLS.
     pub(super) handshake: Option<Duration>,
 }
 
 pub(super) fn unavailable(why: impl ToString) -> Failure {
     (End::Unavailable, why.to_string())
+}
+
+fn broken(error: io::Error) -> Failure {
+    let is_final = matches!(Refusal::of(&error), Some(Refusal::UnknownKey | Refusal::NoIdentity));
+    (if is_final { End::Forbidden } else { End::Unavailable }, error.to_string())
 }
 
 impl Connection {
@@ -51,7 +56,7 @@ impl Connection {
             _ => {}
         }
         Ok(Self {
-            socket: socket.into(),
+            socket: Stream::client(socket.into(), key.as_ref())?,
             node,
             key,
             channel: None,
@@ -66,7 +71,7 @@ impl Connection {
     }
 
     pub(super) fn has_output(&self) -> bool {
-        !self.output.is_empty()
+        !self.output.is_empty() || self.socket.has_output()
     }
 
     /// Queues a request for the next turn.
@@ -76,34 +81,53 @@ impl Connection {
 
     /// Reads once, passes on the records of all complete frames, and writes what is queued.
     pub(super) fn turn(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
-        // Zeroing the buffer would take longer than reading a short event.
-        let mut chunk = [const { MaybeUninit::uninit() }; READ_LEN];
-        let read = rustix::io::read(&self.socket, &mut chunk).map(|(bytes, _)| bytes);
-        self.has_input = read.as_ref().is_ok_and(|bytes| bytes.len() == READ_LEN);
-        match read.map_err(io::Error::from) {
-            Ok([]) => return Err(self.closed()),
-            Ok(bytes) => {
-                self.input.extend_from_slice(bytes);
-                self.active_at = Instant::now();
-                self.take_input(on_record)?;
-            }
+        let before = self.input.len();
+        let is_open = self.receive();
+        self.has_input = self.input.len() - before == READ_LEN;
+        if self.input.len() > before {
+            self.active_at = Instant::now();
+            self.take_input(on_record)?;
+        }
+        match is_open {
+            Ok(true) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(unavailable(error)),
+            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                return Err(broken(error));
+            }
+            _ => return Err(self.closed()),
         }
         if let Some(channel) = &mut self.channel
             && let Some(request) = self.request.take()
         {
             channel.write(Role::Client, &request, &mut self.output);
         }
-        if self.has_output() {
-            match self.socket.write(&self.output) {
-                Ok(len) => drop(self.output.drain(..len)),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(unavailable(error)),
-            }
+        match self.send() {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(broken(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Appends up to [`READ_LEN`] bytes to the input, even if it then fails. Returns whether the connection is open.
+    fn receive(&mut self) -> io::Result<bool> {
+        if self.socket.is_encrypted() {
+            // The descriptor does not show what TLS has buffered, so this reads until it would block.
+            let len = (&mut self.socket).take(READ_LEN as u64).read_to_end(&mut self.input)?;
+            return Ok(len == READ_LEN);
+        }
+        // Zeroing the buffer would take longer than reading a short event.
+        let mut chunk = [const { MaybeUninit::uninit() }; READ_LEN];
+        let (bytes, _) = rustix::io::read(&self.socket, &mut chunk)?;
+        self.input.extend_from_slice(bytes);
+        Ok(!bytes.is_empty())
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        if !self.output.is_empty() {
+            let len = self.socket.write(&self.output)?;
+            self.output.drain(..len);
             self.active_at = Instant::now();
         }
-        Ok(())
+        self.socket.flush()
     }
 
     /// Explains the end of the connection by the HTTP response, if the node has sent one instead of the upgrade.
@@ -112,6 +136,9 @@ impl Connection {
         match text.split_once("\r\n\r\n").filter(|_| self.channel.is_none()) {
             Some((head, _)) if head.starts_with("HTTP/1.1 404") => {
                 (End::Unsupported, "the node's release has no event streams. Upgrade it".to_owned())
+            }
+            Some((head, body)) if head.starts_with("HTTP/1.1 403") => {
+                (End::Forbidden, body.trim().replace(char::is_control, " "))
             }
             Some((_, body)) => unavailable(body.trim().escape_debug()),
             None => unavailable("the node has closed the connection"),

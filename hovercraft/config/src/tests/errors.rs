@@ -58,7 +58,7 @@ fn fields_unknown_missing_and_doubled_are_named() {
     replaced(
         "groups: [(",
         "groupz: [(",
-        "4:3: groupz: unknown field; expected one of name, key_file, groups, fabric, clients, encryption",
+        "4:3: groupz: unknown field; expected one of name, key_file, groups, fabric, clients, encryption, admin_tls",
     );
     added(
         "timing: (beat: 7)",

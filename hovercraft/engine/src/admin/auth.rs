@@ -18,7 +18,7 @@ use crate::http::{Answer, Request, Status};
 /// Routes without authentication. Probes and scrapers have no key, and a client with a key first needs a challenge.
 const OPEN: [&str; 4] = ["/livez", "/readyz", "/metrics", "/challenge"];
 
-/// Routes that reveal the service's state. They need a MAC, because a password is sent in clear text.
+/// Routes that reveal the service's state. They need a MAC, because a password can be replayed.
 const OF_STATE: [&str; 3] = ["/state", "/audit", "/hash"];
 
 /// What a member or an observer checks a request against.
@@ -100,8 +100,16 @@ impl Guard<'_> {
             core::hint::black_box(differs) == 0
         };
         let Some((key, may)) = self.keys().into_iter().find(is_good) else {
-            let clients = self.access.asks_for_keys;
-            let or = if clients { ", or a client key that this node does not know" } else { "" };
+            let or = match self.access.asks_for_keys {
+                true if self.access.lacks_keys() => {
+                    return refused(
+                        "this node accepts only its cluster key, because it has not learned the client keys from a \
+                         leader yet. Try again later, or use that key",
+                    );
+                }
+                true => ", or a client key that this node does not know",
+                false => "",
+            };
             return refused(&format!("the MAC is wrong: it was made with another cluster key{or}"));
         };
         if !self.challenges.take(Instant::now(), &challenge) {

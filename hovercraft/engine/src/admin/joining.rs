@@ -72,6 +72,10 @@ fn reasons(group: &Group, me: NodeId) -> Vec<Reason> {
     for member in &group.members {
         match ask_status(member, TIMEOUT) {
             Ok(status) => nodes.push(KeyedNode { id: status.id, keys: status.keys }),
+            Err(error) if error.is_denial() => {
+                let text = format!("node {} refuses this node: {error}", member.id.number());
+                reasons.push(Reason { text, stays: true });
+            }
             Err(_) => silent.push(member.id.number()),
         }
     }

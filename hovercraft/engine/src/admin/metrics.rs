@@ -17,8 +17,8 @@ use crate::control_plane::handle::Handle;
 use crate::data_path::board::Numbers;
 use crate::data_path::network::{PEER, UNKNOWN};
 use crate::data_path::progress;
-use crate::http::Answer;
 use crate::http::metrics::{count, describe, one, seconds, text_of};
+use crate::http::{Answer, clear_text};
 use crate::os::stderr;
 use crate::plan::words;
 
@@ -59,6 +59,7 @@ impl Collector for Snapshot {
             metric.encode_gauge(&value)?;
         }
         self.peers(&mut encoder)?;
+        clear_text::encode(&self.handle.plan().credentials, &mut encoder)?;
         progress_metrics::encode(&self.network, &mut encoder)?;
         let help = "Log lines that were dropped because standard error was blocked";
         let mut dropped = describe(&mut encoder, "log_lines_dropped", help, MetricType::Counter)?;

@@ -1,4 +1,4 @@
-//! The admin endpoint: HTTP/1.1 over kernel TCP on the member's `admin` address.
+//! The admin endpoint: HTTP/1.1 over kernel TCP on the member's `admin` address, with or without TLS.
 //!
 //! # Queries
 //!
@@ -35,7 +35,8 @@
 //! - `POST /transfer[?to=N]` starts a leadership transfer, and returns [`crate::report::TransferStarted`].
 //! - `POST /upgrade` activates the rules of this release. The leader returns [`crate::report::Upgraded`], or 409 if a
 //!   member runs an earlier release.
-//! - `POST /reload` reloads the key file. It returns [`crate::report::KeysReloaded`], or 409 with the problem.
+//! - `POST /reload` reloads the key file and the certificate. It returns [`crate::report::KeysReloaded`], or 409 with
+//!   the problem.
 //! - `POST /limits/apply?limits=HEX` changes the limits.
 //! - `POST /service/abort?index=I` aborts the slow entry at index I, for a service that can undo it (`abort.rs`).
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
@@ -62,6 +63,7 @@
 //! - A3. With a cluster key, a command needs a MAC over a single-use challenge (HC13). The key is the cluster key, or a
 //!   client key with the right to operate. Queries are open until clients have keys. From then on they need any key, or
 //!   its password (HC16e).
+//! - A4. Where encryption is required, clear text gets only probes, metrics and `/watch` (`http/clear_text.rs`).
 
 mod abort;
 pub(crate) mod auth;
@@ -105,9 +107,9 @@ impl Admin {
     /// As [`Self::start`].
     pub(crate) fn before_start(
         listener: TcpListener,
-        execution: Arc<Execution>,
+        plan: &Plan,
     ) -> io::Result<(Self, Arc<Stage>)> {
-        let stage = Arc::new(Stage::new(execution));
+        let stage = Arc::new(Stage::new(plan));
         Ok((Self::serve_shared(listener, Arc::clone(&stage))?, stage))
     }
 }
@@ -125,4 +127,4 @@ use self::startup::Stage;
 use crate::admin_client::auth::command_mac;
 use crate::control_plane::handle::Handle;
 use crate::http::Admin;
-use crate::service::execution::Execution;
+use crate::plan::Plan;

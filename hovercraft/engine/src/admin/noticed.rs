@@ -23,7 +23,9 @@ use super::joining::JoinDiagnosis;
 use super::neighbours::Neighbours;
 use super::upkeep::Upkeep;
 use crate::admin_client::compare::{Comparison, Verdict, compare};
-use crate::admin_client::responses::{Bootstrap, Compared, LogEnd, Noticed, Problem};
+use crate::admin_client::responses::{
+    Bootstrap, Compared, LogEnd, Noticed, Problem, encryption_word,
+};
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
 use crate::shipping::Shipping;
@@ -114,6 +116,8 @@ impl Notices {
             repairs: handle.boards().divergence.repairs(),
             rerouted_hosts: handle.boards().network.read().get("rerouted_hosts"),
             stale_observers: shipping.stale_observers.list(),
+            encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
+            is_encryption_overruled: handle.plan().credentials.is_overruled(),
         }
     }
 }
@@ -159,6 +163,7 @@ impl Monitor {
             let problems = self.neighbours.poll(&self.handle);
             self.note().neighbours = problems;
             self.upkeep.poll(&self.handle);
+            self.handle.plan().credentials.warn_if_overruled();
             self.names.poll(&self.handle, board.get("role"));
             if board.get("role") != Role::Leader as u64 {
                 self.compared = None;

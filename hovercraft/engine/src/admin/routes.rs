@@ -22,6 +22,7 @@ use crate::admin_client::trace::{self, REQUESTS_MAX};
 use crate::control_plane::handle::{Handle, unavailable};
 use crate::control_plane::keys::ReloadError;
 use crate::control_plane::traces::{self, Wanted};
+use crate::credentials::Credentials;
 use crate::data_path::progress::ProgressQuery;
 use crate::data_path::questions::NetworkQuestion;
 use crate::gateway::Gateway;
@@ -83,6 +84,10 @@ pub(super) struct Routes {
 }
 
 impl Respond for Routes {
+    fn credentials(&self) -> Option<&Credentials> {
+        Some(&self.handle.plan().credentials)
+    }
+
     fn gateway(&self) -> Option<&dyn Upgrade> {
         Some(&self.gateway)
     }
@@ -257,13 +262,15 @@ impl Routes {
 
     fn reload(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
-        let reloaded = self.handle.reload_keys().map_err(|error| {
+        let (certificate, keys) = self.handle.reload_files();
+        let reloaded = keys.map_err(|error| {
             let status = match error {
                 ReloadError::Ask(_) => Status::ServiceUnavailable,
                 _ => Status::Conflict,
             };
             Answer::text(status, &error.to_string())
         })?;
+        certificate.map_err(|why| Answer::text(Status::Conflict, &why))?;
         Ok(json(&reloaded))
     }
 

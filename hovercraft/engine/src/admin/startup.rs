@@ -8,8 +8,10 @@ use std::time::Instant;
 
 use super::routes::Routes;
 use crate::control_plane::handle::Handle;
+use crate::credentials::Credentials;
 use crate::http::probes::{Check, health};
 use crate::http::{Answer, Request, Respond, Status, Upgrade, write};
+use crate::plan::Plan;
 use crate::service::execution::Execution;
 
 /// A request other than a probe waits this long for the start to finish.
@@ -19,13 +21,15 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Stage {
     execution: Arc<Execution>,
+    credentials: Arc<Credentials>,
     began: Instant,
     routes: OnceLock<Routes>,
 }
 
 impl Stage {
-    pub(super) fn new(execution: Arc<Execution>) -> Self {
-        Self { execution, began: Instant::now(), routes: OnceLock::new() }
+    pub(super) fn new(plan: &Plan) -> Self {
+        let (execution, credentials) = (Arc::clone(&plan.execution), Arc::clone(&plan.credentials));
+        Self { execution, credentials, began: Instant::now(), routes: OnceLock::new() }
     }
 
     /// Enables all routes after the node has started.
@@ -47,6 +51,10 @@ impl Stage {
 }
 
 impl Respond for Stage {
+    fn credentials(&self) -> Option<&Credentials> {
+        Some(&self.credentials)
+    }
+
     fn gateway(&self) -> Option<&dyn Upgrade> {
         self.routes.get()?.gateway()
     }

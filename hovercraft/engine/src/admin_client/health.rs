@@ -3,6 +3,7 @@
 mod causes;
 mod data;
 mod disks;
+pub mod encryption;
 mod machines;
 mod memory;
 mod network;
@@ -198,10 +199,11 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
     let metrics = if serves { redis::metrics(group, &members, timeout) } else { String::new() };
     cluster.extend(redis::refusing_proxies(&metrics));
     causes::advise_strangers(group, seen, &mut members);
+    encryption::find_shut_out(&mut members);
     causes::name(&cluster, &mut members);
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
     let notes = notes.chain(server::note(group, &members)).chain(redis::old_limit(&metrics));
-    let notes = notes.chain(progress::rerouted_hosts(&members));
+    let notes = notes.chain(progress::rerouted_hosts(&members)).chain(encryption::notes(&members));
     let unreachable = seen.unreachable_leader().map(|(id, _)| id);
     let unmeasured = "not measured, because the leader's admin port is unreachable";
     Health {
@@ -270,9 +272,11 @@ fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -
         && !is_busy
         && let Err(error) = &said.status
     {
-        let remedy =
-            "Its threads do not respond. Find the cause in its log, and restart it".to_owned();
-        findings.push(Finding { check: "status".to_owned(), trouble: error.to_string(), remedy });
+        let remedy = match error.is_denial() {
+            true => "Compare the keys and `encryption` of this program with those of the node",
+            false => "Its threads do not respond. Find the cause in its log, and restart it",
+        };
+        findings.push(Finding::new("status", &error.to_string(), remedy));
     }
     if lives.len() > 1 {
         let trouble =
@@ -379,7 +383,9 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
         return findings;
     }
     let has_leader = seen.leader().is_some() || seen.unreachable_leader().is_some();
-    if !has_leader && (seen.is_answered() || members.iter().any(|one| one.answers)) {
+    if let Some(why) = seen.denial() {
+        find("leader", format!("the members refuse this program: {why}"), "See their findings");
+    } else if !has_leader && (seen.is_answered() || members.iter().any(|one| one.answers)) {
         let remedy = "Start a majority of the voters, and check that UDP passes in both directions between them";
         find("leader", "there is no leader".to_owned(), remedy);
     } else if !has_leader {

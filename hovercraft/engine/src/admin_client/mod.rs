@@ -28,8 +28,10 @@ use std::thread;
 
 use hovercraft_config::{Group, Member};
 
-pub(crate) use self::auth::{get, look_under};
-pub(crate) use self::transport::{AdminError, post};
+pub(crate) use self::auth::get;
+#[cfg(test)]
+pub(crate) use self::auth::post;
+pub(crate) use self::transport::AdminError;
 use crate::report::NodeStatus;
 
 /// Queries all members of the group in parallel. The results are in the members' order.

@@ -29,3 +29,8 @@ pub(crate) fn skip_advice(index: u64) -> String {
          directories aside, and start each node with `--restore FILE` (docs/operations/recovery.md)"
     )
 }
+
+/// The warning of a node whose state requires encryption, while its file does not.
+pub(crate) const OVERRULED: &str = "the cluster requires encryption, which overrules `encryption: off` in this \
+    node's cluster.ron. Write `encryption: required` there. To turn encryption off, restart all nodes with \
+    `preferred` first";

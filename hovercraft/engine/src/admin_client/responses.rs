@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use hovercraft::access::AccessList;
+use hovercraft_config::Encryption;
 use serde::{Deserialize, Serialize};
 
 use super::compare::Comparison;
@@ -58,6 +59,20 @@ pub struct Noticed {
     pub stale_observers: Vec<(SocketAddr, String)>,
     /// The entry in which its server is busy. Release 0.2.0 does not send it.
     pub slow_entry: Option<SlowEntry>,
+    /// The setting `encryption` that is in force. Release 0.2.0 does not send it.
+    pub encryption: Option<String>,
+    /// Whether the cluster's state has raised it above the node's cluster.ron.
+    #[serde(default)]
+    pub is_encryption_overruled: bool,
+}
+
+/// A value of the setting `encryption`, as cluster.ron spells it.
+pub(crate) fn encryption_word(encryption: Encryption) -> &'static str {
+    match encryption {
+        Encryption::Off => "off",
+        Encryption::Preferred => "preferred",
+        _ => "required",
+    }
 }
 
 /// An entry that takes long on a node of the service `server` (HC29).

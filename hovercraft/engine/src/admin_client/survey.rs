@@ -128,6 +128,12 @@ impl Survey {
         self.said().next().is_some()
     }
 
+    /// The error, if no node responded and one has refused this program's key or its clear text.
+    pub fn denial(&self) -> Option<&AdminError> {
+        let mut errors = self.answers.iter().filter_map(|(_, said)| said.as_ref().err());
+        errors.find(|error| !self.is_answered() && error.is_denial())
+    }
+
     /// The response of this incarnation of a member. `None` if another incarnation now responds at its address.
     pub fn own_report(&self, member: &MemberReport) -> Option<&Members> {
         let at = self.said().filter(|(at, _)| *at == member.admin).map(|(_, said)| said);

@@ -5,8 +5,13 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use hovercraft::wire::MacKey;
 use hovercraft_http::Request;
+use hovercraft_tls::Refusal;
 use thiserror::Error;
+
+/// The HTTP status for a missing or wrong MAC. It also stands for a handshake that was refused because of its key.
+pub(super) const UNAUTHORIZED: u16 = 401;
 
 /// The read timeout of a streamed response. The application thread may have a backlog before it can begin.
 const STREAM_READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,54 +42,57 @@ pub enum AdminError {
 }
 
 impl AdminError {
+    /// Converts the error of a connection.
+    pub(crate) fn of_stream(error: io::Error) -> Self {
+        match Refusal::of(&error).filter(|refusal| refusal.is_about_key()) {
+            Some(refusal) => Self::Refused { status: UNAUTHORIZED, text: refusal.to_string() },
+            None => Self::Silent(error),
+        }
+    }
+
+    /// Whether the node has refused this program's key, or its clear text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Refused { status: UNAUTHORIZED | 403, .. })
+    }
+
     /// Stands for a request that was not sent, because an earlier one got no response.
     pub(super) fn timed_out() -> Self {
         Self::Silent(io::ErrorKind::TimedOut.into())
     }
 }
 
-/// Sends a POST request, and returns the response body.
-///
-/// # Errors
-///
-/// As [`get`](super::auth::get).
-pub fn post(
-    address: SocketAddr,
-    path: &str,
-    headers: &[(&str, &str)],
-    timeout: Duration,
-) -> Result<Vec<u8>, AdminError> {
-    exchange(address, "POST", path, headers, timeout)
-}
+/// An admin endpoint, and the key for TLS if that key encrypts.
+pub(super) type Endpoint<'a> = (SocketAddr, Option<&'a MacKey>);
 
 /// Sends a POST request, and streams the response to `out` until the deadline `end`. The caller must detect truncation.
 pub(super) fn post_into(
-    address: SocketAddr,
+    (address, key): Endpoint<'_>,
     path: &str,
     headers: &[(&str, &str)],
     end: Instant,
     out: &mut impl Write,
 ) -> Result<(), AdminError> {
-    let request =
-        Request::new(address, "POST", path, STREAM_READ_TIMEOUT).headers(headers).deadline(end);
-    request.send_into(out).map(drop).map_err(convert)
+    let request = Request::new(address, "POST", path, STREAM_READ_TIMEOUT).key(key);
+    request.headers(headers).deadline(end).send_into(out).map(drop).map_err(convert)
 }
 
 pub(super) fn exchange(
-    address: SocketAddr,
+    (address, key): Endpoint<'_>,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
     timeout: Duration,
 ) -> Result<Vec<u8>, AdminError> {
-    let request = Request::new(address, method, path, timeout).headers(headers);
+    let request = Request::new(address, method, path, timeout).key(key).headers(headers);
     Ok(request.deadline(Instant::now() + timeout).send().map_err(convert)?.body)
 }
 
 fn convert(error: hovercraft_http::Error) -> AdminError {
     use hovercraft_http::Error;
     match error {
-        Error::Connect(error) | Error::Io(error) => AdminError::Silent(error),
+        Error::Connect(error) | Error::Io(error) => AdminError::of_stream(error),
         Error::Output(error) => AdminError::Output(error),
         Error::Invalid(why) => AdminError::Strange(why),
         Error::Truncated { .. } => AdminError::Strange("the response is truncated"),
@@ -109,7 +117,7 @@ mod tests {
                 BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
                 stream.write_all(response.as_bytes()).unwrap();
             });
-            let result = exchange(address, "GET", "/", &[], Duration::from_secs(10));
+            let result = exchange((address, None), "GET", "/", &[], Duration::from_secs(10));
             result.map_err(|error| error.to_string())
         })
     }
@@ -134,7 +142,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let begin = Instant::now();
-        let answer = exchange(address, "GET", "/status", &[], Duration::from_millis(50));
+        let answer = exchange((address, None), "GET", "/status", &[], Duration::from_millis(50));
         assert!(matches!(answer, Err(AdminError::Silent(_))), "{answer:?}");
         testing::timely!(begin.elapsed() < Duration::from_secs(5), "the timeout came late");
     }

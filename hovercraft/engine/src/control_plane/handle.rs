@@ -10,7 +10,7 @@ use crossbeam::channel::{self, Receiver, Sender};
 use hovercraft::replica::{FanOut, Leaving, NotNewer, Rules, Status};
 use hovercraft::spans::SpansReader;
 use hovercraft::trace::TraceReader;
-use hovercraft::wire::{ClusterKeys, MemberAddress, PROTOCOL};
+use hovercraft::wire::{MemberAddress, PROTOCOL};
 use hovercraft_config::Mode;
 use r2p2::service::snapshot_hash;
 use raft_core::ids::{LogIndex, NodeId};
@@ -47,8 +47,8 @@ struct Inner {
     shared: Arc<Shared>,
     boards: Boards,
     plan: Plan,
-    /// The keys that the network thread last received (`keys.rs`).
-    keys: Mutex<Option<ClusterKeys>>,
+    /// Held while the keys are reloaded (`keys.rs`).
+    keys: Mutex<()>,
     /// Held while a snapshot is being saved (`snapshots.rs`).
     saving: Mutex<()>,
     started: Instant,
@@ -118,8 +118,8 @@ impl Handle {
         plan: Plan,
     ) -> Self {
         let started = Instant::now();
-        plan.replica.keys.iter().for_each(crate::admin_client::look_under);
-        let keys = Mutex::new(plan.replica.keys.clone());
+        plan.credentials.follow(&boards.access);
+        let keys = Mutex::new(());
         let saving = Mutex::new(());
         Self(Arc::new(Inner { network, application, shared, boards, plan, keys, saving, started }))
     }
@@ -134,8 +134,8 @@ impl Handle {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// The cluster keys in force, if the cluster has any.
-    pub(crate) fn keys(&self) -> &Mutex<Option<ClusterKeys>> {
+    /// The lock that is held while the keys are reloaded.
+    pub(crate) fn reloading(&self) -> &Mutex<()> {
         &self.0.keys
     }
 

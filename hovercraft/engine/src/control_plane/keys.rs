@@ -52,10 +52,19 @@ impl Handle {
         reloaded
     }
 
+    /// Reloads the certificate and the key file, each even if the other fails. It logs the results.
+    pub(crate) fn reload_files(&self) -> (Result<bool, String>, Result<KeysReloaded, ReloadError>) {
+        let certificate = self.plan().credentials.reload_certificate();
+        if certificate != Ok(false) && self.keys_in_force().is_none() {
+            return (certificate, Ok(KeysReloaded { sends: "none".to_owned(), accepts: None }));
+        }
+        (certificate, self.reload_keys())
+    }
+
     fn try_reload(&self) -> Result<KeysReloaded, ReloadError> {
         // Serialize reloads, because each must be a valid step from the previous one.
-        let mut in_force = self.keys().lock().unwrap_or_else(PoisonError::into_inner);
-        let now = in_force.as_ref().ok_or(ReloadError::NoKey)?;
+        let _only = self.reloading().lock().unwrap_or_else(PoisonError::into_inner);
+        let now = &self.plan().credentials.loaded_keys().ok_or(ReloadError::NoKey)?;
         let loaded = self.plan().cluster.reload_keys(now)?;
         let (file, warning) = loaded.ok_or(ReloadError::NoKey)?;
         if let Some(warning) = warning {
@@ -66,8 +75,7 @@ impl Handle {
         self.ask_network(|answer| NetworkQuestion::Keys(keys.clone(), answer))?;
         let sends = KeyCheck::of(keys.first()).to_string();
         let accepts = keys.second().map(|key| KeyCheck::of(key).to_string());
-        crate::admin_client::look_under(&keys);
-        *in_force = Some(keys);
+        self.plan().credentials.set_keys(keys);
         Ok(KeysReloaded { sends, accepts })
     }
 
@@ -92,9 +100,9 @@ impl Handle {
         }))
     }
 
-    /// The current keys, for verifying a MAC.
+    /// The current keys, with the setting `encryption` that is in force.
     pub(crate) fn keys_in_force(&self) -> Option<ClusterKeys> {
-        self.keys().lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.plan().credentials.keys()
     }
 }
 

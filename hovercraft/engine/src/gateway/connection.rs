@@ -2,20 +2,23 @@
 
 use core::time::Duration;
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use hovercraft::wire::MacKey;
+use hovercraft_config::Encryption;
 use hovercraft_streams::frame::{Channel, Frame, Role};
 use hovercraft_streams::wire::{End, Operation, REQUEST_FRAME_MAX, Record, Request, UPGRADED};
 use hovercraft_streams::{Feed, Fill, Mirror};
+use hovercraft_tls::Stream;
 use r2p2::service::Outcome;
 use r2p2::signed::ClientKey;
 use socket2::SockRef;
 
 use super::HostStatus;
 use super::port::ReadResult;
+use crate::http::clear_text;
 
 /// A frame takes no more events from this length on. The kernel queues as many unsent bytes.
 const FRAME_LEN: u16 = u16::MAX;
@@ -48,7 +51,7 @@ pub(super) struct PendingRead {
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub(super) socket: TcpStream,
+    pub(super) socket: Stream,
     pub(super) state: State,
     /// Its listener was sent more than a heartbeat. The hub resets this.
     pub(super) has_got_events: bool,
@@ -61,19 +64,19 @@ pub(super) struct Connection {
     /// The records of the next frame.
     records: Vec<u8>,
     output: Vec<u8>,
-    /// The bytes of `output` that the kernel has taken.
+    /// The bytes of `output` that the stream has taken.
     sent: usize,
     heartbeat: Duration,
     sent_at: Instant,
 }
 
 impl Connection {
-    pub(super) fn new(socket: TcpStream, now: Instant) -> io::Result<Self> {
-        socket.set_nodelay(true)?;
+    pub(super) fn new(socket: Stream, now: Instant) -> io::Result<Self> {
+        socket.socket().set_nodelay(true)?;
         SockRef::from(&socket).set_tcp_notsent_lowat(FRAME_LEN.into())?;
         let nonce: [u8; 16] = rand::random();
         Ok(Self {
-            peer: socket.peer_addr()?,
+            peer: socket.socket().peer_addr()?,
             socket,
             state: State::Idle(now + HANDSHAKE_TIMEOUT),
             has_got_events: false,
@@ -193,6 +196,9 @@ impl Connection {
         if host.cluster == 0 {
             return Some((End::Unavailable, "the node has not joined a cluster yet"));
         }
+        if host.access.encryption == Encryption::Required && !self.socket.is_encrypted() {
+            return Some((End::Forbidden, clear_text::REFUSAL));
+        }
         let list = &host.access.list;
         let is_admitted = match &self.key {
             Some(key) => {
@@ -294,7 +300,11 @@ impl Connection {
                 _ => return self.state = State::Closed,
             }
         }
-        self.output.clear();
+        match self.socket.flush() {
+            Ok(()) => self.output.clear(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+            Err(_) => return self.state = State::Closed,
+        }
         self.output.shrink_to(2 * usize::from(FRAME_LEN));
         self.sent = 0;
         if matches!(self.state, State::Ending(_)) {

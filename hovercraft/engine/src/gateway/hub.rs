@@ -3,7 +3,6 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
-use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,6 +11,7 @@ use std::time::Instant;
 use crossbeam::channel::{self, Receiver, TryRecvError};
 use hovercraft_streams::wire::End;
 use hovercraft_streams::{JOURNAL_MAX, Mirror};
+use hovercraft_tls::Stream;
 use rtrb::{Consumer, RingBuffer};
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
@@ -111,7 +111,7 @@ impl Hub {
     }
 
     /// Runs until the sender of `incoming` is dropped.
-    pub(super) fn run(mut self, incoming: &Receiver<TcpStream>) {
+    pub(super) fn run(mut self, incoming: &Receiver<Stream>) {
         self.refresh_status(Instant::now());
         let (mut events, mut timeout) = (Vec::with_capacity(256), Some(Duration::ZERO));
         loop {
@@ -152,16 +152,14 @@ impl Hub {
         }
     }
 
-    fn admit(&mut self, now: Instant, mut socket: TcpStream) {
+    fn admit(&mut self, now: Instant, socket: Stream) {
         if self.connections.len() >= self.connections_max {
             self.statistics.refused.fetch_add(1, Relaxed);
             let text = format!(
                 "the node has its limit of {} listeners and readers. Raise its limit on open files, or add an observer",
                 self.connections_max
             );
-            // The socket's buffer is empty, so a short answer does not block.
-            let _ = http::write(&mut socket, &Answer::text(Status::ServiceUnavailable, &text));
-            return;
+            return http::refuse(socket, &Answer::text(Status::ServiceUnavailable, &text));
         }
         self.last_token += 1;
         let data = EventData::new_u64(self.last_token);

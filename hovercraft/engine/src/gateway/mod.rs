@@ -18,13 +18,14 @@ mod port;
 use core::fmt;
 use core::time::Duration;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use crossbeam::channel::{self, Sender};
 use hovercraft::wire::ClusterKeys;
+use hovercraft_tls::Stream;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
@@ -106,7 +107,7 @@ pub(crate) struct Gateway {
 }
 
 struct Running {
-    sockets: Sender<TcpStream>,
+    sockets: Sender<Stream>,
     bell: Arc<Bell>,
     thread: JoinHandle<()>,
 }
@@ -126,7 +127,7 @@ impl Gateway {
 }
 
 impl Upgrade for Gateway {
-    fn serve(&self, socket: TcpStream) {
+    fn serve(&self, socket: Stream) {
         let running = &mut *self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if running.as_ref().is_none_or(|running| running.thread.is_finished()) {
             let warn = |error: &io::Error| tracing::warn!(%error, "cannot serve event streams");

@@ -1,22 +1,28 @@
 //! Accepts connections and reads their requests on one thread, so that idle connections occupy no worker.
 //!
-//! Probes are answered on this thread too, so that busy workers cannot fail them.
+//! Probes are answered on this thread too, so that busy workers cannot fail them. The first byte of a connection shows
+//! whether it uses TLS. A second thread does the same work for those that do, after their handshakes.
 
 use core::time::Duration;
 use std::collections::VecDeque;
-use std::io::{self, BufWriter, Read as _};
+use std::io::{self, BufWriter, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use crossbeam::channel::TryRecvError;
+use hovercraft_tls::{Hello, Identities, Stream, begins_handshake};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 
-use crate::http::{self, Answer, Content, HEAD_MAX, Respond, Status, TIMEOUT};
+use super::handoff::{Arrivals, Handoff};
+use crate::credentials::Credentials;
+use crate::http::{self, Answer, Content, HEAD_MAX, Respond, Status, TIMEOUT, clear_text};
 
 /// The limit on concurrent requests, not counting probes. Further requests get status 503.
 pub(crate) const WORKERS_MAX: usize = 16;
@@ -24,12 +30,17 @@ pub(crate) const WORKERS_MAX: usize = 16;
 /// Connections that have not sent a whole request yet. A new one displaces the oldest.
 pub(crate) const WAITING_MAX: usize = 256;
 
+/// Few at a time, so that a connection is read several times before a flood displaces it.
+const ADMITTED_AT_ONCE: usize = WAITING_MAX / 16;
+
 /// Open connections of `GET /watch`. A new one displaces the oldest, whose follower then connects again.
 pub(crate) const WATCHES_MAX: usize = 32;
 
 /// A connection whose request is incomplete.
 struct Waiting {
-    stream: TcpStream,
+    stream: Stream,
+    /// The start of a TLS handshake, while it is incomplete.
+    hello: Option<Hello>,
     head: Vec<u8>,
     deadline: Instant,
 }
@@ -39,13 +50,35 @@ enum Progress {
     /// The head has arrived, including the empty line that ends it.
     Complete,
     Refused(Answer),
+    /// It starts a TLS handshake, which this thread does not answer.
+    Tls,
     Closed,
 }
 
 impl Waiting {
-    fn read(&mut self) -> Progress {
+    fn read(&mut self, credentials: Option<&Credentials>) -> Progress {
         let mut chunk = [0; 4_096];
+        if let Some(hello) = &mut self.hello {
+            let identities =
+                || credentials.map_or_else(Identities::default, Credentials::identities);
+            match hello.read(&mut self.stream, identities) {
+                Ok(()) => self.hello = None,
+                Err(error) => {
+                    credentials.inspect(|it| clear_text::count_refusal(it, &error));
+                    let waits = error.kind() == io::ErrorKind::WouldBlock;
+                    let waits = waits && Instant::now() < self.deadline;
+                    return if waits { Progress::Incomplete } else { Progress::Closed };
+                }
+            }
+        }
         loop {
+            if self.head.is_empty() && !self.stream.is_encrypted() {
+                match self.stream.socket().peek(&mut chunk[..1]) {
+                    Ok(1) if begins_handshake(chunk[0]) => return Progress::Tls,
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    _ => {}
+                }
+            }
             let len = match self.stream.read(&mut chunk) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(0) | Err(_) => return Progress::Closed,
@@ -78,32 +111,26 @@ struct Acceptor<R> {
     /// Oldest first.
     waiting: VecDeque<Waiting>,
     /// Oldest first. They only have to stay open for as long as this process lives.
-    watches: VecDeque<TcpStream>,
-    /// Each worker holds a clone.
-    workers: Arc<()>,
+    watches: VecDeque<Stream>,
+    /// Counts the workers of both threads.
+    workers: Arc<AtomicUsize>,
+    /// The thread for TLS, from the first such connection on.
+    handoff: Option<Handoff>,
 }
 
 /// Serves a non-blocking listener until `ending` is set and a connection comes.
 pub(crate) fn serve<R: Respond>(listener: &TcpListener, routes: Arc<R>, ending: &AtomicBool) {
-    let (waiting, watches) = (VecDeque::new(), VecDeque::new());
-    let mut acceptor = Acceptor { routes, waiting, watches, workers: Arc::new(()) };
+    let mut acceptor = Acceptor::new(routes, Arc::default());
     // The previous iteration may have accepted the connection that announces the end.
     while !ending.load(Ordering::Acquire) {
         let due = acceptor.wait(listener);
         if ending.load(Ordering::Acquire) {
             return;
         }
-        for (connection, is_due) in core::mem::take(&mut acceptor.waiting).into_iter().zip(due) {
-            if is_due {
-                acceptor.advance(connection);
-            } else {
-                acceptor.waiting.push_back(connection);
-            }
-        }
-        // Few at a time, so that a connection is read several times before a flood displaces it.
-        for _ in 0..WAITING_MAX / 16 {
+        acceptor.advance_all(due);
+        for _ in 0..ADMITTED_AT_ONCE {
             match listener.accept() {
-                Ok((stream, _)) => acceptor.admit(stream),
+                Ok((socket, _)) => acceptor.admit(socket.into(), None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 // Out of file descriptors, or the like.
                 Err(_) if acceptor.waiting.pop_front().is_some() => {}
@@ -113,9 +140,56 @@ pub(crate) fn serve<R: Respond>(listener: &TcpListener, routes: Arc<R>, ending: 
     }
 }
 
+/// A place among the [`WORKERS_MAX`].
+struct Worker(Arc<AtomicUsize>);
+
+impl Worker {
+    fn take(count: &Arc<AtomicUsize>) -> Option<Self> {
+        let worker = Self(Arc::clone(count));
+        (count.fetch_add(1, Ordering::Relaxed) < WORKERS_MAX).then_some(worker)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl<R: Respond> Acceptor<R> {
+    fn new(routes: Arc<R>, workers: Arc<AtomicUsize>) -> Self {
+        Self { routes, waiting: VecDeque::new(), watches: VecDeque::new(), workers, handoff: None }
+    }
+
+    /// Serves connections with TLS until their sender has ended.
+    fn serve_tls(mut self, arrivals: &Arrivals) {
+        loop {
+            let due = self.wait(arrivals);
+            self.advance_all(due);
+            for _ in 0..ADMITTED_AT_ONCE {
+                match arrivals.take() {
+                    Ok(socket) => self.admit(socket, Some(Hello::default())),
+                    Err(TryRecvError::Empty) => break,
+                    Err(TryRecvError::Disconnected) => return,
+                }
+            }
+        }
+    }
+
+    fn hand_off(&mut self, stream: Stream) {
+        if self.handoff.is_none() {
+            let (routes, workers) = (Arc::clone(&self.routes), Arc::clone(&self.workers));
+            let started = Handoff::start(move |it| Self::new(routes, workers).serve_tls(&it));
+            let warn = |error: &io::Error| tracing::warn!(%error, "cannot serve TLS");
+            self.handoff = started.inspect_err(warn).ok();
+        }
+        if let Some(handoff) = &self.handoff {
+            handoff.pass(stream);
+        }
+    }
+
     /// Sleeps until there is something to do. Returns for each waiting connection whether it is readable or late.
-    fn wait(&self, listener: &TcpListener) -> Vec<bool> {
+    fn wait(&self, listener: &impl AsFd) -> Vec<bool> {
         let streams = self.waiting.iter().map(|one| PollFd::new(&one.stream, PollFlags::IN));
         let mut files: Vec<_> = streams.chain([PollFd::new(listener, PollFlags::IN)]).collect();
         let left = self
@@ -129,9 +203,20 @@ impl<R: Respond> Acceptor<R> {
         due.map(|(one, file)| !file.revents().is_empty() || one.deadline <= now).collect()
     }
 
-    fn admit(&mut self, stream: TcpStream) {
-        if stream.set_nonblocking(true).is_ok() {
-            self.advance(Waiting { stream, head: Vec::new(), deadline: Instant::now() + TIMEOUT });
+    fn advance_all(&mut self, due: Vec<bool>) {
+        for (connection, is_due) in core::mem::take(&mut self.waiting).into_iter().zip(due) {
+            if is_due {
+                self.advance(connection);
+            } else {
+                self.waiting.push_back(connection);
+            }
+        }
+    }
+
+    fn admit(&mut self, stream: Stream, hello: Option<Hello>) {
+        if stream.socket().set_nonblocking(true).is_ok() {
+            let deadline = Instant::now() + TIMEOUT;
+            self.advance(Waiting { stream, hello, head: Vec::new(), deadline });
         }
         if self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();
@@ -139,16 +224,16 @@ impl<R: Respond> Acceptor<R> {
     }
 
     fn advance(&mut self, mut connection: Waiting) {
-        match connection.read() {
+        match connection.read(self.routes.credentials()) {
             Progress::Incomplete => self.waiting.push_back(connection),
             Progress::Complete => self.dispatch(connection),
-            // The socket's buffer is empty, so a short answer does not block.
-            Progress::Refused(answer) => _ = http::write(&mut connection.stream, &answer),
+            Progress::Refused(answer) => http::refuse(connection.stream, &answer),
+            Progress::Tls => self.hand_off(connection.stream),
             Progress::Closed => {}
         }
     }
 
-    fn keep_watch(&mut self, stream: TcpStream) {
+    fn keep_watch(&mut self, mut stream: Stream) {
         // A follower sends a few bytes, which only the kernel has to acknowledge.
         self.watches.retain_mut(|watch| match watch.read(&mut [0; 64]) {
             Ok(len) => len > 0,
@@ -157,16 +242,23 @@ impl<R: Respond> Acceptor<R> {
         if self.watches.len() == WATCHES_MAX {
             self.watches.pop_front();
         }
-        if http::write_head(&mut BufWriter::new(&stream), Status::Ok, Content::Text, &[]).is_ok() {
+        let written =
+            http::write_head(&mut BufWriter::new(&mut stream), Status::Ok, Content::Text, &[]);
+        if written.and_then(|()| stream.flush()).is_ok() {
             // After a quick answer Linux would delay its next acknowledgement by 40 ms.
             let _ = SockRef::from(&stream).set_tcp_quickack(true);
             self.watches.push_back(stream);
         }
     }
 
-    fn dispatch(&mut self, Waiting { mut stream, head, .. }: Waiting) {
+    fn dispatch(&mut self, Waiting { stream, head, .. }: Waiting) {
         if http::is_watch(&head) {
             return self.keep_watch(stream);
+        }
+        if let Some(credentials) = self.routes.credentials().filter(|_| !stream.is_encrypted())
+            && let Err(refused) = clear_text::admit(credentials, &head)
+        {
+            return http::refuse(stream, &refused);
         }
         if let Some(gateway) = self.routes.gateway().filter(|_| http::is_for_gateway(&head)) {
             return gateway.serve(stream);
@@ -174,15 +266,14 @@ impl<R: Respond> Acceptor<R> {
         if http::is_probe(&head) {
             return http::answer(stream, &head, &*self.routes);
         }
-        if Arc::strong_count(&self.workers) > WORKERS_MAX {
+        let Some(worker) = Worker::take(&self.workers) else {
             let answer =
                 Answer::text(Status::ServiceUnavailable, "too many concurrent requests, try again");
-            let _ = http::write(&mut stream, &answer);
-            return;
-        }
-        let (routes, worker) = (Arc::clone(&self.routes), Arc::clone(&self.workers));
+            return http::refuse(stream, &answer);
+        };
+        let routes = Arc::clone(&self.routes);
         let started = thread::Builder::new().name("hc-admin-answer".to_owned()).spawn(move || {
-            if stream.set_nonblocking(false).is_ok() {
+            if stream.socket().set_nonblocking(false).is_ok() {
                 http::answer(stream, &head, &*routes);
             }
             drop(worker);

@@ -1,6 +1,8 @@
 //! The subset of HTTP/1.1 that the admin endpoint needs: one request without a body per connection.
 
 pub(crate) mod accept;
+pub(crate) mod clear_text;
+mod handoff;
 pub mod metrics;
 pub mod probes;
 
@@ -8,10 +10,13 @@ use core::time::Duration;
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
 
+use hovercraft_tls::Stream;
 use serde::Serialize;
 use socket2::SockRef;
 
 pub use self::accept::Admin;
+use self::clear_text::Guarded;
+use crate::credentials::Credentials;
 
 /// A request handler.
 pub trait Respond: Send + Sync + 'static {
@@ -22,6 +27,11 @@ pub trait Respond: Send + Sync + 'static {
     /// The response cannot be written.
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()>;
 
+    /// The keys and the certificate for TLS. Without them, the endpoint serves only clear text.
+    fn credentials(&self) -> Option<&Credentials> {
+        None
+    }
+
     /// The gateway that takes over the connections of `GET /streams`.
     fn gateway(&self) -> Option<&dyn Upgrade> {
         None
@@ -31,7 +41,7 @@ pub trait Respond: Send + Sync + 'static {
 /// Continues an HTTP connection with another protocol.
 pub trait Upgrade {
     /// Takes over a non-blocking connection whose request has been read.
-    fn serve(&self, socket: TcpStream);
+    fn serve(&self, socket: Stream);
 }
 
 /// The size limit of a request line with its headers, in bytes.
@@ -68,6 +78,7 @@ pub enum Status {
     Ok,
     BadRequest,
     Unauthorized,
+    Forbidden,
     NotFound,
     MethodNotAllowed,
     RequestTimeout,
@@ -94,6 +105,7 @@ impl Status {
             Self::Ok => "200 OK",
             Self::BadRequest => "400 Bad Request",
             Self::Unauthorized => "401 Unauthorized",
+            Self::Forbidden => "403 Forbidden",
             Self::NotFound => "404 Not Found",
             Self::MethodNotAllowed => "405 Method Not Allowed",
             Self::RequestTimeout => "408 Request Timeout",
@@ -169,8 +181,14 @@ impl<'a> Request<'a> {
 }
 
 /// Responds to the request with this head. Write errors are ignored, because the client has gone.
-pub(super) fn answer(mut stream: TcpStream, head: &[u8], routes: &impl Respond) {
-    let _ = exchange(&mut stream, head, routes);
+pub(super) fn answer(mut stream: Stream, head: &[u8], routes: &impl Respond) {
+    let _ = exchange(&mut stream, head, routes).and_then(|()| stream.finish());
+}
+
+/// Sends a short response as the first one of a connection. The socket's buffer is empty, so that does not block.
+pub(crate) fn refuse(mut stream: Stream, answer: &Answer) {
+    let written = write(&mut BufWriter::new(&mut stream), answer);
+    let _ = written.and_then(|()| stream.finish());
 }
 
 /// Whether the request is for `/livez` or `/readyz`, whose responses are short and never block.
@@ -194,15 +212,16 @@ pub(super) fn is_for_gateway(head: &[u8]) -> bool {
     })
 }
 
-fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
-    stream.set_write_timeout(Some(TIMEOUT))?;
+fn exchange(stream: &mut Stream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
+    stream.socket().set_write_timeout(Some(TIMEOUT))?;
     let refused = match str::from_utf8(head).map(Request::parse) {
         Ok(Ok(request)) => {
-            stream.set_write_timeout(Some(write_timeout_of(request.path)))?;
+            stream.socket().set_write_timeout(Some(write_timeout_of(request.path)))?;
             if request.path == "/log" {
-                tune(stream)?;
+                tune(stream.socket())?;
             }
-            let mut out = BufWriter::with_capacity(64 << 10, &mut *stream);
+            let guarded = Guarded::new(stream, routes.credentials(), request.path);
+            let mut out = BufWriter::with_capacity(64 << 10, guarded);
             routes.answer(&request, &mut out)?;
             return out.flush();
         }

@@ -153,11 +153,11 @@ fn cut_short(node: &Node, signals: &Signals, most: Duration) -> Option<Ended> {
     None
 }
 
-/// Reloads the cluster keys from their file. On any error the node keeps its current keys.
+/// Reloads the cluster keys and the certificate. On any error the node keeps the current ones.
 pub(crate) fn reload(handle: &Handle) {
     info!("key file reload requested");
-    // `reload_keys` logs the result.
-    let _ = handle.reload_keys();
+    // It logs the results.
+    let _ = handle.reload_files();
 }
 
 /// Transfers leadership to a voter that counts. Returns when that is done, on timeout, or on a second signal.

@@ -88,13 +88,15 @@ impl Node {
     pub(crate) fn start_watched(plan: Plan, service: Make<Watched>) -> Result<Self, StartFailure> {
         crate::plan::features::check_xdp(&plan.group, plan.card.is_some())?;
         let address = plan.member.admin;
-        let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
+        let loaded = plan.credentials.load_certificate().map_err(io::Error::other);
+        let listener = loaded.and_then(|_| listen(address));
+        let listener = listener.map_err(|cause| StartError::Admin { address, cause })?;
         let is_replicated = plan.group.mode != Mode::Unreplicated;
         if is_replicated && plan.owns_process {
             companion::start(&plan);
         }
         // A replay can take long, or never end.
-        let (admin, stage) = Admin::before_start(listener, Arc::clone(&plan.execution))?;
+        let (admin, stage) = Admin::before_start(listener, &plan)?;
         let mut node = Self::start_back_end(plan, service)?;
         stage.open(node.handle())?;
         node.admin = Some(admin);

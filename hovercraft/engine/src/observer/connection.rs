@@ -6,9 +6,10 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
 use hovercraft::wire::{ClusterKeys, MacKey};
+use hovercraft_tls::Stream;
 
 use super::Observer;
-use crate::admin_client::auth::{is_unauthorized, under};
+use crate::admin_client::auth::authorized;
 use crate::admin_client::{AdminError, hex};
 use crate::shipping::frames::{Frame, FrameReader, Position};
 
@@ -16,7 +17,7 @@ use crate::shipping::frames::{Frame, FrameReader, Position};
 const TEXT_MAX: u64 = 8 << 10;
 
 pub(super) struct Connection {
-    pub(super) frames: FrameReader<BufReader<TcpStream>>,
+    pub(super) frames: FrameReader<BufReader<Stream>>,
     /// The content of the first frame.
     pub(super) position: Position,
 }
@@ -36,7 +37,11 @@ impl Connection {
             hex::digits(&rand::random::<[u8; 16]>()),
             cluster_id.map_or_else(String::new, |id| format!("&cluster={id:016x}")),
         );
-        let opened = authorized(observer.keys().as_ref(), address, &target, timeout);
+        let opened =
+            authorized(address, timeout, observer.keys().as_ref(), &target, |key, headers| {
+                let input = request(address, key, &target, headers, timeout)?;
+                Ok((input, key.cloned().unwrap_or_else(|| ClusterKeys::NONE.first_mac())))
+            });
         let (input, key) = opened.map_err(|error| match error {
             AdminError::Refused { status: 404, .. } => {
                 "its release has no observers. Upgrade it".to_owned()
@@ -56,7 +61,7 @@ impl Connection {
     }
 
     pub(super) fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.frames.get_mut().get_ref().set_read_timeout(Some(timeout))
+        self.frames.get_mut().get_ref().socket().set_read_timeout(Some(timeout))
     }
 }
 
@@ -69,36 +74,26 @@ pub(super) fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Sends the request under the first key, and under the second if that is refused. Returns the key that was accepted.
-fn authorized(
-    keys: Option<&ClusterKeys>,
-    address: SocketAddr,
-    target: &str,
-    timeout: Duration,
-) -> Result<(BufReader<TcpStream>, MacKey), AdminError> {
-    let mut send = |headers: &[(&str, &str)]| request(address, target, headers, timeout);
-    let Some(keys) = keys else { return Ok((send(&[])?, ClusterKeys::NONE.first_mac())) };
-    let mut with = |key: MacKey| Ok((under(address, timeout, &key, target, &mut send)?, key));
-    let first = with(keys.first_mac());
-    keys.second_mac().filter(|_| is_unauthorized(&first)).map_or(first, with)
-}
-
 /// Returns the body of a response with status 200.
 fn request(
     address: SocketAddr,
+    key: Option<&MacKey>,
     target: &str,
     headers: &[(&str, &str)],
     timeout: Duration,
-) -> Result<BufReader<TcpStream>, AdminError> {
-    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
+) -> Result<BufReader<Stream>, AdminError> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
+    let mut stream = Stream::client(socket, key)?;
     let mut head = format!("POST {target} HTTP/1.1\r\nHost: {address}\r\n");
     headers.iter().for_each(|(name, value)| head.extend([name, ": ", value, "\r\n"]));
     stream.write_all((head + "\r\n").as_bytes())?;
     let (mut input, mut head) = (BufReader::with_capacity(256 << 10, stream), Vec::new());
     let mut limited = (&mut input).take(TEXT_MAX);
-    while !head.ends_with(b"\r\n\r\n") && limited.read_until(b'\n', &mut head)? > 0 {}
+    while !head.ends_with(b"\r\n\r\n")
+        && limited.read_until(b'\n', &mut head).map_err(AdminError::of_stream)? > 0
+    {}
     if head.is_empty() {
         return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
     }

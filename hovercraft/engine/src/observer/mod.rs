@@ -55,7 +55,6 @@ pub(crate) struct Observer {
     /// The plan of the group's first member, with an incarnation that no configuration names.
     pub(crate) plan: Plan,
     options: Options,
-    keys: Mutex<Option<ClusterKeys>>,
     access: Arc<InForce>,
     state: Mutex<State>,
     queries: Sender<Query>,
@@ -153,7 +152,7 @@ impl Observer {
 
     /// The cluster keys in force, if the cluster has any.
     pub(crate) fn keys(&self) -> Option<ClusterKeys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.plan.credentials.keys()
     }
 
     /// The client access list as of the last applied entry.

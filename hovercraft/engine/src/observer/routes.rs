@@ -13,10 +13,11 @@ use crate::admin::auth::Guard;
 use crate::admin::challenges::Challenges;
 use crate::admin::{log, snapshot};
 use crate::admin_client::hex;
+use crate::credentials::Credentials;
 use crate::gateway::{Gateway, Statistics};
 use crate::http::metrics::{describe, text_of};
 use crate::http::probes::health;
-use crate::http::{Answer, Request, Respond, Status, Upgrade, json, write};
+use crate::http::{Answer, Request, Respond, Status, Upgrade, clear_text, json, write};
 use crate::observer::{Observer, ObserverStatus};
 use crate::report::Challenge;
 use crate::shipping::Shipping;
@@ -62,6 +63,10 @@ impl ObserverRoutes {
 }
 
 impl Respond for ObserverRoutes {
+    fn credentials(&self) -> Option<&Credentials> {
+        Some(&self.observer.plan.credentials)
+    }
+
     fn gateway(&self) -> Option<&dyn Upgrade> {
         Some(&self.gateway)
     }
@@ -85,7 +90,11 @@ impl Respond for ObserverRoutes {
             "/livez" => health("livez", &[], request),
             "/readyz" => health("readyz", &observer.ready_checks(), request),
             "/metrics" => {
-                text_of("hovercraft", Metrics(observer.status(), Arc::clone(&self.statistics)))
+                let credentials = Arc::clone(&observer.plan.credentials);
+                text_of(
+                    "hovercraft",
+                    Metrics(observer.status(), Arc::clone(&self.statistics), credentials),
+                )
             }
             "/challenge" => {
                 json(&Challenge { challenge: hex::digits(&self.challenges.issue(Instant::now())) })
@@ -100,11 +109,11 @@ impl Respond for ObserverRoutes {
 }
 
 #[derive(Debug)]
-struct Metrics(ObserverStatus, Arc<Statistics>);
+struct Metrics(ObserverStatus, Arc<Statistics>, Arc<Credentials>);
 
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self(status, gateway) = self;
+        let Self(status, gateway, credentials) = self;
         let gauges = [
             ("observer_applied_index", "The last applied entry", status.applied),
             (
@@ -139,6 +148,7 @@ impl Collector for Metrics {
             describe(&mut encoder, name, help, MetricType::Counter)?
                 .encode_counter::<[(&str, &str); 0], _, u64>(&value, None)?;
         }
+        clear_text::encode(credentials, &mut encoder)?;
         gateway.encode(&mut encoder)
     }
 }

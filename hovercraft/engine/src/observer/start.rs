@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::error::Error;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use crossbeam::channel;
@@ -19,6 +19,7 @@ use super::routes::ObserverRoutes;
 use super::store::Directory;
 use super::{Observer, Query, sources};
 use crate::access::Publishing;
+use crate::credentials::Credentials;
 use crate::http::Admin;
 use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
@@ -70,7 +71,11 @@ pub(crate) fn plan(
     let of_file = of_file.map(|written| beside.join(written.replace("{id}", "observer")));
     let data_dir = args.data_dir.clone().or(of_file);
     let (name, id) = (group.name.clone(), group.members.first().map(|first| first.id.number()));
-    let plan = Plan::new(cluster, Some(&name), id)?;
+    let mut plan = Plan::new(cluster, Some(&name), id)?;
+    let certificate = plan.cluster.certificate_files("observer");
+    plan.credentials =
+        Credentials::new(plan.replica.keys.clone(), plan.access.clone(), certificate);
+    plan.credentials.load_certificate()?;
     Ok((plan, Options { data_dir, ..args }))
 }
 
@@ -92,8 +97,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
     })?;
     let (queries, mailbox) = channel::bounded(QUERIES_MAX);
     let access = Publishing::default();
+    plan.credentials.follow(&access.in_force);
     let observer = Arc::new(Observer {
-        keys: Mutex::new(plan.replica.keys.clone()),
         access: Arc::clone(&access.in_force),
         state: Mutex::default(),
         saving: Mutex::new(()),
@@ -128,11 +133,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
                 info!(applied = observer.state().applied, "observer ends");
                 return Ok(());
             }
-            Some(Signal::Reload) => match reload_keys(&observer) {
-                Ok(()) => info!("cluster keys reloaded"),
-                Err(why) => warn!("cannot reload the key file: {why}"),
-            },
-            None => {}
+            Some(Signal::Reload) => reload(&observer),
+            None => observer.plan.credentials.warn_if_overruled(),
         }
     }
     executing
@@ -148,11 +150,22 @@ pub(super) fn spawn<T: Send + 'static>(
     started.map_err(|error| format!("cannot start a thread: {error}"))
 }
 
+fn reload(observer: &Observer) {
+    let has_certificate = observer.plan.credentials.reload_certificate() != Ok(false);
+    if has_certificate && observer.keys().is_none() {
+        return;
+    }
+    match reload_keys(observer) {
+        Ok(()) => info!("cluster keys reloaded"),
+        Err(why) => warn!("cannot reload the key file: {why}"),
+    }
+}
+
 /// Unlike a member, an observer accepts any new keys. It may have missed the steps of a rotation.
 fn reload_keys(observer: &Observer) -> Result<(), String> {
     let loaded = observer.plan.cluster.load_keys().map_err(|error| error.to_string())?;
     let (file, _) = loaded.ok_or("cluster.ron has no key_file")?;
     observer.query(|to| Query::Keys(file.keys(), to))?;
-    *observer.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(file.keys());
+    observer.plan.credentials.set_keys(file.keys());
     Ok(())
 }

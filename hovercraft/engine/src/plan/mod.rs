@@ -22,6 +22,7 @@ use raft_core::config::{Config as RaftConfig, ConfigError as RaftError};
 use thiserror::Error;
 
 use self::start_error::ADMIN_ON_DPDK;
+use crate::credentials::Credentials;
 use crate::service::execution::Execution;
 
 /// All settings that a node starts with.
@@ -40,6 +41,8 @@ pub struct Plan {
     pub(crate) udp: UdpConfig,
     /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
+    /// The keys in force, and the certificate of the admin port.
+    pub(crate) credentials: Arc<Credentials>,
     pub(crate) dpdk: Option<DpdkOptions>,
     /// On DPDK, once the port is open: the node's addresses, and other hosts that claim them.
     pub(crate) duplicates: Vec<(IpAddr, dataplane::net::Duplicate)>,
@@ -154,11 +157,14 @@ impl Plan {
         let warnings = check(&cluster)?;
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
         let raft = raft(&cluster, &group)?;
+        let access = cluster.load_access()?.0;
+        let certificate = cluster.certificate_files(&member.id.number().to_string());
         Ok(Self {
+            credentials: Credentials::new(keys.clone(), access.clone(), certificate),
             replica: settings::replica(&cluster, &group, member, keys, raft),
             application: settings::application(&group),
             udp: settings::udp(&group, member),
-            access: cluster.load_access()?.0,
+            access,
             dpdk: None,
             card: None,
             duplicates: Vec::new(),

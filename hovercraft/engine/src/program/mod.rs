@@ -136,7 +136,9 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
         features::check_xdp(group, false)?;
     }
     if args.id.is_some() || args.group.is_some() {
-        warnings = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?.warnings;
+        let plan = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?;
+        plan.credentials.load_certificate()?;
+        warnings = plan.warnings;
     }
     for warning in warnings {
         eprintln!("warning: {warning}");
@@ -153,6 +155,7 @@ fn plan<'a>(
 ) -> Result<(&'a Known, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
+    plan.credentials.load_certificate()?;
     let plan = Plan {
         owns_process: true,
         ..plan.restoring(args.restore.clone()).restoring_open(args.restore_open)

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use clap::Subcommand;
 use hovercraft::access::AccessList;
-use hovercraft::wire::ClusterKeys;
+use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::Cluster;
-use hovercraft_engine::admin_client::auth::{command, is_unauthorized, password};
+use hovercraft_engine::admin_client::auth::{command_of_key, password};
 use hovercraft_engine::admin_client::hex;
 use hovercraft_engine::admin_client::responses::{Grant, grants};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
@@ -86,14 +86,7 @@ fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
     if let Some((at, _)) = seen.leader() {
         return Ok(at);
     }
-    let no_response = no_leader(&seen);
-    Err(refusal(seen).map_or(no_response, refused))
-}
-
-/// The authentication error, if no node responded and one rejected this key.
-pub(super) fn refusal(seen: Survey) -> Option<AdminError> {
-    let is_answered = seen.is_answered();
-    seen.answers.into_iter().find(|(_, answer)| !is_answered && is_unauthorized(answer))?.1.err()
+    Err(seen.denial().map_or_else(|| no_leader(&seen), |why| (REFUSED, why.to_string())))
 }
 
 fn refused(why: AdminError) -> Failure {
@@ -126,13 +119,11 @@ fn apply(
     }
     let (begin, mut at) = (Instant::now(), leader(cli)?);
     loop {
-        let under = |key: &[u8; 32]| {
-            let key = ClusterKeys::new(*key, None);
-            let sealed = hex::digits(&list.seal(&key.first_mac(), rand::random()));
-            command(at, cli.timeout, Some(&key), &format!("/clients/apply?list={sealed}"))
+        let path = |key: Option<&MacKey>| {
+            let sealed = key.map(|key| list.seal(key, rand::random())).unwrap_or_default();
+            format!("/clients/apply?list={}", hex::digits(&sealed))
         };
-        let answer = under(keys.first());
-        match keys.second().filter(|_| is_unauthorized(&answer)).map_or(answer, under) {
+        match command_of_key(at, cli.timeout, Some(keys), path) {
             Ok(_) => return Ok(table(cli, grants(&list))),
             Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
             Err(why) => return Err(refused(why)),

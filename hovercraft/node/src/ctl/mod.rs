@@ -43,9 +43,9 @@ use clap::{Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Span, cluster_file};
 use hovercraft_engine::admin_client::ask_all;
-pub use hovercraft_engine::admin_client::auth::{get, look_under};
+pub use hovercraft_engine::admin_client::auth::{get, look_under, post};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
-pub use hovercraft_engine::admin_client::transport::{AdminError, post};
+pub use hovercraft_engine::admin_client::transport::AdminError;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
@@ -72,8 +72,8 @@ Options may come before or after the command. With --json, a failure prints one 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 struct Args {
-    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show`, `storage`,
-    /// `server try` and `server export --from` do not need one
+    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `init`, `snapshot show`,
+    /// `storage`, `server try` and `server export --from` do not need one
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
@@ -150,7 +150,7 @@ enum Command {
         #[arg(long)]
         with_settings: bool,
     },
-    /// Make each member reload its key file, and print the check values of its keys
+    /// Make each member reload its key file and its certificate, and print the check values of its keys
     Reload {
         /// Reload only this member
         #[arg(long, value_name = "N")]
@@ -276,7 +276,7 @@ fn program(args: Args) -> ExitCode {
     let Args { timeout, json, .. } = args;
     // A revoked key must not look like a cluster that is down.
     let of_client = keys != cluster.load_keys().ok().flatten().map(|(file, _)| file.keys());
-    if of_client && let Some(why) = clients::refusal(survey(group, timeout)) {
+    if of_client && let Some(why) = survey(group, timeout).denial() {
         eprintln!("{why}");
         return ExitCode::from(REFUSED);
     }
@@ -331,6 +331,9 @@ fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
 
 /// The exit code and the message when no leader has responded.
 fn no_leader(seen: &Survey) -> (u8, String) {
+    if let Some(why) = seen.denial() {
+        return (NO_LEADER, why.to_string());
+    }
     let Some((id, admin)) = seen.unreachable_leader() else {
         return (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned());
     };

@@ -5,9 +5,10 @@ use std::io::IsTerminal as _;
 use std::thread;
 
 use hovercraft_config::Member;
-use hovercraft_engine::admin_client::responses::{IN_USE, PATH};
+use hovercraft_engine::admin_client::health::encryption;
+use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, PATH};
 use hovercraft_engine::admin_client::survey::survey;
-use hovercraft_engine::admin_client::{ask_all, ask_status, switch_failures};
+use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
 
 use super::{AdminError, Context, NO_LEADER, SOME_SILENT, aligned, keys, no_leader, say};
 use crate::report::NodeStatus;
@@ -32,7 +33,8 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
             (NO_LEADER, (SOME_SILENT, why)) => (SOME_SILENT, why + "\n"),
             (code, _) => (code, String::new()),
         };
-        let text = if json { json_of(&rows) } else { table(&rows) + &note };
+        let text =
+            if json { json_of(&rows) } else { table(&rows) + &encryption(cli, &rows) + &note };
         if watch && !json && std::io::stdout().is_terminal() {
             // Clears the screen.
             say("\x1b[2J\x1b[H");
@@ -42,6 +44,17 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
         }
         thread::sleep(EVERY);
     }
+}
+
+/// The line about the setting `encryption`. It is empty if no node encrypts.
+fn encryption(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
+    let keyed = rows.iter().filter(|(_, row)| row.as_ref().is_ok_and(|it| it.keys.is_some()));
+    let keyed = Vec::from_iter(keyed.map(|(member, _)| *member));
+    let noticed = ask_each(&keyed, |member| {
+        Ok((member.id.number(), get_json::<Noticed>(member.admin, "/noticed", cli.timeout)?))
+    });
+    let line = encryption::summary(noticed.iter().flatten().map(|(id, noticed)| (*id, noticed)));
+    line.map_or_else(String::new, |line| line + "\n")
 }
 
 /// A JSON array on one line, with null for a member that does not respond.

@@ -9,7 +9,7 @@ use super::{Finding, Survey, Verdict};
 pub(super) const SEE_CLUSTER: &str = "See the cluster's findings";
 
 /// The checks that a running node fails because it is not a member.
-const OF_STRANGERS: [&str; 5] = ["born", "member", "leader", "caught-up", "progress"];
+pub(super) const OF_STRANGERS: [&str; 5] = ["born", "member", "leader", "caught-up", "progress"];
 
 /// Gives one finding to each running node of the file that the leader does not list.
 pub(super) fn advise_strangers(group: &Group, seen: &Survey, members: &mut [Verdict]) {

@@ -1,0 +1,151 @@
+//! The keys and the certificate with which a member or an observer serves its admin port, and queries those of others.
+//!
+//! No lock here is held while a file is read or another thread is asked, so probes can rely on them.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use hovercraft::access::AccessList;
+use hovercraft::wire::{ClusterKeys, MacKey};
+use hovercraft_config::Encryption;
+use hovercraft_tls::{Certificate, Identities};
+
+use crate::access::{Access, InForce};
+use crate::admin_client::auth::{self, KeySource};
+use crate::admin_client::remedies::OVERRULED;
+
+/// What a node can prove, and what it demands.
+#[derive(Debug)]
+pub struct Credentials {
+    /// The client keys in cluster.ron.
+    listed: AccessList,
+    certificate_files: Option<[PathBuf; 2]>,
+    current: Mutex<Current>,
+    pub(crate) counters: Counters,
+}
+
+#[derive(Debug, Default)]
+struct Current {
+    keys: Option<ClusterKeys>,
+    /// `None` while the node starts.
+    access: Option<Arc<InForce>>,
+    certificate: Option<Certificate>,
+    was_overruled: bool,
+}
+
+/// Counters of the admin port.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    /// Requests that `preferred` has served, and that `required` would refuse.
+    pub(crate) in_clear_text: AtomicU64,
+    pub(crate) not_encrypted: AtomicU64,
+    pub(crate) unknown_key: AtomicU64,
+    pub(crate) no_identity: AtomicU64,
+}
+
+impl Credentials {
+    pub(crate) fn new(
+        keys: Option<ClusterKeys>,
+        listed: AccessList,
+        certificate_files: Option<[PathBuf; 2]>,
+    ) -> Arc<Self> {
+        let current = Mutex::new(Current { keys, ..Current::default() });
+        Arc::new(Self { listed, certificate_files, current, counters: Counters::default() })
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// From now on it follows the cluster's state, and this process queries other nodes with its keys.
+    pub(crate) fn follow(self: &Arc<Self>, access: &Arc<InForce>) {
+        self.current().access = Some(Arc::clone(access));
+        auth::look_under_node(Arc::<Self>::downgrade(self));
+    }
+
+    fn access(&self) -> Option<Access> {
+        self.current().access.as_ref().map(|access| access.get())
+    }
+
+    pub(crate) fn set_keys(&self, keys: ClusterKeys) {
+        self.current().keys = Some(keys);
+    }
+
+    /// The cluster keys as the key file had them.
+    pub(crate) fn loaded_keys(&self) -> Option<ClusterKeys> {
+        self.current().keys.clone()
+    }
+
+    /// The cluster keys, with the setting `encryption` that is in force.
+    pub(crate) fn keys(&self) -> Option<ClusterKeys> {
+        let keys = self.loaded_keys()?;
+        Some(if self.is_overruled() { keys.requiring_encryption() } else { keys })
+    }
+
+    fn configured(&self) -> Encryption {
+        self.current().keys.as_ref().map_or(Encryption::Off, ClusterKeys::encryption)
+    }
+
+    /// The setting in force.
+    pub(crate) fn encryption(&self) -> Encryption {
+        if self.is_overruled() { Encryption::Required } else { self.configured() }
+    }
+
+    /// Whether the cluster's state requires encryption, although cluster.ron does not.
+    pub(crate) fn is_overruled(&self) -> bool {
+        self.configured() != Encryption::Required
+            && self.access().is_some_and(|access| access.encryption == Encryption::Required)
+    }
+
+    /// Logs a warning if the node has become [overruled](Self::is_overruled) since the last call.
+    pub(crate) fn warn_if_overruled(&self) {
+        let is_overruled = self.is_overruled();
+        if !core::mem::replace(&mut self.current().was_overruled, is_overruled) && is_overruled {
+            tracing::warn!("{OVERRULED}");
+        }
+    }
+
+    /// Reads the files of `admin_tls`. Returns whether that is set. An error changes nothing.
+    pub(crate) fn load_certificate(&self) -> Result<bool, String> {
+        let Some([chain, key]) = &self.certificate_files else { return Ok(false) };
+        let certificate =
+            Certificate::load(chain, key).map_err(|why| format!("admin_tls: {why}"))?;
+        self.current().certificate = Some(certificate);
+        Ok(true)
+    }
+
+    /// Like [`Self::load_certificate`], on a running node. It logs the result.
+    pub(crate) fn reload_certificate(&self) -> Result<bool, String> {
+        let loaded = self.load_certificate().map_err(|why| {
+            tracing::warn!("cannot reload the certificate: {why}");
+            format!("{why}; the node keeps its current certificate")
+        });
+        if loaded == Ok(true) {
+            tracing::info!("certificate reloaded");
+        }
+        loaded
+    }
+
+    /// What the node can present in a handshake.
+    ///
+    /// Until it has learned the client keys, it presents those of cluster.ron. They get a tunnel for probes and for the
+    /// reason of a refusal, but no rights.
+    pub(crate) fn identities(&self) -> Identities {
+        let learned = self.access().filter(|access| !access.lacks_keys());
+        let clients = learned.as_ref().map_or(&self.listed, |access| &access.list);
+        let cluster = self.loaded_keys().into_iter().flat_map(|keys| keys.accepted().flatten());
+        let clients = clients.keys().iter().map(|grant| MacKey::from(&grant.key));
+        let mut identities = Identities::default();
+        identities.keys = cluster.chain(clients).collect();
+        identities.is_incomplete = learned.is_none();
+        identities.certificate = self.current().certificate.clone();
+        identities
+    }
+}
+
+impl KeySource for Credentials {
+    fn current_keys(&self) -> Option<ClusterKeys> {
+        self.keys()
+    }
+}

@@ -1,0 +1,109 @@
+//! The node's side of a handshake: it reads the client's hello, and chooses an identity.
+
+use core::fmt;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use hovercraft_types::keys::MacKey;
+use rustls::ServerConfig;
+use rustls::server::Acceptor;
+use rustls::sign::SingleCertAndKey;
+
+use crate::identity::{DOMAIN, identity_of, name_of, presenting, server_config};
+use crate::stream::Sender;
+use crate::{Refusal, Stream, files};
+
+/// Whether a connection with this first byte starts a TLS handshake. No HTTP request does.
+#[must_use]
+pub fn begins_handshake(first: u8) -> bool {
+    first == 22
+}
+
+/// An operator's certificate chain and its key.
+#[derive(Clone, Debug)]
+pub struct Certificate(Arc<ServerConfig>);
+
+impl Certificate {
+    /// Reads both files. They may be the same.
+    ///
+    /// # Errors
+    ///
+    /// A text that names the file, the cause and the remedy.
+    pub fn load(chain_file: &Path, key_file: &Path) -> Result<Self, String> {
+        let identity = files::identity(chain_file, key_file).map_err(|why| format!("{why:#}"))?;
+        server_config(SingleCertAndKey::from(identity)).map(Self).map_err(|why| why.to_string())
+    }
+}
+
+/// What a node can present.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Identities {
+    /// The cluster keys and the client keys.
+    pub keys: Vec<MacKey>,
+    /// Whether the cluster may have client keys that the node has not learned yet.
+    pub is_incomplete: bool,
+    /// For clients that name no key.
+    pub certificate: Option<Certificate>,
+}
+
+impl Identities {
+    fn choose(self, name: Option<&str>) -> io::Result<Arc<ServerConfig>> {
+        let Some(name) = name.filter(|name| name.ends_with(DOMAIN)) else {
+            return Ok(self.certificate.ok_or(Refusal::NoIdentity)?.0);
+        };
+        match self.keys.iter().find(|key| name_of(key) == name) {
+            Some(key) => identity_of(key).and_then(presenting).map_err(io::Error::other),
+            None if self.keys.is_empty() => Err(Refusal::NoIdentity.into()),
+            None if self.is_incomplete => Err(Refusal::KeysNotLearned.into()),
+            None => Err(Refusal::UnknownKey.into()),
+        }
+    }
+}
+
+/// The first message of a handshake, while it arrives.
+#[derive(Default)]
+pub struct Hello(Box<Acceptor>);
+
+impl Hello {
+    /// Reads from a stream in clear text. When the hello is complete, it turns the stream into one with TLS, whose
+    /// reads finish the handshake.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::WouldBlock`] asks for another call. After any other error, close the stream. The client has been
+    /// told of a [`Refusal`].
+    pub fn read(
+        &mut self,
+        stream: &mut Stream,
+        identities: impl FnOnce() -> Identities,
+    ) -> io::Result<()> {
+        let mut out = Sender(stream.socket());
+        // The socket's buffer is empty, so an alert does not block.
+        let failed = |(error, mut alert): (_, rustls::server::AcceptedAlert)| {
+            let _ = alert.write_all(&mut Sender(stream.socket()));
+            io::Error::new(ErrorKind::InvalidData, error)
+        };
+        let accepted = loop {
+            if self.0.read_tls(&mut stream.socket())? == 0 {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+            if let Some(accepted) = self.0.accept().map_err(failed)? {
+                break accepted;
+            }
+        };
+        let config = identities().choose(accepted.client_hello().server_name());
+        let config = config.inspect_err(|error| {
+            let _ = Refusal::of(error).map(|refusal| out.write_all(&refusal.record()));
+        })?;
+        let connection = accepted.into_connection(config).map_err(failed)?;
+        stream.start_tls(connection.into())
+    }
+}
+
+impl fmt::Debug for Hello {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hello")
+    }
+}

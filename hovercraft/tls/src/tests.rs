@@ -1,0 +1,117 @@
+use core::time::Duration;
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+
+use hovercraft_types::keys::{ClusterKeys, Encryption, MacKey};
+use rustls::ServerConnection;
+use rustls::sign::CertifiedKey;
+
+use crate::identity::{identity_of, name_of, presenting};
+use crate::*;
+
+const SECRET: &[u8] = b"a secret request";
+
+fn key(byte: u8) -> MacKey {
+    ClusterKeys::listed(Some([byte; 32]), None, Encryption::Preferred).first_mac()
+}
+
+fn node(keys: &[u8], is_incomplete: bool) -> Identities {
+    Identities { keys: keys.iter().copied().map(key).collect(), is_incomplete, certificate: None }
+}
+
+/// What a client with key 1 reads, after it has sent [`SECRET`] to `server`.
+fn answer_of(server: impl FnOnce(Stream) + Send) -> io::Result<Vec<u8>> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| server(listener.accept().unwrap().0.into()));
+        let (mut stream, mut answer) = (Stream::client(socket, Some(&key(1)))?, Vec::new());
+        stream.write_all(SECRET)?;
+        stream.read_to_end(&mut answer).map(|_| answer)
+    })
+}
+
+fn refusal_of(server: impl FnOnce(Stream) + Send) -> Option<Refusal> {
+    Refusal::of(&answer_of(server).unwrap_err())
+}
+
+fn serve(stream: &mut Stream, answer: &[u8]) {
+    Hello::default().read(stream, || node(&[2, 1], false)).unwrap();
+    let mut request = [0; SECRET.len()];
+    stream.read_exact(&mut request).unwrap();
+    assert_eq!(request, SECRET);
+    stream.write_all(answer).and_then(|()| stream.flush()).unwrap();
+}
+
+#[test]
+fn t4_only_a_finished_stream_has_an_end() {
+    let long = Vec::from_iter((0..=255).cycle().take(300_000));
+    let finished = answer_of(|mut stream| {
+        serve(&mut stream, &long);
+        stream.finish().unwrap();
+    });
+    assert!(finished.unwrap() == long);
+    let cut = answer_of(|mut stream| serve(&mut stream, &long));
+    assert_eq!(cut.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+}
+
+#[test]
+fn a_client_learns_why_a_node_has_refused_it() {
+    for (identities, refusal) in [
+        (node(&[2], false), Refusal::UnknownKey),
+        (node(&[2], true), Refusal::KeysNotLearned),
+        (node(&[], false), Refusal::NoIdentity),
+    ] {
+        let server = |mut stream| {
+            let error = Hello::default().read(&mut stream, || identities).unwrap_err();
+            assert_eq!(Refusal::of(&error), Some(refusal));
+        };
+        assert_eq!(refusal_of(server), Some(refusal));
+    }
+}
+
+#[test]
+fn t1_a_server_without_tls_never_sees_the_request() {
+    let server = |mut stream: Stream| {
+        let mut received = Vec::new();
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+        stream.read_to_end(&mut received).unwrap();
+        assert!(begins_handshake(received[0]));
+        assert!(!received.windows(SECRET.len()).any(|bytes| bytes == SECRET));
+    };
+    assert_eq!(refusal_of(server), Some(Refusal::NotTls));
+}
+
+#[test]
+fn t2_the_holder_of_another_key_cannot_impersonate_a_node() {
+    let [wanted, own] = [1, 2].map(|byte| identity_of(&key(byte)).unwrap());
+    // The public key is no secret, so an impostor can also present the right one.
+    for identity in [own.clone(), CertifiedKey::new(wanted.cert, own.key)] {
+        let server = |mut stream: Stream| {
+            let connection = ServerConnection::new(presenting(identity).unwrap()).unwrap();
+            stream.start_tls(connection.into()).unwrap();
+            stream.read(&mut [0; 64]).unwrap_err();
+        };
+        assert_eq!(refusal_of(server), Some(Refusal::Impostor));
+    }
+}
+
+#[test]
+fn a_key_that_does_not_encrypt_uses_clear_text() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let none = ClusterKeys::listed(None, Some(Some([1; 32])), Encryption::Preferred).first_mac();
+    for (key, is_encrypted) in [(MacKey::derive(&[1; 32]), false), (none, false), (key(1), true)] {
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert_eq!(Stream::client(socket, Some(&key)).unwrap().is_encrypted(), is_encrypted);
+    }
+}
+
+/// Programs of different releases must derive the same.
+#[test]
+fn the_name_and_the_identity_of_a_key_are_fixed() {
+    let public = identity_of(&key(1)).unwrap().cert.remove(0);
+    let public: String = public.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!([name_of(&key(1)), public], ["NAME", "PUBLIC"]);
+}
