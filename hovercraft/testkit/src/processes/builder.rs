@@ -5,7 +5,7 @@ use std::fs;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use hovercraft_config::{Cluster, ClusterKey};
+use hovercraft_config::{Cluster, ClusterKey, Encryption};
 use tempfile::TempDir;
 
 use super::disks::Disks;
@@ -22,6 +22,9 @@ const TIMING: &str = r#"timing: (heartbeat: "20ms", election_min: "600ms", elect
 const STEADY: &str =
     r#"timing: (heartbeat: "20ms", election_min: "1500ms", election_max: "2000ms")"#;
 
+/// The rights of [`Builder::client_keys`], which are also the names of the keys.
+const RIGHTS: [&str; 3] = ["read", "write", "operate"];
+
 impl TestCluster<Processes> {
     /// Describes a cluster whose nodes run this program.
     ///
@@ -35,6 +38,8 @@ impl TestCluster<Processes> {
             nodes: 3,
             observers: 0,
             has_key: true,
+            has_client_keys: false,
+            encryption: None,
             fields: Vec::new(),
             settings: None,
             disks: None,
@@ -53,6 +58,8 @@ pub struct Builder {
     nodes: u8,
     observers: u8,
     has_key: bool,
+    has_client_keys: bool,
+    encryption: Option<Encryption>,
     fields: Vec<String>,
     settings: Option<String>,
     disks: Option<Disks>,
@@ -110,6 +117,40 @@ impl Builder {
     /// Omits the cluster key.
     pub fn without_key(self) -> Self {
         Self { has_key: false, ..self }
+    }
+
+    /// Admits only clients with one of the keys `read`, `write` and `operate`, each of which has that right. Their files
+    /// are `NAME.key`. Clients use `operate`, unless `own_key` or `HOVERCRAFT_KEY` names another.
+    pub fn client_keys(self) -> Self {
+        Self { has_client_keys: true, ..self }
+    }
+
+    /// Writes `encryption: off`, `preferred` or `required` into cluster.ron. [`Encryption::Required`] implies
+    /// [`client_keys`](Self::client_keys).
+    pub fn encryption(self, encryption: Encryption) -> Self {
+        let has_client_keys = self.has_client_keys || encryption == Encryption::Required;
+        Self { encryption: Some(encryption), has_client_keys, ..self }
+    }
+
+    /// Writes the key files, and returns the fields of cluster.ron that precede `groups`.
+    #[track_caller]
+    fn write_keys(&self) -> String {
+        let write = |name: &str, byte| {
+            let path = self.directory.path().join(format!("{name}.key"));
+            must("write a key", ClusterKey::new([byte; 32]).save_new(&path));
+        };
+        write("cluster", 9);
+        let mut fields =
+            String::from(if self.has_key { r#"key_file: "cluster.key", "# } else { "" });
+        if self.has_client_keys {
+            RIGHTS.into_iter().zip(1..).for_each(|(name, byte)| write(name, byte));
+            let keys = RIGHTS.map(|it| format!(r#"(name: "{it}", may: {it}, file: "{it}.key")"#));
+            fields += &format!("clients: (keys: [{}]), ", keys.join(", "));
+        }
+        if let Some(encryption) = self.encryption {
+            fields += &format!("encryption: {encryption:?}, ").to_lowercase();
+        }
+        fields
     }
 
     /// Gives one node another program, such as an earlier release.
@@ -172,11 +213,11 @@ impl Builder {
     #[must_use]
     #[track_caller]
     pub fn create(self) -> TestCluster {
+        let keys = self.write_keys();
         let Self {
             program,
             programs,
             nodes,
-            has_key,
             mut fields,
             settings,
             disks,
@@ -196,22 +237,18 @@ impl Builder {
         let fields = fields.replace("{directory}", &directory.path().to_string_lossy());
         let settings = settings.map(|text| format!("settings: {text:?}, ")).unwrap_or_default();
         let members = Vec::from_iter((1..=nodes).map(|node| member(subnet, node))).join(", ");
-        let key = if has_key { r#"key_file: "cluster.key", "# } else { "" };
         let text = format!(
-            r#"({key}groups: [(members: [{members}], multicast: "239.{x}.{y}.7:8200", {settings}{fields})])"#
+            r#"({keys}groups: [(members: [{members}], multicast: "239.{x}.{y}.7:8200", {settings}{fields})])"#
         );
         let file = directory.path().join(CONFIG);
         must("write cluster.ron", fs::write(&file, text));
-        must(
-            "write the key",
-            ClusterKey::new([9; 32]).save_new(&file.with_file_name("cluster.key")),
-        );
         TestCluster::new(Processes {
             session: Mutex::default(),
             nodes: Mutex::default(),
             program,
             programs: Mutex::new(programs),
             arguments: Mutex::default(),
+            keys: Mutex::default(),
             config: Mutex::new(must("use the configuration", Cluster::load(&file))),
             subnet,
             created: Instant::now(),

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 
 use dataplane::backend::{Arrival, BackendCounters, Queue};
 use dataplane::udp::Udp;
+use hovercraft::wire::ClusterKeys;
 use hovercraft_client::{Client, ConnectError, Options, SessionOptions};
 use hovercraft_config::Mode;
 use hovercraft_engine::admin_client::auth;
+use hovercraft_engine::admin_client::transport::AdminError;
 use hovercraft_engine::report::NodeStatus;
 
 use super::{Processes, lock};
@@ -30,10 +32,23 @@ pub fn patient_options() -> Options {
 impl Processes {
     pub(super) fn get(&self, node: u8, path: &str, timeout: Duration) -> Result<String, String> {
         // A node with an access list wants a key even for queries. A test may change the key file at any time.
-        if let Ok(Some((keys, _))) = lock(&self.config).load_keys() {
-            auth::look_under(&keys.keys());
+        let current = lock(&self.config).load_keys().ok().flatten().map(|(file, _)| file.keys());
+        let mut known = lock(&self.keys);
+        if let Some(keys) = current {
+            // The keys of another setting would keep TLS on after a test has turned it off.
+            known.retain(|other| *other != keys && other.encryption() == keys.encryption());
+            known.insert(0, keys);
         }
-        let body = auth::get(self.admin(node), path, timeout);
+        let keys = known.clone();
+        drop(known);
+        let ask = |keys: &[_]| auth::get_under(keys, self.admin(node), path, timeout);
+        let body = match ask(&keys) {
+            // The node's file or its state requires encryption, and cluster.ron does not.
+            Err(AdminError::Refused { status: 403, .. }) => {
+                ask(&Vec::from_iter(keys.iter().map(ClusterKeys::requiring_encryption)))
+            }
+            body => body,
+        };
         body.map(|it| String::from_utf8_lossy(&it).into_owned()).map_err(|error| error.to_string())
     }
 

@@ -25,6 +25,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use std::{fs, thread};
 
+use hovercraft::wire::ClusterKeys;
 use hovercraft_client::{Client, ListenError, Listener, Notification, Sources};
 use hovercraft_config::Cluster;
 use serde_json::Value;
@@ -59,6 +60,8 @@ pub struct Processes {
     /// More arguments for every start of a node.
     arguments: Mutex<BTreeMap<u8, String>>,
     config: Mutex<Cluster>,
+    /// The contents of the key file that were seen, the newest first. A node may still have an earlier one.
+    keys: Mutex<Vec<ClusterKeys>>,
     subnet: [u8; 3],
     created: Instant,
     disks: Option<Disks>,
