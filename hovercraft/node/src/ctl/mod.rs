@@ -16,6 +16,7 @@ mod clients;
 mod compare;
 mod drain;
 mod health;
+mod init;
 mod keys;
 mod limits;
 mod members;
@@ -91,6 +92,8 @@ struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
+    /// Write cluster.ron and the keys of a new cluster, with authentication, encryption and a log on disk
+    Init(init::InitArgs),
     /// Show each member's role, term, commit index, applied index, lag, unordered requests and queue depth
     Status {
         /// Print a JSON array with each member's status, or null for a member that does not respond
@@ -230,6 +233,14 @@ fn program(args: Args) -> ExitCode {
             "this build lacks the commands `server` and `switch`. Build it with the feature `tools`",
         );
     }
+    if let Command::Init(init) = &args.command {
+        if args.config.is_some() || args.group.is_some() {
+            return wrong(
+                "init takes no --config and no --group. Choose its place with --directory",
+            );
+        }
+        return ExitCode::from(init::run(init, args.json));
+    }
     if let Command::Snapshot(snapshot::SnapshotCommand::Show { file, json }) = &args.command {
         return ExitCode::from(snapshot::show(file, *json));
     }
@@ -304,7 +315,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
         // These commands ran before a group was chosen.
-        Command::Storage(_) => WRONG,
+        Command::Init(_) | Command::Storage(_) => WRONG,
         #[cfg(feature = "tools")]
         Command::Switch(_) => WRONG,
         #[cfg(not(feature = "tools"))]

@@ -1,0 +1,101 @@
+//! The commands that start the cluster which `init` has written.
+
+use core::fmt;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use hovercraft_config::CLUSTER_FILE_VARIABLE;
+use serde::Serialize;
+
+use super::hosts::Host;
+use super::{CONFIG, KEY_FILES, Setup};
+
+/// The services of `hovercraft-node` that need no settings.
+const BUNDLED: [&str; 3] = ["kv", "redis", "synthetic"];
+
+/// An instruction, and its shell commands.
+#[derive(Debug, Serialize)]
+pub(super) struct Step {
+    text: String,
+    commands: Vec<String>,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n{}", self.text)?;
+        self.commands.iter().try_for_each(|command| writeln!(f, "  {command}"))
+    }
+}
+
+fn step(text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> Step {
+    Step { text: text.into(), commands: commands.into_iter().collect() }
+}
+
+pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], service: &str) -> Vec<Step> {
+    let (mut steps, program): (_, fn(&str) -> String) = match setup {
+        Setup::Local => (vec![local(directory, hosts)], beside_this_program),
+        _ => (units(setup, hosts), |name| format!("sudo {name}")),
+    };
+    if !BUNDLED.contains(&service) {
+        let text =
+            format!("hovercraft-node has no service {service}. Run your own program in its place.");
+        steps.insert(0, step(text, []));
+    }
+    let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
+    let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
+    let health = format!("{} health", program("hovercraft-ctl"));
+    let text = "The cluster forms a moment after its last node has started. Try it:";
+    steps.push(step(text, requests.chain([health])));
+    steps
+}
+
+fn local(directory: &Path, hosts: &[Host]) -> Step {
+    let export = format!("export {CLUSTER_FILE_VARIABLE}={}", quoted(&directory.join(CONFIG)));
+    let start = |id| {
+        let log = quoted(&directory.join(format!("node{id}.log")));
+        format!("{} --udp -- --id {id} 2>>{log} &", beside_this_program("hovercraft-node"))
+    };
+    step("Start the nodes:", [export].into_iter().chain((1..=hosts.len()).map(start)))
+}
+
+fn units(setup: Setup, hosts: &[Host]) -> Vec<Step> {
+    let install = if setup == Setup::UnitsInPlace {
+        let keys = KEY_FILES.map(|name| format!("/etc/hovercraft/{name}")).join(" ");
+        let text = "Copy these files with their modes to /etc/hovercraft on the other hosts. On each host, run:";
+        step(text, [format!("sudo chown hovercraft:hovercraft {keys}")])
+    } else {
+        let keys = KEY_FILES.join(" ");
+        let text = "Install the package on each host, and copy these files there. In their directory, run:";
+        let commands = [
+            format!("sudo install -m 644 {CONFIG} /etc/hovercraft"),
+            format!("sudo install -m 600 -o hovercraft -g hovercraft {keys} /etc/hovercraft"),
+        ];
+        step(text, commands)
+    };
+    let ports = |of: fn(&Host) -> u16| {
+        let ports = BTreeSet::from_iter(hosts.iter().map(of));
+        Vec::from_iter(ports.iter().map(u16::to_string)).join(", ")
+    };
+    let (udp, tcp) = (ports(|host| host.port), ports(Host::admin_port));
+    let firewall =
+        step(format!("Firewalls must allow UDP to port {udp}, and TCP to port {tcp}."), []);
+    let start = |(id, host): (u8, &Host)| {
+        let command = format!("sudo systemctl enable --now hovercraft-node@{id}");
+        step(format!("On {}:", host.name), [command])
+    };
+    [install, firewall].into_iter().chain((1..).zip(hosts).map(start)).collect()
+}
+
+/// A program's name. It has a directory if this program was called with one, as in a checkout.
+fn beside_this_program(name: &str) -> String {
+    quoted(&PathBuf::from(std::env::args_os().next().unwrap_or_default()).with_file_name(name))
+}
+
+/// A path as one word of a shell.
+fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
