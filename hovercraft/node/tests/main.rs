@@ -2,6 +2,7 @@
 //! tests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admin_tls;
 mod aggregator;
 mod any_datagrams;
 mod backups;
@@ -16,6 +17,7 @@ mod doctor;
 mod dpdk;
 mod failover;
 mod first_release;
+mod init;
 mod machines;
 mod measuring;
 mod members;

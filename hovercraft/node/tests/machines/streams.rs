@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use hovercraft_client::{
     AsyncListener, Event, Listen, ListenError, Listener, Notification, Reader, Sources, Start,
 };
+use hovercraft_config::{ClusterKey, Encryption};
 use hovercraft_streams::wire::{UPGRADE, UPGRADED};
 
 use super::{await_ctl, release, running};
@@ -176,6 +177,34 @@ fn a_node_without_a_leader_sends_its_listeners_away_and_still_serves_reads() {
     let quick = Options { request_timeout: Duration::from_millis(1_500), ..options() };
     let early = Reader::new(cluster, &quick, sources).unwrap().read_at_least(index + 1_000, b"");
     assert!(matches!(early, Err(ListenError::Unavailable(_))), "{early:?}");
+}
+
+#[test]
+fn a_listener_uses_tls_or_learns_why_it_is_refused() {
+    let site = feed(1).encryption(Encryption::Required).start();
+    let mut client = site.client();
+    write(&mut client, "open 1 8000000");
+    // More than the sockets hold, so that the gateway must continue in the middle of a record.
+    let mut listener = listen(&site, Listen::stream(1).start(Start::Oldest));
+    (0..10).for_each(|_| _ = write(&mut client, "emit 1 10 k 50000"));
+    assert!((0..100).map(|_| value(&event(&mut listener))).eq((0..100).map(|it| it / 10 + 1)));
+    let mut reader = Reader::new(&site.config(), &options(), &Sources::default()).unwrap();
+    assert_eq!(*reader.read_at_least(0, b"").unwrap().body, *b"10");
+
+    ClusterKey::new([8; 32]).save_new(&site.path("unknown")).unwrap();
+    let mut in_clear_text = site.config();
+    in_clear_text.encryption = Encryption::Off;
+    for (config, said) in [
+        (with_key(&site, Some("unknown")), "The key is wrong, or it was removed"),
+        (in_clear_text, "came in clear text"),
+    ] {
+        let refused =
+            Listener::connect(&config, &options(), Listen::stream(1), &Sources::default());
+        assert!(
+            matches!(&refused, Err(ListenError::Forbidden(why)) if why.contains(said)),
+            "{refused:?}"
+        );
+    }
 }
 
 #[test]

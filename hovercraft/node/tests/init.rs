@@ -1,0 +1,46 @@
+//! The commands that `hovercraft-ctl init` prints for a cluster on one machine.
+
+use hovercraft_config::Cluster;
+
+use crate::support::*;
+
+#[test]
+fn the_printed_commands_start_an_encrypted_cluster() {
+    // This cluster never starts. It provides a directory and an unused address.
+    let site = nodes(1).create();
+    let (host, directory) = (site.data(1).ip(), site.path("it's new"));
+    let init = || {
+        let line = format!("init {host} {host} {host} --json --directory");
+        run(site.command(CTL, &line).arg(&directory))
+    };
+    let steps = init().succeeds().without_warning().json()["steps"].clone();
+    let commands = |step: usize| {
+        let commands = steps[step]["commands"].as_array().unwrap().iter();
+        Vec::from_iter(commands.map(|command| command.as_str().unwrap()))
+    };
+    let (start, try_it) = (commands(0), commands(1));
+    let shell = |line: &str| {
+        let mut shell = site.command("sh", "-c");
+        shell.arg(format!("{}; exec {}", start[0], line.trim_end_matches('&')));
+        shell
+    };
+    let _nodes = Vec::from_iter(start[1..].iter().map(|line| Process::spawn(&mut shell(line))));
+    // A loaded machine can cause findings about the disk.
+    let health = format!("{} --json", try_it[2]);
+    wait_until("a leader", || run(&mut shell(&health)).json()["leader"].is_number());
+    wait_until("the setting", || {
+        run(&mut shell(&format!("{CTL} status"))).stdout.contains("encryption required")
+    });
+
+    let mut config = Cluster::load(&directory.join("cluster.ron")).unwrap();
+    config.own_key = Some("app".to_owned());
+    let mut client = Client::connect(&config, &patient_options()).unwrap();
+    put(&mut client, b"greeting", b"hello");
+    assert_value(&mut client, b"greeting", b"hello");
+    assert!(directory.join("data/3").is_dir());
+
+    let key = || fs::read(directory.join("cluster.key")).unwrap();
+    let before = key();
+    init().exits(1).warns("overwrites nothing");
+    assert_eq!(key(), before);
+}
