@@ -1,4 +1,3 @@
-use std::io::Read as _;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::thread;

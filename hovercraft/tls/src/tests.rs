@@ -113,5 +113,7 @@ fn a_key_that_does_not_encrypt_uses_clear_text() {
 fn the_name_and_the_identity_of_a_key_are_fixed() {
     let public = identity_of(&key(1)).unwrap().cert.remove(0);
     let public: String = public.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!([name_of(&key(1)), public], ["NAME", "PUBLIC"]);
+    assert_eq!(name_of(&key(1)), "k3cc062265db132e0ad26bd5dcc1470be.hovercraft.invalid");
+    let released = "a6833cdce871ad3fe67c877b72b33114ea7a5993be7fd45802f6d825f0df47a6";
+    assert_eq!(public, format!("302a300506032b6570032100{released}"));
 }
