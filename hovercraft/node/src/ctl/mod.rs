@@ -16,6 +16,7 @@ mod clients;
 mod compare;
 mod drain;
 mod health;
+mod init;
 mod keys;
 mod limits;
 mod members;
@@ -43,9 +44,9 @@ use clap::{Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Span, cluster_file};
 use hovercraft_engine::admin_client::ask_all;
-pub use hovercraft_engine::admin_client::auth::{get, look_under};
+pub use hovercraft_engine::admin_client::auth::{get, look_under, post};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
-pub use hovercraft_engine::admin_client::transport::{AdminError, post};
+pub use hovercraft_engine::admin_client::transport::AdminError;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
@@ -72,8 +73,8 @@ Options may come before or after the command. With --json, a failure prints one 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 struct Args {
-    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show`, `storage`,
-    /// `server try` and `server export --from` do not need one
+    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `init`, `snapshot show`,
+    /// `storage`, `server try` and `server export --from` do not need one
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
@@ -91,6 +92,8 @@ struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
+    /// Write cluster.ron and the keys of a new cluster, with authentication, encryption and a log on disk
+    Init(init::InitArgs),
     /// Show each member's role, term, commit index, applied index, lag, unordered requests and queue depth
     Status {
         /// Print a JSON array with each member's status, or null for a member that does not respond
@@ -150,7 +153,7 @@ enum Command {
         #[arg(long)]
         with_settings: bool,
     },
-    /// Make each member reload its key file, and print the check values of its keys
+    /// Make each member reload its key file and its certificate, and print the check values of its keys
     Reload {
         /// Reload only this member
         #[arg(long, value_name = "N")]
@@ -230,6 +233,14 @@ fn program(args: Args) -> ExitCode {
             "this build lacks the commands `server` and `switch`. Build it with the feature `tools`",
         );
     }
+    if let Command::Init(init) = &args.command {
+        if args.config.is_some() || args.group.is_some() {
+            return wrong(
+                "init takes no --config and no --group. Choose its place with --directory",
+            );
+        }
+        return ExitCode::from(init::run(init, args.json));
+    }
     if let Command::Snapshot(snapshot::SnapshotCommand::Show { file, json }) = &args.command {
         return ExitCode::from(snapshot::show(file, *json));
     }
@@ -276,7 +287,7 @@ fn program(args: Args) -> ExitCode {
     let Args { timeout, json, .. } = args;
     // A revoked key must not look like a cluster that is down.
     let of_client = keys != cluster.load_keys().ok().flatten().map(|(file, _)| file.keys());
-    if of_client && let Some(why) = clients::refusal(survey(group, timeout)) {
+    if of_client && let Some(why) = survey(group, timeout).denial() {
         eprintln!("{why}");
         return ExitCode::from(REFUSED);
     }
@@ -304,7 +315,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
         // These commands ran before a group was chosen.
-        Command::Storage(_) => WRONG,
+        Command::Init(_) | Command::Storage(_) => WRONG,
         #[cfg(feature = "tools")]
         Command::Switch(_) => WRONG,
         #[cfg(not(feature = "tools"))]
@@ -331,6 +342,9 @@ fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
 
 /// The exit code and the message when no leader has responded.
 fn no_leader(seen: &Survey) -> (u8, String) {
+    if let Some(why) = seen.denial() {
+        return (NO_LEADER, why.to_string());
+    }
     let Some((id, admin)) = seen.unreachable_leader() else {
         return (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned());
     };
