@@ -77,9 +77,12 @@ impl Credentials {
         self.current().keys.clone()
     }
 
-    /// The cluster keys, with the setting `encryption` that is in force.
+    /// The cluster keys, with the setting `encryption` that is in force. An outdated line `none` does not open a cluster
+    /// whose clients have keys.
     pub(crate) fn keys(&self) -> Option<ClusterKeys> {
         let keys = self.loaded_keys()?;
+        let is_closed = self.access().is_some_and(|access| access.asks_for_keys);
+        let keys = if is_closed { keys.without_none() } else { keys };
         Some(if self.is_overruled() { keys.requiring_encryption() } else { keys })
     }
 
