@@ -95,7 +95,7 @@ const BOTH: [Encryption; 2] = [Encryption::Off, Encryption::Required];
 #[ignore = "deploy/tests/encryption.sh runs it"]
 fn requests_replies_and_all_copies_of_the_state() {
     for encryption in BOTH {
-        let site = Site::start(nodes().config("resources: (log_entries: 1024)"), encryption);
+        let site = Site::start(nodes(), encryption);
         let long = MARKER.repeat(1_000);
         site.path("a request", FROM_CLIENT, |it| drop(kv(it, &format!("put short {MARKER}"))));
         site.path("a long request", FROM_CLIENT, |it| drop(kv(it, &format!("put long {long}"))));

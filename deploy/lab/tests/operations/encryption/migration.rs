@@ -92,7 +92,9 @@ fn try_to_fall_back(cluster: &TestCluster) {
     for file in ["keyless.ron", "off.ron"] {
         assert!(!get(file).warns("the cluster requires encryption").is_success());
     }
-    cluster.ctl("clients apply --open").warns("encryption");
+    cluster.variant("open.ron", &[("required", "preferred"), (&format!("clients: ({KEYS}),"), "")]);
+    let open = cluster.ctl("--config open.ron clients apply --open");
+    assert!(!open.warns("admits only clients with keys").is_success());
     cluster.ctl("snapshot save backup").succeeds();
     cluster.stop(3);
     cluster.variant(
