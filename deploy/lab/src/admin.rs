@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use hovercraft_http::{Request, Response};
+use hovercraft_types::keys::MacKey;
 use serde::{Deserialize, Serialize};
 
 use crate::ffi;
@@ -76,20 +77,48 @@ pub fn request(
     method: &str,
     path: &str,
 ) -> anyhow::Result<Answer> {
-    let Some(network) = network else { return exchange(address, method, path) };
+    request_under(None, network, address, method, path)
+}
+
+/// Like [`request`]. With `key`, it uses TLS and authenticates.
+pub(crate) fn request_under(
+    key: Option<&MacKey>,
+    network: Option<File>,
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+) -> anyhow::Result<Answer> {
+    let ask = || {
+        let Some(key) = key else { return exchange((address, None), method, path, &[]) };
+        let answer = exchange((address, Some(key)), "GET", "/challenge", &[])?;
+        let answer: serde_json::Value = serde_json::from_slice(&answer.body)?;
+        let challenge = answer["challenge"].as_str().context("the node sent no challenge")?;
+        let mac = key.command_mac(&u128::from_str_radix(challenge, 16)?.to_be_bytes(), path);
+        let mac = format!("{:032x}", u128::from_be_bytes(mac));
+        let headers = [("Hovercraft-Challenge", challenge), ("Hovercraft-Mac", &mac)];
+        exchange((address, Some(key)), method, path, &headers)
+    };
+    let Some(network) = network else { return ask() };
     thread::scope(|scope| {
         let asked = scope.spawn(|| {
             ffi::enter_network(network.as_fd()).context("cannot enter the lab's network")?;
-            exchange(address, method, path)
+            ask()
         });
         asked.join().map_err(|_| anyhow!("the admin client panicked"))?
     })
 }
 
-fn exchange(address: SocketAddr, method: &str, path: &str) -> anyhow::Result<Answer> {
+fn exchange(
+    (address, key): (SocketAddr, Option<&MacKey>),
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+) -> anyhow::Result<Answer> {
     let reads_state = path.starts_with("/state") || path.starts_with("/hash");
     let read_timeout = if reads_state { STATE_TIMEOUT } else { TIMEOUT };
     let response = Request::new(address, method, path, stretched(TIMEOUT))
+        .key(key)
+        .headers(headers)
         .read_timeout(stretched(read_timeout))
         .body_max(ANSWER_MAX)
         .send();

@@ -61,7 +61,9 @@ impl View {
         let namespaces = self.state.namespaces.as_ref();
         let network = namespaces.map(Namespaces::clients).transpose()?;
         let host = self.state.host(node);
-        admin::request(
+        let keys = if self.state.nics.encryption { self.cluster.load_keys()? } else { None };
+        admin::request_under(
+            keys.map(|(file, _)| file.keys().first_mac()).as_ref(),
             network,
             self.state.nics.address(self.state.network.admin(host)),
             method,
