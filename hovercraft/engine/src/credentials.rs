@@ -78,10 +78,11 @@ impl Credentials {
     }
 
     /// The cluster keys, with the setting `encryption` that is in force. An outdated line `none` does not open a cluster
-    /// whose clients have keys.
+    /// that has an access list.
     pub(crate) fn keys(&self) -> Option<ClusterKeys> {
         let keys = self.loaded_keys()?;
-        let is_closed = self.access().is_some_and(|access| access.asks_for_keys);
+        let is_closed =
+            self.access().is_some_and(|access| access.asks_for_keys || !access.list.is_open());
         let keys = if is_closed { keys.without_none() } else { keys };
         Some(if self.is_overruled() { keys.requiring_encryption() } else { keys })
     }

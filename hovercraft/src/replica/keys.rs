@@ -155,9 +155,12 @@ impl Replica {
 
     /// Chooses the keys in use, after a change of the key file or of the access list (K4, K5).
     pub(super) fn follow_encryption(&mut self) {
-        let Some(own) = &self.settings.keys else { return };
+        let Some(own) = &mut self.settings.keys else { return };
         let sealed = self.dispatch.table().access.as_ref();
-        let own = if sealed.is_some() { &own.without_none() } else { own };
+        if sealed.is_some() {
+            *own = own.without_none();
+        }
+        let own = &*own;
         let is_overruled = own.encryption() == Encryption::Off
             && sealed.is_some_and(|sealed| AccessList::requires_encryption(sealed));
         let keys = if is_overruled { &own.requiring_encryption() } else { own };

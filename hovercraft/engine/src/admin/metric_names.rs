@@ -102,6 +102,7 @@ pub(super) const COUNTERS: &[Family] = &[
         net("clients_without_key", &[("reason", "no_client_key")]),
         net("clients_wrong_key", &[("reason", "client_key")]),
         net("clients_without_list", &[("reason", "sealed_access_list")]),
+        net("clients_before_upgrade", &[("reason", "needs_upgrade")]),
         net("clients_not_encrypted", &[("reason", "client_not_encrypted")]),
         net("peers_not_encrypted", &[("reason", "peer_not_encrypted")]),
         net("other_version", &[("reason", "version")]),

@@ -39,6 +39,8 @@ totals! {
         clients_read_only,
         /// Packets with a key, while the access list cannot be decrypted.
         clients_without_list,
+        /// Encrypted packets, before the upgrade entry that they need.
+        clients_before_upgrade,
         /// Packets in clear text from clients, refused because encryption is required.
         clients_not_encrypted,
         /// The same from nodes and switches.
@@ -135,6 +137,12 @@ impl Replica {
                 && self.dispatch.table().access.is_some() =>
             {
                 self.intake.access.counters.clients_without_list += 1;
+            }
+            None if !is_encrypted
+                && signed::is_encrypted(arrival.bytes)
+                && self.dispatch.table().access.is_some() =>
+            {
+                self.intake.access.counters.clients_before_upgrade += 1;
             }
             None => self.intake.access.counters.clients_wrong_key += 1,
             Some(bytes) if is_encrypted => {

@@ -15,13 +15,14 @@ use crate::report::Totals;
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Counters of the replica.
-const OF_REPLICA: [&str; 35] = [
+const OF_REPLICA: [&str; 36] = [
     "aggregator_lost",
     "audit_lost",
     "bad_mac",
     "bad_packets",
     "bodies_not_here",
     "bodies_wrong_hash",
+    "clients_before_upgrade",
     "clients_not_encrypted",
     "clients_without_key",
     "clients_without_list",
@@ -79,6 +80,7 @@ fn hint(counter: &str) -> &'static str {
             " (encryption is required: a client's cluster.ron lacks `encryption`, or it runs an earlier release or \
              standard R2P2)"
         }
+        "clients_before_upgrade" => " (clients can encrypt only after `hovercraft-ctl upgrade`)",
         "clients_without_list" => {
             " (a dropped cluster key seals the access list. Run `hovercraft-ctl clients apply`)"
         }

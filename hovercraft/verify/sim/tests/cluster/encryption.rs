@@ -317,6 +317,7 @@ fn hc14_no_client_encrypts_before_the_upgrade() {
     cluster.add_client(Habits::USUAL);
     pass(&mut cluster, 300);
     assert_eq!(cluster.status(1).sessions, 0);
+    assert!(total(&cluster, "clients_before_upgrade") > 0);
     upgrade(&mut cluster);
     cluster.wait_for("a reply", |it| it.clients[0].answered() > 0).unwrap();
 }
@@ -329,4 +330,18 @@ fn a_new_key_does_not_inherit_the_id_of_another() {
     let grant = KeyGrant { name: "twin".to_owned(), key, may: Right::Read };
     let list = AccessList::new(vec![grant], Vec::new()).unwrap();
     assert_eq!(change(&mut cluster, &list), Err(AccessError::IdInUse("twin".to_owned())));
+}
+
+#[test]
+fn hc30d_a_leader_with_an_outdated_key_file_keeps_the_key() {
+    let mut cluster = started(closed(ENCRYPTED, Mode::Raft));
+    pass(&mut cluster, 100);
+    let leader = cluster.leader().unwrap();
+    let sending_key = cluster.node(leader).mac.clone();
+    cluster.reload(leader, &ClusterKeys::listed(None, Some(Some(CLUSTER_KEY)), Preferred));
+    cluster.node_mut(leader).mac = sending_key;
+    pass(&mut cluster, 2_000);
+    assert_eq!(cluster.leader(), Some(leader));
+    let wraps = |node| cluster.status(node).keys.unwrap().wraps;
+    assert!((1..=3).all(|node| wraps(node) == Some(KeyCheck::of(&CLUSTER_KEY))));
 }
