@@ -78,7 +78,9 @@ fn activate_rules(cluster: &TestCluster, earlier: &Path, new: &Path) {
     cluster.stop(3);
     start(cluster, 3, earlier);
     if is_on_disk() {
-        assert!(cluster.wait_for_log(3, "its bytes are no entry of a log").contains("ERROR"));
+        let log = cluster.wait_for_log(3, "ERROR");
+        let refusals = ["its bytes are no entry of a log", "it is not a valid log entry"];
+        assert!(refusals.iter().any(|text| log.contains(text)), "{log}");
     } else {
         cluster
             .ctl_until("health", |it| it.stdout.contains("Install the release of the other nodes"));
