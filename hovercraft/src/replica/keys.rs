@@ -11,8 +11,8 @@
 //! - K3. A leader rewraps the hash key under its first key after all answers to its rounds have used that key for three
 //!   maximum election timeouts. Every live member then sends under that key, and any node that can verify the new
 //!   configuration can also unwrap the hash key. Only answers to new rounds count, so a replay cannot delay this.
-//! - K4. If the replicated state records that encryption is required, a node with the setting `off` encrypts too, and
-//!   refuses clients that do not. It still accepts clear text from nodes, which may bring the entry that ends this.
+//! - K4. If the replicated state records that encryption is required, every node encrypts, and refuses clients that do
+//!   not. A node with another setting still accepts clear text from nodes, which may bring the entry that ends this.
 //! - K5. Once the state has an access list, the key `none` is ignored.
 
 use core::time::Duration;
@@ -50,6 +50,8 @@ pub(super) struct Keys {
     verifier: Verifier,
     /// The setting in force (K4).
     encryption: Encryption,
+    /// [`ONLY_PREFERS`] or 0.
+    advertised: u64,
     /// The encoder for peers that support the faster MAC.
     fast: Encoder,
     /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
@@ -66,6 +68,7 @@ impl Keys {
             verifier: Verifier::new(settings.keys.as_ref()),
             encryption: settings.keys.as_ref().map(ClusterKeys::encryption).unwrap_or_default(),
             fast: Encoder::fast(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
+            advertised: 0,
             rewrap_at: Instant::MAX,
             sealed_under: None,
             hasher: BodyHasher::new(initial_hash_key(settings, 0)),
@@ -88,6 +91,12 @@ impl Keys {
     #[inline]
     pub(super) fn fast(&self) -> &Encoder {
         &self.fast
+    }
+
+    /// The bits for the field of a message that has the protocol level.
+    #[inline]
+    pub(super) fn advertised(&self) -> u64 {
+        self.advertised
     }
 
     /// The keys under which messages are accepted.
@@ -121,6 +130,9 @@ impl Keys {
     }
 }
 
+/// The bit by which a node says that its file has `preferred`, while its state records `required` (HC30c).
+pub(super) const ONLY_PREFERS: u64 = 1 << 33;
+
 /// The number of maximum election timeouts for which all answers must use the new key (K3).
 const QUIET: u32 = 3;
 
@@ -139,7 +151,7 @@ impl Replica {
         self.follow_configuration(now);
     }
 
-    /// The encryption setting in force. It is stricter than this node's own setting `off` if the cluster's state records
+    /// The encryption setting in force. It is stricter than this node's own setting if the cluster's state records
     /// that encryption is required.
     #[doc(hidden)]
     #[must_use]
@@ -161,8 +173,9 @@ impl Replica {
             *own = own.without_none();
         }
         let own = &*own;
-        let is_overruled = own.encryption() == Encryption::Off
-            && sealed.is_some_and(|sealed| AccessList::requires_encryption(sealed));
+        let is_overruled = sealed.is_some_and(|sealed| AccessList::requires_encryption(sealed));
+        let is_preferred = own.encryption() == Encryption::Preferred;
+        self.keys.advertised = if is_overruled && is_preferred { ONLY_PREFERS } else { 0 };
         let keys = if is_overruled { &own.requiring_encryption() } else { own };
         self.keys.verifier = Verifier::new(Some(own));
         self.keys.encryption = keys.encryption();

@@ -243,7 +243,7 @@ impl Replica {
             cluster_id: self.membership.cluster_id(),
             log_time_us: self.log_time_us(now),
             applied: self.dispatch.applied(),
-            state_hash: u64::from(PROTOCOL) | self.machine.advertised(),
+            state_hash: u64::from(PROTOCOL) | self.machine.advertised() | self.keys.advertised(),
         }
     }
 }

@@ -31,6 +31,6 @@ pub(crate) fn skip_advice(index: u64) -> String {
 }
 
 /// The warning of a node whose state requires encryption, while its file does not.
-pub(crate) const OVERRULED: &str = "the cluster requires encryption, which overrules `encryption: off` in this \
+pub(crate) const OVERRULED: &str = "the cluster requires encryption, which overrules `encryption` in this \
     node's cluster.ron. Write `encryption: required` there. To turn encryption off, restart all nodes with \
     `preferred` first";

@@ -152,7 +152,8 @@ impl Replica {
     fn wanted_seal(&self) -> (Option<KeyCheck>, bool) {
         let is_upgraded = self.level_in_log() >= FAST_HASHES;
         let wraps = self.core.configuration().data.wrapped_hash_key.under;
-        (is_upgraded.then_some(wraps), is_upgraded && self.encryption() == Encryption::Required)
+        let is_required = self.encryption() == Encryption::Required && !self.all_only_prefer();
+        (is_upgraded.then_some(wraps), is_upgraded && is_required)
     }
 
     fn is_sealed_as_wanted(&self) -> bool {
@@ -195,7 +196,9 @@ impl Replica {
         self.intake.access.sealed_under = sealed_under.flatten();
         let needs_upgrade =
             self.encryption() != Encryption::Off && self.dispatch.table().level() < FAST_HASHES;
-        let is_outdated = logged.is_some() && (needs_upgrade || !self.is_sealed_as_wanted());
+        let awaits_members = self.keys.advertised() != 0;
+        let is_outdated =
+            logged.is_some() && (needs_upgrade || awaits_members || !self.is_sealed_as_wanted());
         // A new `Arc` also tells the driver of another setting.
         let is_new = before != self.encryption();
         let access = &mut self.intake.access;

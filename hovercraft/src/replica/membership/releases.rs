@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::limits::Limits;
 use crate::replica::intake::LISTS;
+use crate::replica::keys::ONLY_PREFERS;
 use crate::replica::machine::HAS_LISTENERS;
 use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{Head, NEWEST_RULES, ORDERED_SESSIONS, PROTOCOL, configuration};
@@ -212,6 +213,18 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    /// Whether this node and every other member have asked to stop requiring encryption (HC30c).
+    pub(in crate::replica) fn all_only_prefer(&self) -> bool {
+        let (newest, protocols) = (self.core.configuration(), &self.membership.senders.protocols);
+        let mut members = newest.voters.iter().chain(&newest.outgoing).chain(&newest.learners);
+        self.keys.advertised() == ONLY_PREFERS
+            && members.all(|&member| {
+                member == self.core.me()
+                    || (protocols.of(member).is_some()
+                        && protocols.fields[member.id.place()] & ONLY_PREFERS != 0)
+            })
     }
 
     /// The limits of a new cluster's first configuration (Y2).

@@ -345,3 +345,18 @@ fn hc30d_a_leader_with_an_outdated_key_file_keeps_the_key() {
     let wraps = |node| cluster.status(node).keys.unwrap().wraps;
     assert!((1..=3).all(|node| wraps(node) == Some(KeyCheck::of(&CLUSTER_KEY))));
 }
+
+#[test]
+fn hc30c_encryption_stays_required_until_every_member_only_prefers_it() {
+    let mut cluster = started(Knobs { disk: DISK, ..closed(ENCRYPTED, Mode::Hovercraft) });
+    pass(&mut cluster, 200);
+    for node in 1..=3 {
+        restart(&mut cluster, node, &keys(Preferred));
+        if cluster.leader() != Some(node) {
+            cluster.transfer_to(node).unwrap();
+        }
+        pass(&mut cluster, 500);
+        let in_force = if node == 3 { Preferred } else { Required };
+        assert!((1..=3).all(|it| cluster.node(it).replica.encryption() == in_force), "{node}");
+    }
+}
