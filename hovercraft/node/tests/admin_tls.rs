@@ -124,7 +124,7 @@ fn a_node_whose_state_requires_encryption_refuses_clear_text_despite_its_file() 
     cluster.kill(1);
     cluster.variant("off.ron", &[("encryption: required", "encryption: off")]);
     cluster.start_with(1, "--config off.ron");
-    cluster.wait_for_log(1, "overrules `encryption: off`");
+    cluster.wait_for_log(1, "overrules `encryption`");
     clear_text(cluster, 1, "GET /status", 403);
     health_says(cluster, "the cluster.ron of node 1 does not");
 }
