@@ -64,6 +64,25 @@ static int visit(const char *path, const struct stat *status, int type, struct F
     return 0;
 }
 
+// Asks another process for workers, and stays busy meanwhile. Returns how many had attached themselves when it first saw
+// them. PostgreSQL spins without system calls if one has not.
+static long start_workers(int count) {
+    volatile char *started = shared + 5000, *attached = shared + 5001;
+    int requests[2];
+    if (pipe(requests) < 0) return -1;
+    if (fork() == 0)
+        for (; read(requests[0], buffer, 1) == 1; ++*started)
+            if (fork() == 0) {
+                for (int calls = 0; calls < 1900; calls++) getppid();
+                ++*attached, _exit(0);
+            }
+    while (*started < count && *attached == *started) {
+        char before = *started;
+        for (write(requests[1], "x", 1); *started == before;) getppid();
+    }
+    return *attached;
+}
+
 static long execute(char command, int number) {
     srand(number);
     switch (command) {
@@ -75,6 +94,8 @@ static long execute(char command, int number) {
         if (fork() == 0)
             for (change_files(30);;) ++*(volatile char *)mapped, ++*(volatile char *)shared;
         return wait(0);
+    case 'w':
+        return start_workers(number);
     case 'h':
         hash = 0;
         nftw(".", visit, 4, FTW_PHYS), nftw("/var/tmp", visit, 4, FTW_PHYS);

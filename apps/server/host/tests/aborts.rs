@@ -1,4 +1,4 @@
-//! Steps that are interrupted and undone.
+//! Steps that are interrupted and undone, and a wait that must not need that.
 
 use std::process::Command;
 use std::time::Duration;
@@ -121,4 +121,12 @@ fn a_step_cannot_be_undone_while_a_large_file_is_mapped_for_writing() {
     server.instance.undo().unwrap();
     server.restart();
     assert_eq!(server.ask("m"), 2);
+}
+
+#[test]
+fn a_new_process_runs_before_one_that_waits_for_it_also_at_the_end_of_a_step() {
+    let ([mut server], _directory) = start();
+    let before = server.time_us;
+    assert_eq!(server.ask("w60"), 60);
+    assert!(server.time_us > before + 3_000, "it took too few steps");
 }

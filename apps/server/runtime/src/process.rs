@@ -107,6 +107,10 @@ impl Kernel {
             registers.general[RSP] = stack;
         }
         let thread = self.add_thread(process, registers);
+        if self.is_corrected && !is_thread {
+            // The new process moves from the end of the queue to its front.
+            self.runnable.rotate_right(1);
+        }
         let (child, chosen) =
             (&mut self.threads[thread], |flag, value| if flags & flag == 0 { 0 } else { value });
         child.extended.save(components);

@@ -1,4 +1,8 @@
 //! Runs the server's threads one at a time, in the order in which they became runnable (D2).
+//!
+//! Nothing can interrupt a thread that spins without system calls. Servers do that where they expect a short wait, as
+//! PostgreSQL does until a new worker has attached itself. Under the corrected rules, a new process therefore runs
+//! before all that were runnable, and the number of calls in a step never cuts a thread's streak short.
 
 use alloc::boxed::Box;
 
@@ -17,7 +21,7 @@ use crate::time::{NEVER, Timer};
 
 /// A thread lets the others run after this many calls.
 const STREAK_MAX: u32 = 2_000;
-/// A step ends after this many calls, so that a busy server still gets new input and sees time pass.
+/// A step ends with the streak that reaches this many calls, so that a busy server gets new input and sees time pass.
 const STEP_CALLS_MAX: u32 = 50_000;
 /// The largest ID on Linux. libc keeps flags in the higher bits.
 const ID_MAX: u32 = (1 << 22) - 1;
@@ -191,7 +195,7 @@ impl Kernel {
         if !self.advance() {
             return false;
         }
-        if self.streak >= STREAK_MAX || self.step_calls >= STEP_CALLS_MAX {
+        if self.streak >= STREAK_MAX || (!self.is_corrected && self.step_calls >= STEP_CALLS_MAX) {
             // A thread that spins may wait for one that sleeps, so time must pass.
             let now = self.clock.read();
             self.fire_timers(now);
@@ -214,7 +218,7 @@ impl Kernel {
 
     /// Ends the step as soon as the current call returns.
     pub(crate) fn end_step(&mut self) {
-        self.step_calls = STEP_CALLS_MAX;
+        (self.step_calls, self.streak) = (STEP_CALLS_MAX, STREAK_MAX);
     }
 
     /// Executes the current thread's call, if it has one, and delivers its signals. Returns whether it can run.

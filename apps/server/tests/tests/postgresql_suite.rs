@@ -25,11 +25,10 @@ const TESTS_PER_KILL: usize = 50;
 /// The longest wait for a group of tests, or for a restarted node.
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
-/// A parallel index build can spin forever (docs/guide/servers.md).
 static SERVER: Server = Server {
     prepare: "@PG/initdb --no-sync --no-locale --encoding=UTF8 --auth=trust --username=test .",
     command: "@PG/postgres -D . -h 127.0.0.1 -p @PORT -k @DATA -c shared_buffers=32MB -c max_wal_size=64MB \
-              -c max_prepared_transactions=2 -c jit=off -c max_parallel_maintenance_workers=0",
+              -c max_prepared_transactions=2 -c jit=off",
     ..POSTGRESQL
 };
 
