@@ -57,7 +57,9 @@ impl Replica {
         let Some(Payload::Command(request)) = self.core.entry(index).map(|it| it.payload) else {
             return;
         };
-        if self.are_links_congested() || !self.avoided_for(client).is_empty() {
+        // D2. The write is decided, but a slow service may still be executing it everywhere.
+        let is_executed = self.dispatch.applied().max(self.ordering.repliers().furthest()) >= index;
+        if !is_executed || self.are_links_congested() || !self.avoided_for(client).is_empty() {
             return;
         }
         let (node, host, interval) = (request.replier, host_of(client), self.sample_interval());
