@@ -193,6 +193,8 @@ impl Crew {
         taken: &Receiver<Box<Taken>>,
     ) -> Result<(), StorageError> {
         while self.goes_on() {
+            // A request that was repeated during a slow entry is answered twice. The next save must not get that state.
+            taken.try_iter().for_each(drop);
             let Some(needs) = self.meter.snapshot_due() else {
                 thread::park();
                 continue;
