@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
-/// A younger directory may not be locked yet.
+/// A younger directory may not be locked yet, if it is empty.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 /// A directory that is removed when it is dropped.
@@ -55,8 +55,9 @@ impl Directory {
             let age = || {
                 entry.metadata().ok().filter(fs::Metadata::is_dir)?.modified().ok()?.elapsed().ok()
             };
+            let is_used = || fs::read_dir(entry.path()).is_ok_and(|mut it| it.next().is_some());
             if is_ours
-                && age() > Some(ABANDONED_AFTER)
+                && age().is_some_and(|age| age > ABANDONED_AFTER || is_used())
                 && File::open(entry.path()).is_ok_and(|open| open.try_lock().is_ok())
             {
                 let _ = fs::remove_dir_all(entry.path());
@@ -69,5 +70,22 @@ impl Drop for Directory {
     fn drop(&mut self) {
         // A child process may have removed it already.
         let _ = fs::remove_dir_all(&self.path);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_young_directory_is_removed_if_it_has_files_and_no_owner() {
+        let parent = Directory::new(&std::env::temp_dir(), "directory-test-").unwrap();
+        let owned = Directory::new(parent.path(), "a-").unwrap();
+        let [left, new] = [1, 2].map(|it| parent.path().join(format!("a-{it:016x}")));
+        for path in [&left.join("files"), &owned.path().join("files"), &new] {
+            fs::create_dir_all(path).unwrap();
+        }
+        Directory::remove_abandoned(parent.path(), "a-");
+        assert_eq!([owned.path(), &left, &new].map(Path::exists), [true, false, true]);
     }
 }
