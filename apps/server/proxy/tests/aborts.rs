@@ -54,7 +54,9 @@ fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
     // An entry that a loaded machine has delayed is slow too, but it does not last this long.
     shell.nodes.wait_for_metric(1, "service_server_slow_entry_seconds", |seconds| seconds >= 1.0);
     shell.nodes.ctl_until("health", |it| it.stdout.contains("`hovercraft-ctl server abort`"));
-    shell.nodes.ctl_until("server status", |it| it.stdout.contains("busy with entry"));
+    shell.nodes.ctl_until("server status", |it| {
+        it.stdout.contains("busy with entry") && it.code == Some(1)
+    });
     shell.nodes.wait_for_log("proxy", "the server is busy with log entry");
     shell.power_cycle();
     shell.nodes.ctl_until("server abort", |it| {

@@ -239,9 +239,11 @@ fn status(cli: &Context<'_>, target: &Target) -> u8 {
     } else {
         say(&text_of(&rows));
     }
-    match rows.iter().filter(|(_, answer)| answer.is_err()).count() {
+    let errors = || rows.iter().filter_map(|(_, answer)| answer.as_ref().err());
+    match errors().filter(|why| !abort::is_busy(why)).count() {
         silent if silent == rows.len() => NO_LEADER,
         _ if target.seen.leader().is_none() => super::no_leader(&target.seen).0,
+        0 if errors().count() > 0 => REFUSED,
         0 => 0,
         _ => SOME_SILENT,
     }
@@ -293,7 +295,7 @@ fn text_of(rows: &[Row]) -> String {
                 line.extend(counts.map(|count| count.to_string()));
             }
             Err(why) => {
-                line.push(if why.starts_with("busy ") { "busy" } else { "no answer" }.to_owned());
+                line.push(if abort::is_busy(why) { "busy" } else { "no answer" }.to_owned());
                 errors += &format!("node {node}: {}\n", printable(why));
             }
         }

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_engine::admin_client::auth::command;
+use hovercraft_engine::admin_client::get_json;
 use hovercraft_engine::admin_client::responses::{Noticed, SlowEntry};
 use hovercraft_engine::admin_client::survey::survey;
 use serde_json::json;
@@ -14,6 +15,7 @@ use server_service::wire::Phase;
 use super::Target;
 use crate::ctl::service::Failure;
 use crate::ctl::{AdminError, Context, LATE, REFUSED, get, no_leader, say};
+use crate::report::NodeStatus;
 
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -26,6 +28,9 @@ const BUSY_AFTER_MS: u64 = 1_000;
 
 const NOTHING: &str = "nothing was aborted, because the leader's server is not busy with a slow entry. If clients are \
                        waiting, run `hovercraft-ctl health`";
+
+const UNREPORTED: &str = "nothing was aborted. The leader has not applied its log, but reports no slow entry of the \
+                          server. Run `hovercraft-ctl health`";
 
 fn slow_entry(admin: SocketAddr, timeout: Duration) -> Result<Option<SlowEntry>, AdminError> {
     let noticed = serde_json::from_slice::<Noticed>(&get(admin, "/noticed", timeout)?);
@@ -40,6 +45,11 @@ pub(super) fn busy(admin: SocketAddr, timeout: Duration) -> Option<String> {
     Some(format!(
         "busy with entry {index} for {seconds} s, with {cpu_seconds} s of CPU time. {advice}"
     ))
+}
+
+/// Whether this reason is one of [`busy`].
+pub(super) fn is_busy(why: &str) -> bool {
+    why.starts_with("busy ")
 }
 
 pub(super) fn run(cli: &Context<'_>, target: &Target, timeout: Duration) -> Result<u8, Failure> {
@@ -72,6 +82,13 @@ pub(super) fn run(cli: &Context<'_>, target: &Target, timeout: Duration) -> Resu
 /// Has the entry aborted that the leader is busy with now, under whichever leader. Returns its index.
 fn decide(cli: &Context<'_>, end: Instant) -> Result<u64, Failure> {
     let (mut chosen, search_end) = (None, Instant::now() + SEARCH);
+    // A node does not report a slow entry while it copies a large host file for it. So the search also lasts until the
+    // leader has applied the log as it was at first.
+    let mut first_end = None;
+    let mut has_caught_up = |at| {
+        let status = get_json::<NodeStatus>(at, "/status", cli.timeout);
+        status.is_ok_and(|it| it.applied >= *first_end.get_or_insert(it.last))
+    };
     loop {
         let seen = survey(cli.group, cli.timeout);
         let mut failure = no_leader(&seen);
@@ -87,6 +104,7 @@ fn decide(cli: &Context<'_>, end: Instant) -> Result<u64, Failure> {
             };
             failure = match (attempt(), chosen) {
                 (Ok(Some(index)), _) => return Ok(index),
+                (Ok(None), _) if !has_caught_up(at) => (REFUSED, UNREPORTED.to_owned()),
                 (Ok(None), _) if Instant::now() >= search_end => {
                     return Err((REFUSED, NOTHING.to_owned()));
                 }
