@@ -63,4 +63,7 @@ pub trait Arbiter: Debug + Send + Sync {
 
     /// Reports what a snapshot shows: all steps in this range were kept, except for the listed ones.
     fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]);
+
+    /// Whether the node knows that its cluster has no access list. No replicated state may depend on the answer.
+    fn admits_everyone(&self) -> bool;
 }

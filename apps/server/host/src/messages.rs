@@ -170,6 +170,14 @@ pub enum Exit {
     Signal(u8),
 }
 
+impl Exit {
+    /// The usual ends of a server that has obeyed this stop signal. Shells and Java add 128 to its number.
+    #[must_use]
+    pub fn orderly(signal: u8) -> [Self; 3] {
+        [Self::Status(0), Self::Signal(signal), Self::Status(signal.saturating_add(128))]
+    }
+}
+
 impl fmt::Display for Exit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

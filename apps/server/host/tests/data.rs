@@ -207,8 +207,8 @@ fn an_export_is_an_ordinary_tree_of_the_running_or_the_stopped_server() {
     );
 
     let mut copy = site.copy(&mut instance, true);
-    assert!(!copy.stop(1_000, 28, Duration::from_secs(3)).unwrap());
-    assert!(copy.stop(5_000_000, 2, Duration::from_secs(3)).unwrap());
+    assert_eq!(copy.stop(1_000, 28, Duration::from_secs(3)).unwrap(), None);
+    assert!(copy.stop(5_000_000, 2, Duration::from_secs(3)).unwrap().is_some());
     copy.export(&path("stopped")).unwrap();
     assert_eq!((site.host("cat stopped/clean"), instance.step().exit), ("yes".to_owned(), None));
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use hovercraft_client::{Client, Kind};
+use hovercraft_client::{Client, Kind, Options};
 use hovercraft_config::Cluster;
 use hovercraft_testkit::os::{Output, built};
 use hovercraft_testkit::processes::patient_options;
@@ -10,6 +10,9 @@ use server_service::control::Control;
 
 use crate::host_files::{ON_DISK, Shell};
 use crate::support::*;
+
+/// The request with which tools of release 0.2.0 begin a trial. It ends with a token.
+const TRIAL: &[u8] = b"SRV\x01\x0212345678";
 
 #[track_caller]
 fn on_host(nodes: &TestCluster, script: &str) -> String {
@@ -83,6 +86,11 @@ fn a_restart_is_tried_on_the_data_that_the_old_server_leaves() {
     let edits = format!("node 1, node 2, node 3: {}. Use", nodes.path("files/other").display());
     server(nodes, "restart --signal INT").succeeds().warns(&edits);
     assert_eq!(shell.run("cat conf; ls"), "very good conf lock");
+
+    // Without an access list, a trial needs no permit.
+    let options = Options { request_timeout: PATIENCE, ..patient_options() };
+    let answer = Client::connect(&nodes.config(), &options).unwrap().call(Kind::Read, TRIAL);
+    assert!(!String::from_utf8_lossy(&answer.unwrap().body).contains("no operator"));
 }
 
 #[test]
@@ -108,6 +116,22 @@ fn the_data_is_exported_from_the_cluster_and_from_a_backup() {
         "one two clean a space"
     );
     assert_eq!(on_host(nodes, "find . -maxdepth 1 -name failed -o -name '.hovercraft-*'"), "");
+}
+
+#[test]
+fn a_failed_shutdown_is_reported_and_an_export_has_room_for_its_shutdown() {
+    let shell = with_data([":", "test ! -e broken && head -c 99999 /dev/zero >saved"], "", ":");
+    let nodes = &shell.nodes;
+    shell.run("touch broken");
+    server(nodes, "export out --signal INT").exits(1).warns("status 1, so its shutdown has failed");
+    server(nodes, "restart --signal INT").succeeds().warns("the old server exited with status 1");
+
+    shell.run("rm broken");
+    nodes.edit("ports:", r#"disk_max: "16MiB", ports:"#);
+    nodes.ctl_until("settings apply", Output::is_success);
+    assert_eq!(shell.run("head -c 17M /dev/zero 2>/dev/null >file || echo full"), "full");
+    server(nodes, "export out --signal INT").succeeds();
+    assert_eq!(fs::metadata(nodes.path("out/saved")).unwrap().len(), 99_999);
 }
 
 #[test]
@@ -142,6 +166,10 @@ fn only_an_operator_restarts_changes_or_exports_the_server() {
     let answer =
         Client::connect(&config, &options).unwrap().call(Kind::Write, b"SRV\x01\x04").unwrap();
     assert!(String::from_utf8_lossy(&answer.body).contains("`may: operate`"));
+    // A trial copies the data, although its request is a read.
+    let mut reader = Client::connect(&config, &options).unwrap();
+    let answer = reader.call(Kind::Read, TRIAL).unwrap();
+    assert!(String::from_utf8_lossy(&answer.body).contains("no operator has permitted this trial"));
     assert_eq!(writer.status().unwrap().starts, 1);
     lines.into_iter().for_each(|line| drop(under("operate", line).succeeds()));
     assert!(fs::exists(nodes.path("out/file")).unwrap());

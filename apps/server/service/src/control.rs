@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
 use hovercraft_config::Cluster;
+use server_host::Exit;
 
 use crate::members::Members;
 use crate::restart::{KILLED, NOT_RESTARTED, OutsideData};
@@ -68,6 +69,16 @@ fn foreign() -> ControlError {
     failed(format!(
         "cannot parse the cluster's reply. Check that the nodes run `service: {NAME}` of this release"
     ))
+}
+
+/// A warning if the old server's exit is no usual response to its stop signal.
+fn failed_shutdown(exit: &str, signal: u8) -> Option<String> {
+    Exit::orderly(signal).iter().all(|it| it.to_string() != exit).then(|| {
+        format!(
+            "the old server {exit}, so it may have lost data as in a crash. See its log in `hovercraft-ctl server \
+             status`"
+        )
+    })
 }
 
 /// The result of a request, or `None` if it came too early.
@@ -168,11 +179,12 @@ impl Control {
             return Ok(Vec::new());
         }
         let intent = status.has_version_3().then(Intent::default);
-        let launched =
-            self.negotiate(index, false, intent.as_ref()).and_then(|(launch, warnings)| {
+        let launched = self.negotiate((index, rand::random()), false, intent.as_ref()).and_then(
+            |(launch, warnings)| {
                 self.launch(&Request::launch(None, &launch))?;
                 Ok(warnings)
-            });
+            },
+        );
         // Another proxy may have been faster.
         launched
             .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
@@ -188,7 +200,7 @@ impl Control {
     }
 
     /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
-    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill, for each
+    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill or a failed shutdown, for each
     /// member that is down, and for edits in the hosts' copies of the data directory.
     ///
     /// # Errors
@@ -204,12 +216,10 @@ impl Control {
         let (has_options, grace_us) =
             (old.has_version_3(), grace.as_micros().try_into().unwrap_or(u64::MAX));
         let intent = has_options.then(|| Intent { grace_us, options: options.clone() });
-        if has_options {
-            // A key without the permission is refused before the trial.
-            self.signal(0)?;
-        }
+        let token = rand::random();
+        let trial = (if has_options { self.permit_trial(token)? } else { index }, token);
         let (starts, mut warnings) = if old.phase == Phase::NotStarted {
-            let (launch, warnings) = self.negotiate(index, true, intent.as_ref())?;
+            let (launch, warnings) = self.negotiate(trial, true, intent.as_ref())?;
             self.launch(&Request::launch(None, &launch))?;
             (0, warnings)
         } else {
@@ -218,7 +228,7 @@ impl Control {
             if needs_options && !has_options {
                 return Err(failed(NEEDS_UPGRADE));
             }
-            let (launch, warnings) = self.negotiate(index, true, intent.as_ref())?;
+            let (launch, warnings) = self.negotiate(trial, true, intent.as_ref())?;
             let settings =
                 ServerSettings::from_text(&launch.description.settings).map_err(failed)?;
             if !has_options && old.needs_restart && settings.server.data.is_some() {
@@ -240,7 +250,10 @@ impl Control {
                 )));
             }
             if is_new && status.phase == Phase::Listening {
-                warnings.extend(kill.map(str::to_owned));
+                // The last exit of a server that was not running precedes the signal.
+                let exit = status.last_exit.filter(|_| old.phase == Phase::Listening);
+                let failure = || exit.and_then(|exit| failed_shutdown(&exit, options.signal));
+                warnings.extend(kill.map(str::to_owned).or_else(failure));
                 return Ok(warnings);
             }
             if status.starts > starts + 1 || (is_new && status.phase == Phase::Waiting) {
@@ -308,10 +321,10 @@ impl Control {
         result_of(&answer.body)?.and_then(|mut body| body.u64()).ok_or_else(foreign)
     }
 
-    /// Describes all members at once. With `is_strict`, every member that answers must agree.
+    /// Describes all members at once, from a log index on. With `is_strict`, every member that answers must agree.
     fn negotiate(
         &mut self,
-        index: u64,
+        (index, token): (u64, u64),
         is_strict: bool,
         intent: Option<&Intent>,
     ) -> Result<(Launch, Vec<String>), ControlError> {
@@ -322,11 +335,12 @@ impl Control {
         let (majority, done) = (members.len() / 2 + 1, AtomicUsize::new(0));
         let answers: Vec<OnceLock<Described>> = members.iter().map(|_| OnceLock::new()).collect();
         let (cluster, options) = (&self.cluster, self.options);
+        let request = &Request::describe(token, intent);
         thread::scope(|scope| {
             for (&admin, answer) in members.iter().zip(&answers) {
                 let done = &done;
                 scope.spawn(move || {
-                    let described = describe(cluster, &options, admin, index, intent, || {
+                    let described = describe(cluster, &options, admin, index, request, || {
                         done.load(Relaxed) >= majority
                     });
                     done.fetch_add(described.is_ok().into(), Relaxed);
@@ -421,15 +435,15 @@ fn describe(
     options: &Options,
     admin: SocketAddr,
     index: u64,
-    intent: Option<&Intent>,
+    request: &[u8],
     has_majority: impl Fn() -> bool,
 ) -> Described {
-    let (request, began) = (Request::describe(rand::random(), intent), Instant::now());
+    let began = Instant::now();
     let impatient = Options { request_timeout: options.request_timeout / 5, ..*options };
     let mut reader = Reader::new(cluster, &impatient, &Sources::only(vec![admin]))?;
     let mut heard_at = began;
     while began.elapsed() < TRIAL_MAX {
-        match reader.read_at_least(index, &request) {
+        match reader.read_at_least(index, request) {
             Ok(answer) => match result_of(&answer.body).transpose() {
                 Some(body) => return Ok(body.and_then(parse_described)),
                 None => heard_at = Instant::now(),

@@ -14,7 +14,7 @@ use app_common::directory::Directory;
 use hovercraft_machine::io::SnapshotInput;
 use hovercraft_machine::{Machine, Runtime};
 use r2p2::service::{Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
-use server_host::{Answer, Host, Offline, Options, Query, VOLATILE};
+use server_host::{Answer, Exit, Host, Offline, Options, Query, VOLATILE};
 
 use crate::operations::NOT_STARTED;
 use crate::restart::{OutsideData, UNKNOWN};
@@ -101,13 +101,22 @@ impl Export {
             format!("the snapshot is not one of the service `{NAME}`, or is of a later release")
         };
         let (state, mut server) = self.restored.1.try_recv().map_err(foreign)??;
-        if let Some((signal, grace)) = self.options.stop
-            && !server.stop(log_time_us, signal, grace).map_err(|error| error.to_string())?
-        {
-            return Err(
-                "the copy of the server did not exit. Raise --grace, or choose another --signal"
-                    .to_owned(),
-            );
+        if let Some((signal, grace)) = self.options.stop {
+            // A server that has reached its limit may need more to shut down.
+            if state.restarts.knows_files {
+                server.lift_limits();
+            }
+            let exit =
+                server.stop(log_time_us, signal, grace).map_err(|error| error.to_string())?;
+            let exit = exit.ok_or(
+                "the copy of the server did not exit. Raise --grace, or choose another --signal",
+            )?;
+            if !Exit::orderly(signal).contains(&exit) {
+                return Err(format!(
+                    "the copy of the server {exit}, so its shutdown has failed. Without --signal, the export has the \
+                     files as after a crash"
+                ));
+            }
         }
         let mut warnings = Vec::new();
         if state.restarts.knows_files {

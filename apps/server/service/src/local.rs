@@ -47,6 +47,8 @@ pub(crate) struct Local {
     options: Options,
     directory: OnceCell<Arc<Directory>>,
     trials: RefCell<VecDeque<(u64, Pending)>>,
+    /// The tokens of the trials that an operator has permitted, and that have not begun.
+    permits: RefCell<VecDeque<u64>>,
     /// The host files of the trial starts since the last launch.
     trial_copies: Arc<Mutex<Vec<Recording>>>,
     journal: Arc<Mutex<Journal>>,
@@ -75,6 +77,7 @@ impl Local {
             options: Options::default(),
             directory: OnceCell::new(),
             trials: RefCell::default(),
+            permits: RefCell::default(),
             trial_copies: Arc::default(),
             journal: Arc::new(Journal::new(storage.clone()).into()),
             replay: ReplayCheck::new(storage.clone()).into(),
@@ -149,6 +152,19 @@ impl Local {
     /// There is at least one.
     pub(crate) fn secrets(&self) -> Result<Vec<Secret>, String> {
         Secret::load(self.secret_file.as_deref(), self.key_file.as_deref())
+    }
+
+    pub(crate) fn permit_trial(&mut self, token: u64) {
+        let permits = self.permits.get_mut();
+        permits.truncate(TRIALS_MAX - 1);
+        permits.push_front(token);
+    }
+
+    /// Whether this trial may copy a running server. A permit counts once. Without an access list, none is needed.
+    pub(crate) fn use_permit(&self, token: u64) -> bool {
+        let permits = &mut *self.permits.borrow_mut();
+        permits.iter().position(|&it| it == token).and_then(|at| permits.remove(at)).is_some()
+            || self.arbiter.as_ref().is_none_or(|node| node.admits_everyone())
     }
 
     /// The result of the trial start with this token, or `None` while it is pending. It runs on a thread of its own,

@@ -283,7 +283,7 @@ impl Machine for Server {
             Some(Request::Status) => Ok(encoded(|to| self.status(env).put(to))),
             Some(Request::Describe { token, intent }) => {
                 let described =
-                    self.local.describe(token, env.settings(), || self.trial(env, intent));
+                    self.local.describe(token, env.settings(), || self.trial(env, token, intent));
                 described.ok_or(Refusal::Early).and_then(|it| it.map_err(Refusal::Because))
             }
             // The leader orders such a write as a read if its client may not operate.

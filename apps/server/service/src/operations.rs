@@ -35,7 +35,7 @@ fn names<'a>(path: &'a str, data: &str) -> Result<Vec<&'a str>, String> {
 
 impl Supervisor {
     fn signal(&mut self, signal: u8) -> Result<(), String> {
-        if signal > 64 {
+        if !(1..=64).contains(&signal) {
             return Err(format!("{signal} is not a signal. Use a number from 1 to 64"));
         }
         if self.phase() == Phase::Waiting {
@@ -74,7 +74,10 @@ impl Server {
         operation: &Operation<'_>,
     ) -> Result<Vec<u8>, String> {
         match (operation, &mut self.supervisor) {
-            (Operation::Signal(0), _) => Ok(Vec::new()),
+            (&Operation::PermitTrial(token), _) => {
+                self.local.permit_trial(token);
+                Ok(Vec::new())
+            }
             (_, None) => Err(NOT_STARTED.to_owned()),
             (&Operation::Signal(signal), Some(supervisor)) => {
                 supervisor.signal(signal)?;

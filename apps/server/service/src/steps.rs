@@ -210,6 +210,10 @@ mod tests {
 
         fn end(&self, _: Duration) {}
 
+        fn admits_everyone(&self) -> bool {
+            true
+        }
+
         fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]) {
             self.learned.lock().unwrap().push((range, aborted.len()));
         }

@@ -11,6 +11,9 @@ use crate::restart::{NOT_RESTARTED, OutsideData};
 use crate::wire::Intent;
 use crate::{Env, Server, program};
 
+const NO_PERMIT: &str = "no operator has permitted this trial. Run `hovercraft-ctl server restart` of release 0.3.0 or \
+                         later, with a client key that has `may: operate`. Repeat it if this node has just restarted";
+
 pub(crate) enum Trial {
     /// A first start. Only version 3 of the service accepts one hash for the data directory.
     Start {
@@ -59,10 +62,18 @@ impl Trial {
 
 impl Server {
     /// Prepares the trial of a start, or of a restart if the server has started. Tools of release 0.2.0 send no intent.
-    pub(crate) fn trial(&self, env: &Env, intent: Option<Intent>) -> Result<Trial, String> {
+    pub(crate) fn trial(
+        &self,
+        env: &Env,
+        token: u64,
+        intent: Option<Intent>,
+    ) -> Result<Trial, String> {
         let Some(supervisor) = &self.supervisor else {
             return Ok(Trial::Start { hashes_tree: intent.is_some() });
         };
+        if env.version() >= 3 && !self.local.use_permit(token) {
+            return Err(NO_PERMIT.to_owned());
+        }
         let (state, intent) = (&supervisor.state, intent.unwrap_or_default());
         let instance = &mut *supervisor.instance.borrow_mut();
         let programs = [&state.program, &program(&env.settings().server)];

@@ -96,7 +96,7 @@ impl<'a> Request<'a> {
             1 => Self::Status,
             2 => Self::Describe { token: bytes.u64()?, intent: None },
             15 => Self::Describe { token: bytes.u64()?, intent: Some(Intent::take(&mut bytes)?) },
-            kind @ (operations::SIGNAL | operations::PUT) => {
+            kind @ (operations::SIGNAL | operations::PUT | operations::PERMIT_TRIAL) => {
                 Self::Operation(Operation::take(kind, &mut bytes)?)
             }
             3 => Self::Start(Launch::take(&mut bytes)?),

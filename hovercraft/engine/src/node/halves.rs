@@ -78,6 +78,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         ends.wake_application,
         snapshot_io,
     );
+    plan.execution.steps.access.get_or_init(|| network.access());
     let disk = disk.map(|port| {
         let meter = Arc::clone(&port.meter);
         snapshots.set_disk(port.checkpoints.clone());

@@ -8,13 +8,15 @@ use core::fmt::Debug;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use hovercraft::replica::{StepFate, StepWish};
 use hovercraft::verdict::{Position, Verdicts};
 use hovercraft_types::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
 use raft_core::ids::LogIndex;
+
+use crate::access::InForce;
 
 /// The timeout of a question to the network half. In inline mode, that first waits for the standby thread.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
@@ -103,6 +105,8 @@ pub(crate) struct Steps {
     pub(crate) first_version: OnceLock<u16>,
     /// Set before a member executes its first entry outside a replay.
     pub(crate) network: OnceLock<Box<dyn Log>>,
+    /// A member's access list.
+    pub(crate) access: OnceLock<Arc<InForce>>,
     state: Mutex<State>,
 }
 
@@ -187,6 +191,13 @@ impl Arbiter for Steps {
                 None => std::thread::sleep(PATIENCE / 10),
             }
         }
+    }
+
+    fn admits_everyone(&self) -> bool {
+        self.access
+            .get()
+            .map(|it| it.get())
+            .is_some_and(|it| it.list.is_open() && !it.asks_for_keys)
     }
 }
 

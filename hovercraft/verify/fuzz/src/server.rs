@@ -171,6 +171,7 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
         (0, Request::describe(7, None)),
         (0, Request::describe(7, Some(&Intent::default()))),
         (0, Operation::Signal(1).to_request()),
+        (0, Operation::PermitTrial(7).to_request()),
         (0, Operation::Put { path: "a/b", mode: Some(0o640), content: b"text" }.to_request()),
         (0, Attach::new([1; 32], 2, 3).to_request()),
         (0, encode(&Request::Batch(Batch::new(1, 2, 3, 4), &frame[8..]))),

@@ -12,7 +12,7 @@ use super::{Instance, Keep};
 use crate::manifest::{PATIENCE, trial_origin, watch};
 use crate::protocol::{self as p, records};
 use crate::tree::{below, walk};
-use crate::{Attributes, Error, Input, Manifest, Options, Program, Query};
+use crate::{Attributes, Error, Exit, Input, Limits, Manifest, Options, Program, Query};
 
 /// A server that was restored from a [`Checkpoint`](crate::Checkpoint). It logs nothing.
 #[derive(Debug)]
@@ -35,13 +35,18 @@ impl Offline {
         Ok(Self(instance))
     }
 
-    /// Sends the server a signal at this log time, and runs it without real delays. Returns whether it has exited
+    /// Sends the server a signal at this log time, and runs it without real delays. Returns how it has exited
     /// within the grace period, of which at most five minutes count.
     ///
     /// # Errors
     ///
     /// If the runtime has failed, or the server has computed for five minutes.
-    pub fn stop(&mut self, log_time_us: u64, signal: u8, grace: Duration) -> Result<bool, Error> {
+    pub fn stop(
+        &mut self,
+        log_time_us: u64,
+        signal: u8,
+        grace: Duration,
+    ) -> Result<Option<Exit>, Error> {
         let _watch = watch(&self.0);
         let is_in_time = |&us: &u64| {
             Duration::from_micros(us.saturating_sub(log_time_us)) <= grace.min(PATIENCE)
@@ -51,7 +56,12 @@ impl Offline {
         while let Some(next_us) = step.next_us.filter(|us| step.exit.is_none() && is_in_time(us)) {
             step = self.0.run(next_us)?;
         }
-        Ok(step.exit.is_some())
+        Ok(step.exit)
+    }
+
+    /// Removes the server's limits at its next step.
+    pub fn lift_limits(&mut self) {
+        self.0.push(Input::Limits(Limits::default()));
     }
 
     /// See [`Instance::changed_files`].

@@ -40,6 +40,12 @@ impl Control {
         Ok(self.operate(&request)? == [1])
     }
 
+    /// Returns the log index from which the members accept the trial with this token.
+    pub(super) fn permit_trial(&mut self, token: u64) -> Result<u64, ControlError> {
+        let answer = self.call(Kind::Write, &Operation::PermitTrial(token).to_request())?;
+        result_of(&answer.body)?.map(|_| answer.index).ok_or_else(foreign)
+    }
+
     fn operate(&mut self, request: &[u8]) -> Result<Vec<u8>, ControlError> {
         if !self.status()?.has_version_3() {
             return Err(failed(

@@ -4,15 +4,22 @@ use super::{Put, Request, Take};
 
 pub(super) const SIGNAL: u8 = 13;
 pub(super) const PUT: u8 = 14;
+pub(super) const PERMIT_TRIAL: u8 = 16;
 
-/// The beginnings of the requests that need the permission `operate`: a restart, a signal and a new file.
-pub(crate) const FOR_OPERATORS: &[(u16, &[u8])] =
-    &[(3, b"SRV\x01\x04"), (3, &[b'S', b'R', b'V', 1, SIGNAL]), (3, &[b'S', b'R', b'V', 1, PUT])];
+/// The beginnings of the requests that need the permission `operate`: a restart, and each [`Operation`].
+pub(crate) const FOR_OPERATORS: &[(u16, &[u8])] = &[
+    (3, b"SRV\x01\x04"),
+    (3, &[b'S', b'R', b'V', 1, SIGNAL]),
+    (3, &[b'S', b'R', b'V', 1, PUT]),
+    (3, &[b'S', b'R', b'V', 1, PERMIT_TRIAL]),
+];
 
 #[derive(Debug)]
 pub(crate) enum Operation<'a> {
-    /// A signal for the server's first process. Signal 0 only tests the permission.
+    /// A signal for the server's first process.
     Signal(u8),
+    /// Permits the trial with this token. The trial itself is a read, whose client the service does not know.
+    PermitTrial(u64),
     /// Creates or replaces a file in `data`. The reply is 1 if the file existed, and otherwise 0.
     Put { path: &'a str, mode: Option<u32>, content: &'a [u8] },
 }
@@ -22,6 +29,9 @@ impl<'a> Operation<'a> {
         if kind == SIGNAL {
             return from.u8().map(Self::Signal);
         }
+        if kind == PERMIT_TRIAL {
+            return from.u64().map(Self::PermitTrial);
+        }
         let path = str::from_utf8(from.sized()?).ok()?;
         let mode = Some(from.u32()?).filter(|&mode| mode != u32::MAX);
         Some(Self::Put { path, mode, content: from.sized()? })
@@ -30,6 +40,9 @@ impl<'a> Operation<'a> {
     pub(crate) fn to_request(&self) -> Vec<u8> {
         match *self {
             Self::Signal(signal) => [Request::begin(SIGNAL), vec![signal]].concat(),
+            Self::PermitTrial(token) => {
+                [Request::begin(PERMIT_TRIAL), token.to_be_bytes().to_vec()].concat()
+            }
             Self::Put { path, mode, content } => {
                 let mut request = Request::begin(PUT);
                 request.put_bytes(path.as_bytes());
