@@ -9,7 +9,6 @@ use hovercraft_types::keys::{ClusterKeys, Encryption};
 use hovercraft_types::limits::Limits;
 use hovercraft_types::middlebox::{self, Routing};
 use raft_core::ids::NodeId;
-use ron::error::SpannedError;
 
 use crate::admin_tls::AdminTls;
 use crate::bounds::Check;
@@ -22,7 +21,7 @@ use crate::file::File;
 use crate::key::KeyFile;
 use crate::names::{self, Named};
 use crate::nic::Nic;
-use crate::position::{self, Position, Positions};
+use crate::position::Positions;
 use crate::server::Server;
 use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
@@ -317,7 +316,7 @@ impl Cluster {
             let positions = Positions::of(text);
             let mut settings = ron_options()
                 .from_str::<File>(text)
-                .map_err(|error| unreadable(path, text, &positions, error))?;
+                .map_err(|error| mistakes::unreadable(path, text, &positions, error))?;
             let (clients, encryption) = (settings.clients.take(), settings.encryption.take());
             let admin_tls = settings.admin_tls.take();
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
@@ -413,41 +412,6 @@ impl Cluster {
     #[must_use]
     pub fn to_ron(&self) -> String {
         File::from(self).to_ron()
-    }
-}
-
-/// Converts a RON parse error to an error that names the field.
-fn unreadable(path: &Path, text: &str, positions: &Positions, error: SpannedError) -> ConfigError {
-    let found = Position { line: error.span.start.line, column: error.span.start.col };
-    let position = position::after_blanks(text, found);
-    let place = positions.path_at(position);
-    let within = |name: &str| {
-        let parent = match error.code {
-            // ron reports a missing field at the end of the last field, or at the closing bracket.
-            ron::Error::MissingStructField { .. } => positions.around(position),
-            _ => place,
-        };
-        if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
-    };
-    let (field, problem) = match &error.code {
-        ron::Error::NoSuchStructField { expected, found, .. } => {
-            (within(found), Problem::UnknownField { known: expected })
-        }
-        ron::Error::DuplicateStructField { field, .. } => (within(field), Problem::Twice),
-        ron::Error::MissingStructField { field, .. } => {
-            (within(field), Problem::Missing { remedy: "add it" })
-        }
-        _ => (place.to_owned(), Problem::Syntax(error.code)),
-    };
-    // A missing field is reported at the position of its parent.
-    let missing = matches!(problem, Problem::Missing { .. });
-    let position = if missing { positions.find(&field) } else { position };
-    ConfigError {
-        file: path.to_owned(),
-        position: Some(position),
-        field,
-        problem: Box::new(problem),
-        more: Vec::new(),
     }
 }
 

@@ -3,9 +3,13 @@
 //! The invalid field is blanked out in a copy, so that all other positions stay the same, and the copy is read again.
 //! This repeats until the only remaining errors are those that the blanks caused.
 
+use std::path::Path;
+
+use ron::error::SpannedError;
+
 use crate::Cluster;
 use crate::error::{ConfigError, Problem};
-use crate::position::{Positions, parent};
+use crate::position::{self, Position, Positions, parent};
 
 /// The maximum number of errors reported at once.
 const MISTAKES_MAX: usize = 32;
@@ -18,6 +22,46 @@ const ALIKE: f64 = 0.8;
 
 /// A placeholder for a missing multicast address.
 const ANY_ADDRESS: &str = "multicast: \"239.255.255.255:65535\"";
+
+/// Converts a RON parse error to an error that names the field.
+pub(crate) fn unreadable(
+    path: &Path,
+    text: &str,
+    positions: &Positions,
+    error: SpannedError,
+) -> ConfigError {
+    let found = Position { line: error.span.start.line, column: error.span.start.col };
+    let position = position::after_blanks(text, found);
+    let place = positions.path_at(position);
+    let within = |name: &str| {
+        let parent = match error.code {
+            // ron reports a missing field at the end of the last field, or at the closing bracket.
+            ron::Error::MissingStructField { .. } => positions.around(position),
+            _ => place,
+        };
+        if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
+    };
+    let (field, problem) = match &error.code {
+        ron::Error::NoSuchStructField { expected, found, .. } => {
+            (within(found), Problem::UnknownField { known: expected })
+        }
+        ron::Error::DuplicateStructField { field, .. } => (within(field), Problem::Twice),
+        ron::Error::MissingStructField { field, .. } => {
+            (within(field), Problem::Missing { remedy: "add it" })
+        }
+        _ => (place.to_owned(), Problem::Syntax(error.code)),
+    };
+    // A missing field is reported at the position of its parent.
+    let missing = matches!(problem, Problem::Missing { .. });
+    let position = if missing { positions.find(&field) } else { position };
+    ConfigError {
+        file: path.to_owned(),
+        position: Some(position),
+        field,
+        problem: Box::new(problem),
+        more: Vec::new(),
+    }
+}
 
 /// Returns `first` with all further errors attached. `read` is the function that produced `first`.
 pub(crate) fn all(
