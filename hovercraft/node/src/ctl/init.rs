@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{self, Path, PathBuf};
 
 use hovercraft::wire::MacKey;
-use hovercraft_config::{CLUSTER_FILE, Cluster};
+use hovercraft_config::{CLUSTER_FILE, Cluster, Problem};
 use hovercraft_engine::admin_client::hex;
 use r2p2::signed::ClientKey;
 use serde_json::json;
@@ -83,8 +83,7 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
     let check = |setup| {
         let text = config(args, &hosts, setup);
         let cluster = Cluster::from_str_at(&directory.join(CONFIG), &text);
-        let invalid = |problem| (WRONG, format!("these hosts cannot form a cluster: {problem}"));
-        Ok((cluster.map_err(|error| invalid(error.problem))?, text))
+        Ok((cluster.map_err(|error| (WRONG, explain(&error.problem)))?, text))
     };
     let setup = setup_of(&check(Setup::Units)?.0)?;
     let (cluster, text) = check(setup)?;
@@ -115,6 +114,16 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
             directory.display()
         )
     })
+}
+
+/// The text of a problem in a file that was never written.
+fn explain(problem: &Problem) -> String {
+    match problem {
+        Problem::Duplicate { found, .. } => {
+            format!("two hosts have the address {found}. To repeat a host, spell it the same way")
+        }
+        problem => format!("these hosts cannot form a cluster: {problem}"),
+    }
 }
 
 fn setup_of(cluster: &Cluster) -> Result<Setup, Failure> {
