@@ -149,3 +149,26 @@ impl KeySource for Credentials {
         self.keys()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hovercraft::access::{KeyGrant, Right};
+
+    use super::*;
+
+    #[test]
+    fn a_node_neither_presents_nor_trusts_a_key_that_it_no_longer_has() {
+        let [old, new, listed] = [201, 202, 203].map(|byte| ClusterKeys::new([byte; 32], None));
+        let grant = KeyGrant { name: "a".into(), key: listed.first_mac().into(), may: Right::Read };
+        let list = AccessList::new(vec![grant], Vec::new()).unwrap();
+        let credentials = Credentials::new(Some(old.clone()), list, None);
+        assert_eq!(credentials.identities().keys, [old.first_mac(), listed.first_mac()]);
+
+        // The list in force replaces that of cluster.ron.
+        credentials.follow(&Arc::default());
+        assert!(auth::registered().contains(&old));
+        credentials.set_keys(new.clone());
+        assert_eq!(credentials.identities().keys, [new.first_mac()]);
+        assert!(auth::registered().contains(&new) && !auth::registered().contains(&old));
+    }
+}

@@ -44,6 +44,12 @@ fn tools_and_observers_use_tls_and_clear_text_gets_only_probes() {
     put(&mut cluster.client(), b"k", &vec![7; 200_000]);
     let applied = cluster.wait_for_report(1, |_| true).applied as f64;
     cluster.wait_for_metric(OBSERVER, "observer_applied_index", |index| index >= applied);
+    // Each of these would hold a blocking server until its timeout.
+    let stall = |_| {
+        let mut stream = TcpStream::connect(cluster.admin(1)).ok()?;
+        stream.write_all(&[22, 3, 1]).ok().map(|()| stream)
+    };
+    let _stalled = Vec::from_iter((0..100).map(stall));
     says(cluster, "read", "status", "encryption required");
     cluster.ctl_until("clients apply", Output::is_success);
     cluster.ctl_until("snapshot save backup", Output::is_success);
@@ -109,6 +115,18 @@ fn health_names_a_node_that_does_not_encrypt() {
     cluster.start_with(3, "--config off.ron");
     health_says(cluster, "it does not encrypt, which nodes 1, 2 cannot accept")
         .prints("encryption off on node 3; required on nodes 1, 2");
+}
+
+#[test]
+fn a_node_whose_state_requires_encryption_refuses_clear_text_despite_its_file() {
+    let cluster = &required(1).on_disk().start();
+    put(&mut cluster.client(), b"k", b"v");
+    cluster.kill(1);
+    cluster.variant("off.ron", &[("encryption: required", "encryption: off")]);
+    cluster.start_with(1, "--config off.ron");
+    cluster.wait_for_log(1, "overrules `encryption: off`");
+    clear_text(cluster, 1, "GET /status", 403);
+    health_says(cluster, "the cluster.ron of node 1 does not");
 }
 
 #[test]

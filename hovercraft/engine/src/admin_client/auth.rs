@@ -46,7 +46,7 @@ pub(crate) fn look_under_node(node: Weak<dyn KeySource>) {
     nodes.insert(0, node);
 }
 
-fn registered() -> Vec<ClusterKeys> {
+pub(crate) fn registered() -> Vec<ClusterKeys> {
     let nodes = NODES.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let of_nodes = nodes.iter().filter_map(|node| node.upgrade()?.current_keys());
     of_nodes.chain(KEYS.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect()

@@ -261,6 +261,7 @@ mod tests {
         for (hosts, said) in [
             ("127.0.0.1 10.0.0.2 10.0.0.3", "cannot reach a loopback address"),
             ("0.0.0.0", "wildcard"),
+            ("127.0.0.1 localhost", "spell it the same way"),
             ("10.0.0.1 fd00::1", "cannot form a cluster"),
         ] {
             let (code, why) = init_in(&temporary.path().join("new"), hosts).unwrap_err();
