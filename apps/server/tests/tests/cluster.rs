@@ -65,6 +65,8 @@ pub(crate) fn survives_the_loss_of_each_node(site: &Site) {
             cluster.edit(".2:8200", ".4:8200");
             cluster.edit(".2:9200", ".4:9200");
         }
+        // A node executes no faster than the others, so it catches up only in the time that the clients leave.
+        load.ease(true);
         cluster.start(id);
         if id == 2 {
             let (data, admin) = (cluster.data(id), cluster.admin(id));
@@ -72,6 +74,7 @@ pub(crate) fn survives_the_loss_of_each_node(site: &Site) {
         }
         ctl(cluster, "health");
         cluster.wait_for_metric(id, r#"what="installed""#, |it| it > 0.0);
+        load.ease(false);
         load.advance();
         assert_equal(cluster);
     }

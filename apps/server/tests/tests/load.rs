@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hovercraft_testkit::PATIENCE;
 use hovercraft_testkit::os::{Process, wait_until};
@@ -23,16 +23,22 @@ pub(crate) struct Client {
     directory: PathBuf,
     rounds: AtomicU64,
     is_stopped: AtomicBool,
+    is_eased: AtomicBool,
 }
 
 impl Client {
     /// Calls `round` with 1, 2, 3 and so on, until the test ends.
     pub(crate) fn repeat(&self, mut round: impl FnMut(u64)) {
         while !self.is_stopped.load(Relaxed) {
+            let began = Instant::now();
             round(self.rounds.load(Relaxed) + 1);
             self.rounds.fetch_add(1, Relaxed);
             // Leaves CPU time for three replicas on a small machine.
             thread::sleep(Duration::from_millis(10));
+            let rest_end = Instant::now() + 10 * began.elapsed();
+            while self.is_eased.load(Relaxed) && Instant::now() < rest_end {
+                thread::sleep(Duration::from_millis(10));
+            }
         }
     }
 
@@ -128,6 +134,7 @@ impl Load {
                 directory: site.directory.path().to_owned(),
                 rounds: AtomicU64::new(0),
                 is_stopped: AtomicBool::new(false),
+                is_eased: AtomicBool::new(false),
             });
             (Arc::clone(&client), Some(thread::spawn(move || work(&client))))
         };
@@ -148,6 +155,11 @@ impl Load {
         });
     }
 
+    /// While this is set, each client rests for ten times the duration of its last round.
+    pub(crate) fn ease(&self, is_eased: bool) {
+        self.0.iter().for_each(|(client, _)| client.is_eased.store(is_eased, Relaxed));
+    }
+
     pub(crate) fn finish(mut self) {
         self.stop();
         for (client, thread) in &mut self.0 {
@@ -158,6 +170,7 @@ impl Load {
     }
 
     fn stop(&self) {
+        self.ease(false);
         self.0.iter().for_each(|(client, _)| client.is_stopped.store(true, Relaxed));
     }
 }

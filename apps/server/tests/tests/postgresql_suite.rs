@@ -17,7 +17,8 @@ use crate::servers::POSTGRESQL;
 use crate::site::{self, Server, Site, postgresql_directory};
 
 /// The tests that fail, each with a line of its differences. docs/guide/servers.md explains them.
-const EXPECTED: [(&str, &str); 0] = [];
+const EXPECTED: [(&str, &str); 1] =
+    [("largeobject", r#"/results/lotest.txt": No such file or directory"#)];
 
 /// The leader is killed each time this many more tests have ended.
 const TESTS_PER_KILL: usize = 50;

@@ -2,8 +2,9 @@
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Stdio};
+use std::time::Instant;
 
-use hovercraft_testkit::os::{Process, run, wait_for};
+use hovercraft_testkit::os::{Process, run, wait_for, wait_until};
 use hovercraft_testkit::{Builder, TestCluster};
 
 use crate::cluster::{assert_equal, builder, ctl, start_nodes, start_proxies};
@@ -59,12 +60,20 @@ impl Database {
 
     /// Starts a query in a transaction that has deleted half of the rows, and waits until it blocks the leader.
     fn block(&self, query: &str) -> Child {
-        // The status needs the service, so it is unavailable during the query.
         let (leader, client) = (self.cluster.leader(), self.client());
         writeln!(client.stdin.as_ref().unwrap(), "begin; delete from t where n > 5000; {query}")
             .unwrap();
         self.cluster.wait_for_metric(leader, SLOW_SECONDS, |seconds| seconds >= 1.0);
         client
+    }
+
+    /// Joins this many times ten million rows in one entry, and returns the seconds that it took.
+    fn compute(&self, rounds: f64) -> f64 {
+        let (client, began) = (self.client(), Instant::now());
+        let join = format!("t, generate_series(1, 1000) a, generate_series(1, {rounds}) b");
+        writeln!(client.stdin.as_ref().unwrap(), "select count(*) > 0 from {join};").unwrap();
+        assert_eq!(client.wait_with_output().unwrap().stdout, b"t\n");
+        began.elapsed().as_secs_f64()
     }
 
     #[track_caller]
@@ -122,27 +131,29 @@ fn the_command_aborts_a_query_on_disk() {
 }
 
 #[test]
-fn connections_outlive_a_query_that_outlasts_their_session_and_a_snapshot_follows() {
+fn connections_outlive_a_query_that_outlasts_their_session_and_no_restart_repeats_it() {
     site::with(&POSTGRESQL, |site| {
-        let database = Database::start(site, builder(site).on_disk());
+        let database = Database::start(site, builder(site).on_disk().steady());
         let (cluster, idle) = (&database.cluster, database.client());
-        let began = std::time::Instant::now();
-        database.ask("set jit = off; select count(*) from t a, t b where b.n <= 2000");
-        let rows = (2_000.0 * 20.0 / began.elapsed().as_secs_f64()).ceil();
-        let covered = cluster.wait_for_metric(1, "disk_snapshot_index", |index| index > 0.0);
-        let busy = database
-            .block(&format!("select count(*) > 0 from t a, generate_series(1, 2 * {rows});"));
-        testing::timely!(
-            wait_for("the end", || cluster
-                .metric(1, SLOW_SECONDS)
-                .filter(|&it| it == 0.0 || it > 11.0))
-                > 11.0,
-            "the query ended within the session's expiry"
-        );
-        assert_eq!(busy.wait_with_output().unwrap().stdout, b"t\n");
+        let covered = || cluster.metric(1, "disk_snapshot_index").unwrap_or(0.0);
+        wait_until("the snapshot of the start", || covered() > 0.0);
+        let mut rounds = 2.0;
+        while let seconds @ ..12.0 = database.compute(rounds) {
+            rounds = (rounds * 15.0 / seconds).ceil();
+        }
         writeln!(idle.stdin.as_ref().unwrap(), "select 2;").unwrap();
         assert_eq!(idle.wait_with_output().unwrap().stdout, b"2\n");
-        cluster.wait_for_metric(1, "disk_snapshot_index", |index| index > covered);
+
+        // If the last snapshot was slow, the next one needs more work than this query.
+        let applied = wait_for("the index", || cluster.metric(1, "applied_index"));
+        while covered() < applied {
+            database.compute(rounds);
+        }
+        let written = cluster.metric(1, "disk_log_written_bytes_total").unwrap();
+        assert!(written < 32e6, "the log's size has caused the snapshot");
+        cluster.kill_all();
+        cluster.start_all();
         database.assert_whole();
+        assert!(covered() >= applied);
     });
 }
