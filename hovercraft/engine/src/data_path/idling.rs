@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn polling_grows_with_the_work_up_to_a_limit() {
-        let polls_for = |work_us| {
+        let polls_for = |work_us: u64| {
             let mut idling = Idling::new(Idle::Auto, Duration::from_secs(1));
             let mut turn = |us, busy| {
                 let turn =
@@ -139,7 +139,7 @@ mod tests {
                 idling.after(turn, || Instant::MAX)
             };
             turn(1_000, true);
-            (0..10_000).find(|idle_us| turn(1_000 + work_us + idle_us, false).is_some())
+            (0..10_000_u64).find(|idle_us| turn(1_000 + work_us + idle_us, false).is_some())
         };
         assert_eq!([5, 100, 1_000_000].map(polls_for), [45, 200, 2_000].map(Some));
     }
