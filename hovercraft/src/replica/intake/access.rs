@@ -133,15 +133,12 @@ impl Replica {
         let open = if is_encrypted { ClientKey::decrypt } else { ClientKey::check };
         let known = self.intake.access.list.key(id).filter(|_| is_near).zip(packet.as_mut());
         match known.and_then(|(grant, out)| open(&grant.key, Sender::Client, arrival.bytes, out)) {
-            None if self.intake.access.logged.is_none()
-                && self.dispatch.table().access.is_some() =>
-            {
+            // Until its state has a list, the node cannot tell a right key from a wrong one.
+            None if self.dispatch.table().access.is_none() => self.counters.not_standing += 1,
+            None if self.intake.access.logged.is_none() => {
                 self.intake.access.counters.clients_without_list += 1;
             }
-            None if !is_encrypted
-                && signed::is_encrypted(arrival.bytes)
-                && self.dispatch.table().access.is_some() =>
-            {
+            None if !is_encrypted && signed::is_encrypted(arrival.bytes) => {
                 self.intake.access.counters.clients_before_upgrade += 1;
             }
             None => self.intake.access.counters.clients_wrong_key += 1,
@@ -253,5 +250,31 @@ impl Replica {
             }
             Some(_) => Some(origin.kind),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::access::KeyGrant;
+    use crate::replica::fixtures::settings;
+
+    #[test]
+    fn a_node_that_has_not_learned_the_list_calls_no_key_wrong() {
+        let now = Duration::from_secs(1);
+        let keys = Some(ClusterKeys::new([1; 32], None));
+        let mut replica = Replica::new(Settings { keys, ..settings() }, now);
+        let key = ClientKey::from(ClusterKeys::new([2; 32], None).first_mac());
+        // These bytes are long enough for an extended header, and name a key.
+        let bytes = [64; 64];
+        let grant = KeyGrant { name: "a".into(), key, may: Right::Write };
+        replica.set_first_access(AccessList::new(vec![grant], Vec::new()).unwrap());
+        let from = "10.0.9.2:1".parse().unwrap();
+        let arrival = Arrival { from, group: false, not_before: now, bytes: &bytes };
+        replica.receive_checked(now, &arrival);
+        let wrong = replica.intake.access.counters.clients_wrong_key;
+        assert_eq!((replica.counters.not_standing, wrong), (1, 0));
     }
 }
