@@ -20,6 +20,7 @@ pub struct Stream {
     socket: TcpStream,
     /// A connection that a panic has interrupted can only fail.
     tls: Option<Box<AssertUnwindSafe<Connection>>>,
+    received: u64,
 }
 
 /// Writes to a socket without `SIGPIPE`, which would end a C program.
@@ -42,7 +43,7 @@ impl Write for Sender<'_> {
 /// A stream in clear text.
 impl From<TcpStream> for Stream {
     fn from(socket: TcpStream) -> Self {
-        Self { socket, tls: None }
+        Self { socket, tls: None, received: 0 }
     }
 }
 
@@ -78,6 +79,12 @@ impl Stream {
         self.tls.is_some()
     }
 
+    /// How many bytes of TLS records have arrived. It also grows while a record is incomplete.
+    #[must_use]
+    pub fn record_bytes_received(&self) -> u64 {
+        self.received
+    }
+
     /// Whether it holds bytes that wait for room in the socket.
     #[must_use]
     pub fn has_output(&self) -> bool {
@@ -109,7 +116,7 @@ impl Stream {
             read => return read.map(Some),
         }
         send_some(tls, &self.socket)?;
-        tls.read_tls(&mut self.socket)?;
+        self.received += tls.read_tls(&mut self.socket)? as u64;
         let is_own_handshake = matches!(***tls, Connection::Client(_)) && tls.is_handshaking();
         let Err(error) = tls.process_new_packets() else { return Ok(None) };
         // The alert is a courtesy.

@@ -117,3 +117,14 @@ fn the_name_and_the_identity_of_a_key_are_fixed() {
     let released = "a6833cdce871ad3fe67c877b72b33114ea7a5993be7fd45802f6d825f0df47a6";
     assert_eq!(public, format!("302a300506032b6570032100{released}"));
 }
+
+#[test]
+fn a_part_of_a_record_counts_as_received() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let mut client = Stream::client(socket, Some(&key(1))).unwrap();
+    let (mut server, _) = listener.accept().unwrap();
+    server.write_all(&[22, 3, 3]).unwrap();
+    assert_eq!(client.read_once(&mut [0; 8]).unwrap(), None);
+    assert_eq!(client.record_bytes_received(), 3);
+}

@@ -81,8 +81,12 @@ impl Connection {
 
     /// Reads once, passes on the records of all complete frames, and writes what is queued.
     pub(super) fn turn(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
-        let before = self.input.len();
+        let (before, record_bytes) = (self.input.len(), self.socket.record_bytes_received());
         let is_open = self.receive();
+        // On a slow link, one TLS record can take longer than the permitted silence.
+        if self.socket.record_bytes_received() > record_bytes {
+            self.active_at = Instant::now();
+        }
         self.has_input = self.input.len() - before == READ_LEN;
         if self.input.len() > before {
             self.active_at = Instant::now();
