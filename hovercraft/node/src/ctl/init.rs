@@ -7,7 +7,7 @@ mod steps;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{self, Path, PathBuf};
 
 use hovercraft::wire::MacKey;
@@ -199,6 +199,8 @@ fn write_all(directory: &Path, files: &[(&str, String, u32)]) -> Result<(), Stri
     let mut write = |path: &Path, text: &str, mode| {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
         created.push(path.to_owned());
+        // The umask must not hide cluster.ron from the nodes' user.
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all())
     };
     let failed = |path: &Path, error: io::Error| {
@@ -232,11 +234,13 @@ mod tests {
     #[test]
     fn a_cluster_for_the_units_is_secure_and_keeps_its_data_in_their_directory() {
         use hovercraft_config::{Durability, Encryption};
-        use std::os::unix::fs::PermissionsExt as _;
 
         let temporary = tempfile::tempdir().unwrap();
         let steps = init_in(temporary.path(), "fd00::1 [fd00::2] [fd00::3]:7000").unwrap();
         assert!(steps.contains("enable --now hovercraft-node@3"), "{steps}");
+        let installs = Vec::from_iter(steps.lines().filter(|it| it.contains("sudo install")));
+        let guard = "  sudo test ! -e /etc/hovercraft/cluster.ron && ";
+        assert!(installs.iter().all(|it| it.starts_with(guard)) && installs[1].contains("644"));
         let cluster = Cluster::load(&temporary.path().join(CONFIG)).unwrap();
         let group = &cluster.groups[0];
         assert_eq!(
@@ -252,6 +256,14 @@ mod tests {
             let mode = fs::metadata(temporary.path().join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
+    }
+
+    #[test]
+    fn the_umask_does_not_change_a_mode() {
+        let temporary = tempfile::tempdir().unwrap();
+        write_all(temporary.path(), &[("file", String::new(), 0o666)]).unwrap();
+        let mode = fs::metadata(temporary.path().join("file")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o666);
     }
 
     #[test]

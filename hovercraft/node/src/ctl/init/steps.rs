@@ -4,7 +4,7 @@ use core::fmt;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use hovercraft_config::CLUSTER_FILE_VARIABLE;
+use hovercraft_config::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE};
 use serde::Serialize;
 
 use super::hosts::Host;
@@ -65,12 +65,12 @@ fn units(setup: Setup, hosts: &[Host]) -> Vec<Step> {
         step(text, [format!("sudo chown hovercraft:hovercraft {keys}")])
     } else {
         let keys = KEY_FILES.join(" ");
-        let text = "Install the package on each host, and copy these files there. In their directory, run:";
-        let commands = [
-            format!("sudo install -m 644 {CONFIG} /etc/hovercraft"),
-            format!("sudo install -m 600 -o hovercraft -g hovercraft {keys} /etc/hovercraft"),
-        ];
-        step(text, commands)
+        let text = "Install the package on each host, and copy these files there. In their directory, run these \
+                    commands. They do nothing on a host that already has a cluster.ron:";
+        // cluster.ron comes last, because it ends the guard.
+        let files = [format!("600 -o hovercraft -g hovercraft {keys}"), format!("644 {CONFIG}")];
+        let guard = format!("sudo test ! -e {CLUSTER_FILE}");
+        step(text, files.map(|files| format!("{guard} && sudo install -m {files} /etc/hovercraft")))
     };
     let ports = |of: fn(&Host) -> u16| {
         let ports = BTreeSet::from_iter(hosts.iter().map(of));
