@@ -147,6 +147,19 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     Ok(ExitCode::SUCCESS)
 }
 
+/// Reads the key files and the certificate that the member with this ID needs to start.
+///
+/// # Errors
+///
+/// A text that names the file, the cause and the remedy.
+#[doc(hidden)]
+pub fn check_key_files(cluster: &Cluster, id: u8) -> Result<(), String> {
+    cluster.load_keys().and(cluster.load_access()).map_err(|error| error.to_string())?;
+    let Some([chain, key]) = cluster.certificate_files(&id.to_string()) else { return Ok(()) };
+    let loaded = hovercraft_tls::Certificate::load(&chain, &key);
+    loaded.map(drop).map_err(|why| format!("admin_tls: {why}"))
+}
+
 /// Builds the node's plan, and finds its service.
 fn plan<'a>(
     services: &'a Services,

@@ -130,6 +130,9 @@ fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
     subject.port.clone_from(&args.port);
     if let Some(file) = file(args)? {
         let cluster = Cluster::load(&file)?;
+        let has_files = cluster.key_path().is_some() || cluster.certificate_files("").is_some();
+        let id = args.id.filter(|_| has_files);
+        subject.key_files = id.map(|id| hovercraft_engine::program::check_key_files(&cluster, id));
         let named = |name: &String| args.group.as_ref().is_none_or(|wanted| wanted == name);
         let mut groups = cluster.groups.into_iter().filter(|group| named(&group.name));
         let of = |group: &hovercraft_config::Group, id| {

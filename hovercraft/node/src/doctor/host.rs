@@ -182,3 +182,15 @@ pub(super) fn virtualisation(machine: &Machine) -> Verdict {
     }
     Verdict::ok("none")
 }
+
+/// The files that a node reads when it starts.
+pub(super) fn key_files(machine: &Machine) -> Verdict {
+    match &machine.subject.key_files {
+        None => Verdict::not_applicable("no --id, or the configuration names no keys"),
+        Some(Ok(())) => Verdict::ok("readable and valid"),
+        Some(Err(why)) => Verdict::fail(
+            why,
+            "Run doctor as the node's user. A node does not start without this file",
+        ),
+    }
+}

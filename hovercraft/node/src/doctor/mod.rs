@@ -127,6 +127,8 @@ struct Subject {
     port: Option<String>,
     /// Its argument of `--rdma`.
     rdma_device: String,
+    /// The result of reading its key files and its certificate, if it has any.
+    key_files: Option<Result<(), String>>,
 }
 
 /// The input of the checks.
@@ -147,7 +149,7 @@ const fn check(name: &'static str, concerns: Concerns, run: fn(&Machine) -> Verd
 }
 
 /// In the order in which an operator sets a machine up.
-const CHECKS: [Check; 33] = [
+const CHECKS: [Check; 34] = [
     check("virtualisation", Concerns::All, host::virtualisation),
     check("clock", Concerns::All, host::clock),
     check("capabilities", Concerns::Dpdk, host::capabilities),
@@ -177,6 +179,7 @@ const CHECKS: [Check; 33] = [
     check("MTU", Concerns::All, network::mtu),
     check("rings", Concerns::Xdp, network::rings),
     check("socket buffers", Concerns::Udp, network::buffers),
+    check("key files", Concerns::All, host::key_files),
     check("RDMA device", Concerns::Rdma, rdma::device),
     check("RDMA port", Concerns::Rdma, rdma::port),
     check("RDMA GID", Concerns::Rdma, rdma::gid),

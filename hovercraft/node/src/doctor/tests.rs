@@ -148,8 +148,25 @@ impl Made {
 
 #[test]
 fn nothing_is_said_of_a_machine_where_all_is_well() {
-    for finding in Made::well("well").findings() {
+    let made = Made::well("well");
+    made.put("cluster.key", &[b'1'; 64]);
+    let cluster = CLUSTER.replacen("(groups", "(key_file: \"cluster.key\", groups", 1);
+    for finding in examine(&made.asked(&cluster, &["--id", "1"]).machine, None) {
         assert_eq!((finding.state, &finding.advice), (State::Ok, &None), "{finding:?}");
+    }
+}
+
+#[test]
+fn a_missing_key_or_certificate_is_a_failure() {
+    let made = Made::well("keys");
+    made.put("k", &[b'1'; 64]);
+    for (fields, file) in [
+        (r#"key_file: "lost.key""#, "lost.key"),
+        (r#"key_file: "k", clients: (keys: [(name: "a", may: read, file: "a.key")])"#, "a.key"),
+        (r#"admin_tls: (cert_file: "{id}.pem", key_file: "{id}.pem")"#, "1.pem"),
+    ] {
+        let finding = made.find("key files", "(groups", &format!("({fields}, groups"));
+        assert!(finding.state == State::Fail && finding.found.contains(file), "{finding:?}");
     }
 }
 
