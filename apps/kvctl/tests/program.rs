@@ -178,6 +178,9 @@ fn no_answer_ends_with_status_3_and_says_what_that_means() {
 fn wrong_lines_and_files_end_with_status_2() {
     let store = Store::new(Mode::Raft);
     assert_eq!(store.says("put k").status, 2);
+    let mut keyless = Command::new(env!("CARGO_BIN_EXE_kvctl"));
+    keyless.env("HOVERCRAFT_KEY", "missing").arg("--config").arg(&store.config);
+    assert_eq!(keyless.args(["put", "k", "v"]).output().unwrap().status.code(), Some(2));
     assert_eq!(
         store.says("get k --group other").error,
         "kvctl: --group other: no such group; the file has test"

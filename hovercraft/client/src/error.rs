@@ -73,6 +73,10 @@ pub enum ConnectError {
 /// The operation of the errors about ordered sessions.
 const OPEN_ORDERED: &str = "open an ordered session";
 
+/// The remedy for a client that sends clear text.
+const ENCRYPT: &str =
+    "copy `encryption` and `clients` from a node's cluster.ron, and give this client a key file";
+
 impl ConnectError {
     /// Whether the cluster declined an [ordered](crate::ClientBuilder::ordered) session, because it runs an earlier
     /// release or `hovercraft-ctl upgrade` has not been run.
@@ -80,6 +84,12 @@ impl ConnectError {
     pub fn needs_upgrade(&self) -> bool {
         matches!(self, Self::Backend(error)
             if error.operation == OPEN_ORDERED && error.cause.kind() == io::ErrorKind::Unsupported)
+    }
+
+    /// Whether the cluster requires encryption, and this client's configuration lacks it.
+    #[must_use]
+    pub fn needs_encryption(&self) -> bool {
+        matches!(self, Self::Backend(error) if error.remedy == ENCRYPT)
     }
 
     pub(crate) fn not_upgraded(address: SocketAddr) -> Self {
@@ -92,7 +102,7 @@ impl ConnectError {
     pub(crate) fn not_encrypted(address: SocketAddr) -> Self {
         let cause = "the cluster requires encryption";
         let cause = io::Error::new(io::ErrorKind::PermissionDenied, cause);
-        let remedy = "copy `encryption` and `clients` from a node's cluster.ron, and give this client a key file";
+        let remedy = ENCRYPT;
         Self::Backend(BackendError { address, operation: "open a session", cause, remedy })
     }
 

@@ -3,7 +3,7 @@
 use core::net::Ipv4Addr;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::{env, fs, io};
 
 use hovercraft_types::access::{
     ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, Right,
@@ -205,14 +205,10 @@ impl Cluster {
                 let path =
                     keys.find(|(key, _)| name == *key.name).map(|(key, _)| self.beside(&key.file));
                 // The error omits the value, because it might be the secret itself.
-                let remedy = "set it to a name from clients.keys, or to the path of a key file";
+                let choices = "a name from clients.keys, or the path of a key file";
+                let unknown = Problem::Choice { found: "(not shown)".to_owned(), choices };
                 let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));
-                (
-                    KEY_VARIABLE,
-                    path.ok_or_else(|| {
-                        self.refused(KEY_VARIABLE, "(not shown)".to_owned(), remedy)
-                    })?,
-                )
+                (KEY_VARIABLE, path.ok_or_else(|| self.error_of(KEY_VARIABLE, unknown))?)
             }
             (None, None) => return Ok(None),
             (None, Some(clients)) => {
@@ -228,19 +224,28 @@ impl Cluster {
                     {
                         return Ok(None);
                     }
-                    None => {
-                        let remedy = "none of these key files is readable on this host; copy one to its configured path, or \
-                             set HOVERCRAFT_KEY to its path";
-                        return Err(self.refused(
-                            "clients.keys",
-                            "a client without a key".to_owned(),
-                            remedy,
-                        ));
-                    }
+                    None => return Err(self.no_readable_key(clients)),
                 }
             }
         };
         Ok(Some(self.read_key(field, &path)?.0))
+    }
+
+    /// Names a key file that exists but cannot be opened, or else all the missing ones.
+    fn no_readable_key(&self, clients: &Clients) -> ConfigError {
+        let paths = Vec::from_iter(clients.written.keys.iter().map(|key| self.beside(&key.file)));
+        let unreadable = paths.iter().find_map(|path| {
+            let error =
+                fs::File::open(path).err().filter(|it| it.kind() != io::ErrorKind::NotFound)?;
+            Some(Problem::Key { path: path.clone(), error: error.into() })
+        });
+        if let Some(problem) = unreadable {
+            return self.error_of("clients.keys", problem);
+        }
+        let paths = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+        let remedy =
+            "a client needs one key file. Copy it to that path, or set HOVERCRAFT_KEY to its path";
+        self.error_of(&format!("clients.keys: {}", paths.join(" or ")), Problem::Missing { remedy })
     }
 
     fn beside(&self, file: &str) -> PathBuf {
@@ -279,6 +284,20 @@ mod tests {
         assert_eq!(Cluster::from_str_at(&cluster.file, &cluster.to_ron()).unwrap(), cluster);
         let missing = cluster.load_access().unwrap_err().to_string();
         assert!(missing.contains("clients.keys[0].file: a.key: cannot be read"), "{missing}");
+    }
+
+    #[test]
+    fn a_missing_key_file_differs_from_one_that_cannot_be_opened() {
+        let said = |second: &str| {
+            let keys = format!(
+                r#"[(name: "a", may: read, file: "a.key"), (name: "b", may: write, file: "{second}")]"#
+            );
+            let cluster = read(&format!("key_file: \"k\", clients: (keys: {keys})")).unwrap();
+            cluster.no_readable_key(cluster.clients.as_ref().unwrap()).to_string()
+        };
+        assert!(said("b.key").contains("clients.keys: a.key or b.key: is missing; a client needs"));
+        // Even root cannot open this path.
+        assert!(said("/dev/null/b").contains("clients.keys: /dev/null/b: cannot be read"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Converts the results and errors of commands to text, JSON and an exit status.
 
-use hovercraft_client::{CallError, ListenError};
+use hovercraft_client::{CallError, ConnectError, ListenError};
 use kv::{CommandFailure, KeyValue};
 use serde_json::{Value, json};
 use stdio::{eprintln, println};
@@ -46,6 +46,15 @@ pub(super) fn failure(error: &Error) -> Outcome {
         Error::Invalid(_)
         | Error::Call { error: CallError::Submit(_), .. }
         | Error::Listen(ListenError::Setup(_)) => {
+            return Outcome::failed(Status::Usage, &message);
+        }
+        // A key file is unusable.
+        Error::Connect(ConnectError::NoRoute { cause, .. })
+            if cause.get_ref().is_some_and(|it| it.is::<hovercraft_config::ConfigError>()) =>
+        {
+            return Outcome::failed(Status::Usage, &cause.to_string());
+        }
+        Error::Connect(error) if error.needs_encryption() => {
             return Outcome::failed(Status::Usage, &message);
         }
         Error::Connect(_)
