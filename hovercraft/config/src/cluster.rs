@@ -396,8 +396,9 @@ impl Cluster {
     ) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
         let Some((keys, warning)) = self.load_keys()? else { return Ok(None) };
         if keys.keys().accepts_none() && !now.accepts_none() {
-            let remedy = "it would turn authentication off. Remove that line";
-            let found = "the line `none`, which this node has dropped".to_owned();
+            let remedy = "a reload cannot turn authentication off, so remove that line. If the other nodes have no key \
+                          yet, make it the first line, and restart only this node";
+            let found = "a new line `none`".to_owned();
             return Err(self.error_of("key_file", Problem::NotServed { found, remedy }));
         }
         match (keys.follows(now), self.key_path()) {

@@ -53,7 +53,7 @@ fn remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::FileTooLarge | io::ErrorKind::IsADirectory => {
             "a key file has one or two lines of 64 hex digits"
         }
-        _ => "make it readable for the user that runs this program",
+        _ => "make it readable for the user that runs this program, or run it as the file's owner",
     }
 }
 
@@ -107,8 +107,9 @@ pub enum KeyError {
 pub enum StepError {
     /// The first key is one that this node does not accept now.
     #[error(
-        "the first key, {first}, is not accepted by this node yet. On every node, put the current key {sends} first \
-         and {first} second. Then swap them"
+        "the first key, {first}, is not accepted by this node yet. If the leader already sends with it, this node has \
+         missed a rotation: restart only this node, with {first} first and {sends} second. Otherwise put the current \
+         key {sends} first and {first} second on every node. Then swap them"
     )]
     Unknown {
         /// The first key in the file.
@@ -344,6 +345,8 @@ mod tests {
         let unknown = StepError::Unknown { first: check(2), sends: check(1) };
         assert_eq!(file(2, None).follows(&file(1, None).keys()), Err(unknown));
         assert_eq!(file(2, Some(1)).follows(&file(1, Some(3)).keys()), Err(unknown));
+        let missed = format!("restart only this node, with {} first", check(2));
+        assert!(unknown.to_string().contains(&missed), "{unknown}");
         let dropped = StepError::Dropped { first: check(2), sends: check(1) };
         assert_eq!(file(2, None).follows(&file(1, Some(2)).keys()), Err(dropped));
         assert!(dropped.to_string().starts_with(&check(1).to_string()));

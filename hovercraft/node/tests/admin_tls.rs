@@ -27,6 +27,7 @@ fn says(cluster: &TestCluster, key: &str, line: &str, text: &str) -> Output {
 fn clear_text(cluster: &TestCluster, node: u8, request: &str, status: u16) -> String {
     wait_for(&format!("status {status} for {request}"), || {
         let (mut stream, mut head) = (TcpStream::connect(cluster.admin(node)).ok()?, Vec::new());
+        stream.set_read_timeout(Some(PATIENCE)).ok()?;
         stream.write_all(format!("{request} HTTP/1.1\r\n\r\n").as_bytes()).ok()?;
         while !head.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
@@ -160,8 +161,10 @@ fn a_browser_gets_the_operators_certificate_and_a_reload_replaces_it() {
     issue("second");
     cluster.signal(1, Signal::HUP);
     browse("second", &password, "<title>");
+    says(cluster, "operate", "reload", "node 1: certificate reloaded");
     fs::write(cluster.path("1.pem"), "").unwrap();
     says(cluster, "operate", "reload", "it is empty; the node keeps its current certificate")
+        .warns("It has reloaded its key file")
         .exits(1);
     browse("second", &password, "<title>");
 }

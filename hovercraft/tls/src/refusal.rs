@@ -11,7 +11,7 @@ pub enum Refusal {
     /// The node has other keys.
     #[error(
         "the node does not know this key. The key is wrong, or it was removed. Compare the key file with the \
-         cluster's"
+         cluster's. A new cluster key takes effect only through the steps of a rotation (docs/operations/operating.md)"
     )]
     UnknownKey,
     /// The node does not know the access list yet.
@@ -22,8 +22,8 @@ pub enum Refusal {
     KeysNotLearned,
     /// The node has no key. To other programs than ours: it has no certificate.
     #[error(
-        "the node has no cluster key, so it cannot encrypt. Give it the key, or remove `encryption` from this \
-         program's cluster.ron"
+        "the node has no cluster key, so it cannot encrypt. While a cluster gets its first key, the first line of the \
+         key file must be `none` (docs/operations/encryption.md)"
     )]
     NoIdentity,
     /// The response is not TLS.

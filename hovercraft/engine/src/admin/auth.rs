@@ -55,7 +55,7 @@ impl Guard<'_> {
             return Ok(());
         }
         let text = "authentication is required. From a browser or curl, use any user name and the output of \
-            `hovercraft-ctl clients password`";
+            `hovercraft-ctl clients password`. A tool needs the cluster's current cluster.ron, and a key file";
         Err(Answer::text(Status::Unauthorized, text))
     }
 

@@ -268,10 +268,18 @@ impl Routes {
                 ReloadError::Ask(_) => Status::ServiceUnavailable,
                 _ => Status::Conflict,
             };
-            Answer::text(status, &error.to_string())
+            let other = match &certificate {
+                Ok(false) => String::new(),
+                Ok(true) => ". It has reloaded its certificate".to_owned(),
+                Err(why) => format!(". {why}"),
+            };
+            Answer::text(status, &format!("{error}{other}"))
         })?;
-        certificate.map_err(|why| Answer::text(Status::Conflict, &why))?;
-        Ok(json(&reloaded))
+        let has_keys = self.handle.keys_in_force().is_some();
+        let other = if has_keys { ". It has reloaded its key file" } else { "" };
+        let certificate =
+            certificate.map_err(|why| Answer::text(Status::Conflict, &(why + other)))?;
+        Ok(json(&crate::admin_client::responses::Reloaded { keys: reloaded, certificate }))
     }
 
     fn audit_from(&self, request: &Request<'_>) -> Result<LogIndex, Answer> {

@@ -31,7 +31,9 @@ pub(crate) trait KeySource: Send + Sync {
 
 /// Registers keys with which [`get`] authenticates to nodes that require it. Only MACs are sent, never the keys.
 ///
-/// After keys from a cluster.ron with `encryption`, [`get`] and [`post`] use only TLS.
+/// After keys from a cluster.ron with `encryption`, [`get`] and [`post`] use only TLS. That lasts for the life of the
+/// process, and applies to all clusters. A running node that encrypts has the same effect. So query a cluster without
+/// encryption with [`get_under`], and run its nodes in another process.
 pub fn look_under(keys: &ClusterKeys) {
     let mut known = KEYS.lock().unwrap_or_else(PoisonError::into_inner);
     known.retain(|other| other != keys);

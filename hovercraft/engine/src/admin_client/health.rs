@@ -8,7 +8,9 @@ mod machines;
 mod memory;
 mod network;
 mod progress;
+mod readiness;
 mod redis;
+mod refusals;
 mod releases;
 mod safety;
 mod server;
@@ -60,12 +62,19 @@ pub struct Verdict {
     status: Option<NodeStatus>,
     #[serde(skip)]
     noticed: Option<Noticed>,
+    #[serde(skip)]
+    denial: Option<refusals::Denial>,
 }
 
 impl Verdict {
     /// Whether one of these checks has failed.
     fn has(&self, checks: &[&str]) -> bool {
         self.findings.iter().any(|finding| checks.contains(&finding.check.as_str()))
+    }
+
+    /// Whether it is known to have no state, so that a restart loses nothing.
+    fn is_empty(&self) -> bool {
+        self.has(&["born"]) || self.status.as_ref().is_some_and(|status| status.role == "joining")
     }
 
     /// Whether it takes part in the cluster and executes requests, by its own report.
@@ -104,6 +113,7 @@ impl Verdict {
             findings: Vec::new(),
             status: Some(status),
             noticed: None,
+            denial: None,
         }
     }
 }
@@ -126,6 +136,9 @@ pub struct Health {
     /// The leader's report on the probe, if one was sent.
     #[serde(skip)]
     pub probe: Option<Result<ProgressReport, ProbeError>>,
+    /// Whether members refuse this program, so that it cannot tell whether there is a leader.
+    #[serde(skip)]
+    pub is_refused: bool,
     pub cluster: Vec<Finding>,
     /// Information that is not a problem.
     pub notes: Vec<String>,
@@ -179,6 +192,7 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
     let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
     releases::find_outdated(&mut members);
     let mut cluster = judge(group, seen, &members, on_disk);
+    let is_refused = refusals::explain_missing_leader(&mut cluster, &members);
     if let Some(blocking) = blocking {
         // The remedies of these findings are for members that are down.
         cluster.retain(|finding| finding.check != "quorum");
@@ -199,7 +213,11 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
     let metrics = if serves { redis::metrics(group, &members, timeout) } else { String::new() };
     cluster.extend(redis::refusing_proxies(&metrics));
     causes::advise_strangers(group, seen, &mut members);
+    refusals::find_wrong_keys(&mut members);
     encryption::find_shut_out(&mut members);
+    if !on_disk {
+        safety::keep_needed_nodes(best, &mut members);
+    }
     causes::name(&cluster, &mut members);
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
     let notes = notes.chain(server::note(group, &members)).chain(redis::old_limit(&metrics));
@@ -219,6 +237,7 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
             None => unreachable.map(|_| unmeasured.to_owned()),
         },
         probe: measured.map(|it| it.report),
+        is_refused,
         cluster,
         notes: notes.chain(machines::notes(group, &members)).collect(),
         members,
@@ -256,7 +275,8 @@ fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -
         findings.push(Finding { check: "answers".to_owned(), trouble: error.to_string(), remedy });
     } else {
         for (name, trouble) in failed(&said.ready).into_iter().chain(failed(&said.live)) {
-            let finding = Finding { remedy: remedy(&name).to_owned(), check: name, trouble };
+            let finding =
+                Finding { remedy: readiness::remedy(&name).to_owned(), check: name, trouble };
             // A full disk is a finding of the cluster.
             if finding.check != "disk-room"
                 && findings.iter().all(|known: &Finding| known.check != finding.check)
@@ -273,7 +293,7 @@ fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -
         && let Err(error) = &said.status
     {
         let remedy = match error.is_denial() {
-            true => "Compare the keys and `encryption` of this program with those of the node",
+            true => refusals::REMEDY,
             false => "Its threads do not respond. Find the cause in its log, and restart it",
         };
         findings.push(Finding::new("status", &error.to_string(), remedy));
@@ -312,6 +332,7 @@ fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -
         counts: None,
         well,
         findings,
+        denial: status.as_ref().err().and_then(refusals::Denial::of),
         status: status.ok(),
         noticed,
     }
@@ -330,47 +351,6 @@ fn failed(answer: &Result<Vec<u8>, AdminError>) -> Vec<(String, String)> {
     found.map(|(name, trouble)| (name.to_owned(), trouble.to_owned())).collect()
 }
 
-/// The remedy for a failed check of `/readyz`.
-fn remedy(check: &str) -> &'static str {
-    match check {
-        "network-thread" | "application-thread" | "inline-thread" => {
-            "See its log for what the thread was doing, and restart it. The node rejoins automatically"
-        }
-        "born" => {
-            "To bootstrap the cluster, start all members of the file. All need the same mode, and the same --restore \
-             file or none. Their logs name any node that differs"
-        }
-        "member" => "Wait. It becomes a voter again when it reaches a leader and has caught up",
-        "leader" | "diverged" => causes::SEE_CLUSTER,
-        "replay" => {
-            "Wait. If it stays at one entry while the others serve, stop it, move its data directory aside, and \
-             start it on an empty one"
-        }
-        "progress" | "counted" => progress::REMEDY,
-        "history" => super::remedies::HISTORY,
-        "caught-up" => "Wait. If it does not catch up, check its machine and network",
-        "service" => {
-            "The other nodes are serving, so restart this node. It receives the state from them"
-        }
-        "bodies" => {
-            "Check the other nodes' findings before you restart any node. If only this node has the finding, restart \
-             it"
-        }
-        "hash-key" => {
-            "Add the key that `hovercraft-ctl status` names as the second line of its `key_file`, and run \
-             `hovercraft-ctl reload`"
-        }
-        "stays" => {
-            "Wait. It exits when the other nodes no longer need it, or after `stop_wait`. A second signal stops it \
-             at once"
-        }
-        "room" => {
-            "Reduce the load, or make the service faster. Larger `resources` help only against bursts"
-        }
-        _ => "See its log",
-    }
-}
-
 /// The findings about the cluster as a whole.
 fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -383,9 +363,7 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
         return findings;
     }
     let has_leader = seen.leader().is_some() || seen.unreachable_leader().is_some();
-    if let Some(why) = seen.denial() {
-        find("leader", format!("the members refuse this program: {why}"), "See their findings");
-    } else if !has_leader && (seen.is_answered() || members.iter().any(|one| one.answers)) {
+    if !has_leader && (seen.is_answered() || members.iter().any(|one| one.answers)) {
         let remedy = "Start a majority of the voters, and check that UDP passes in both directions between them";
         find("leader", "there is no leader".to_owned(), remedy);
     } else if !has_leader {

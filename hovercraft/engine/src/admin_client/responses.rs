@@ -306,3 +306,15 @@ pub const IN_USE: &str = "in_kernel_";
 
 /// The prefix of the back-end counter that is 1 while a member is reached by RDMA, and 0 while it is reached by UDP.
 pub const PATH: &str = "rdma_path_";
+
+/// The response to `POST /reload`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Reloaded {
+    /// The cluster keys that the node now uses.
+    #[serde(flatten)]
+    pub keys: crate::report::KeysReloaded,
+    /// Whether it has read the files of `admin_tls`. Release 0.2.0 does not send it.
+    #[serde(default)]
+    pub certificate: bool,
+}

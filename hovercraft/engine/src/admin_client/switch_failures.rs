@@ -20,7 +20,8 @@ pub const ALL: [SwitchFailure; 2] = [
         check: "aggregator",
         number: "aggregator_failing",
         trouble: "the aggregator does not work, so the leader sends its appends to every follower directly",
-        remedy: "Check that the switch runs at an address in `switches`, and that all members reach it. For a P4 \
+        remedy: "Check that the switch runs at an address in `switches`, and that all members reach it. \
+                 `hovercraft-switch` needs the nodes' key file and their `encryption`. For a P4 \
                  switch, write its tables with `hovercraft-ctl switch`. The leader tries again within a minute",
         recovery: "the aggregator answers again, or this node is no longer the leader",
     },

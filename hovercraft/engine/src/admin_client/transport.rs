@@ -57,6 +57,18 @@ impl AdminError {
         matches!(self, Self::Refused { status: UNAUTHORIZED | 403, .. })
     }
 
+    /// Whether the node has refused a TLS handshake, because it lacks this program's key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unknown_key(&self) -> bool {
+        let all = [Refusal::UnknownKey, Refusal::KeysNotLearned, Refusal::NoIdentity];
+        all.into_iter().any(|refusal| self.is(refusal))
+    }
+
+    pub(super) fn is(&self, refusal: Refusal) -> bool {
+        matches!(self, Self::Refused { status: UNAUTHORIZED, text } if *text == refusal.to_string())
+    }
+
     /// Stands for a request that was not sent, because an earlier one got no response.
     pub(super) fn timed_out() -> Self {
         Self::Silent(io::ErrorKind::TimedOut.into())

@@ -359,7 +359,8 @@ impl Watch {
                 peer = %from,
                 peer_version = version,
                 own_version = hovercraft::wire::VERSION,
-                "a peer uses another protocol version. Its messages are rejected"
+                "{}",
+                losses::other_version(version)
             );
         }
         let namesake = view.namesake.as_ref();

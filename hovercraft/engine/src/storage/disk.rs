@@ -42,8 +42,13 @@ pub(crate) use port::DiskPort;
 const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new \
     node, or one whose data is lost, create the directory";
 
-const BOOTSTRAPPED_WITHOUT_KEY: &str = "its cluster has no cluster key yet. Put the line `none` above the key in the \
-    key file, and follow the steps for the first key in docs/operations/encryption.md";
+const BOOTSTRAPPED_WITHOUT_KEY: &str = "it was written without a cluster key. If its cluster has no cluster key yet, \
+    put the line `none` above the key in the key file (docs/operations/encryption.md). If the other nodes already \
+    send with the key, put `none` below it until this node has caught up, or move the data directory aside while they \
+    serve";
+
+const WRITTEN_WITH_KEY: &str = "it was written under a cluster key, but cluster.ron has no key_file. Give this node \
+    the cluster's current cluster.ron and key file";
 
 /// The mode in the identity of an observer's directory. No member starts on it.
 pub const OBSERVER_MODE: &str = "observer";
@@ -188,6 +193,8 @@ fn replay_log<S: Service + Send + 'static>(
         let had_no_key = error == FoundError::Key(KeyCheck::of(ClusterKeys::NONE.first()));
         StorageError::Unusable(if had_no_key {
             BOOTSTRAPPED_WITHOUT_KEY.to_owned()
+        } else if matches!(error, FoundError::Key(_)) && plan.cluster.key_path().is_none() {
+            WRITTEN_WITH_KEY.to_owned()
         } else {
             error.to_string()
         })

@@ -6,13 +6,14 @@ use std::thread;
 use std::time::Instant;
 
 use clap::Subcommand;
-use hovercraft::access::AccessList;
+use hovercraft::access::{AccessList, Right};
 use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::Cluster;
 use hovercraft_engine::admin_client::auth::{command_of_key, password};
 use hovercraft_engine::admin_client::hex;
 use hovercraft_engine::admin_client::responses::{Grant, grants};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
+use r2p2::signed::ClientKey;
 use serde_json::json;
 use stdio::eprintln;
 
@@ -83,10 +84,7 @@ fn in_force(cli: &Context<'_>, at: SocketAddr) -> Result<Vec<Grant>, AdminError>
 
 fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
     let seen = survey(cli.group, cli.timeout);
-    if let Some((at, _)) = seen.leader() {
-        return Ok(at);
-    }
-    Err(seen.denial().map_or_else(|| no_leader(&seen), |why| (REFUSED, why.to_string())))
+    seen.leader().map(|(at, _)| at).ok_or_else(|| no_leader(&seen))
 }
 
 fn refused(why: AdminError) -> Failure {
@@ -118,13 +116,22 @@ fn apply(
         return Err((WRONG, format!("{} {why}", cli.file.display())));
     }
     let (begin, mut at) = (Instant::now(), leader(cli)?);
+    let keys = &sealing(keys);
     loop {
         let path = |key: Option<&MacKey>| {
             let sealed = key.map(|key| list.seal(key, rand::random())).unwrap_or_default();
             format!("/clients/apply?list={}", hex::digits(&sealed))
         };
         match command_of_key(at, cli.timeout, Some(keys), path) {
-            Ok(_) => return Ok(table(cli, grants(&list))),
+            Ok(_) => {
+                if is_client_key(cli) && locks_out(&list, keys) {
+                    eprintln!(
+                        "warning: the key of this command may no longer operate. Further commands need the cluster \
+                         key, or another key with `may: operate`"
+                    );
+                }
+                return Ok(table(cli, grants(&list)));
+            }
             Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
             Err(why) => return Err(refused(why)),
         }
@@ -137,6 +144,26 @@ fn apply(
         thread::sleep(Duration::from_millis(100));
         at = leader(cli).unwrap_or(at);
     }
+}
+
+/// The keys under which a list may be sent. Nothing authenticates the refusal of a TLS handshake, so the holder of a
+/// leaked second key could otherwise make this program send it the new client keys.
+fn sealing(keys: &ClusterKeys) -> ClusterKeys {
+    match keys.first_mac().encrypts() {
+        true => ClusterKeys::listed(Some(*keys.first()), None, keys.encryption()),
+        false => keys.clone(),
+    }
+}
+
+fn is_client_key(cli: &Context<'_>) -> bool {
+    let loaded = Cluster::load(cli.file).and_then(|cluster| cluster.load_keys());
+    cli.keys != loaded.ok().flatten().map(|(file, _)| file.keys())
+}
+
+/// Whether this list denies commands to a client key.
+fn locks_out(list: &AccessList, keys: &ClusterKeys) -> bool {
+    let id = ClientKey::from(keys.first_mac()).id();
+    !list.keys().iter().any(|grant| grant.key.id() == id && grant.may == Right::Operate)
 }
 
 fn table(cli: &Context<'_>, all: Vec<Grant>) -> String {
@@ -152,4 +179,34 @@ fn table(cli: &Context<'_>, all: Vec<Grant>) -> String {
             .map(|one| vec![one.who, one.key.unwrap_or_else(|| "-".to_owned()), one.may]),
     );
     aligned(&lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use hovercraft::access::KeyGrant;
+    use hovercraft_config::Encryption;
+
+    use super::*;
+
+    #[test]
+    fn an_encrypted_list_is_never_sent_under_the_second_key() {
+        let both = |encryption| ClusterKeys::listed(Some([1; 32]), Some(Some([2; 32])), encryption);
+        assert_eq!(sealing(&both(Encryption::Off)), both(Encryption::Off));
+        let keys = sealing(&both(Encryption::Preferred));
+        assert!(keys.first_mac().encrypts() && keys.first() == &[1; 32] && keys.second().is_none());
+    }
+
+    #[test]
+    fn a_list_locks_out_a_key_that_may_not_operate() {
+        let keys = |byte| ClusterKeys::new([byte; 32], None);
+        let grant = |byte: u8, may| KeyGrant {
+            name: byte.to_string(),
+            key: keys(byte).first_mac().into(),
+            may,
+        };
+        let list =
+            AccessList::new(vec![grant(1, Right::Operate), grant(2, Right::Write)], Vec::new())
+                .unwrap();
+        assert_eq!([1, 2, 3].map(|byte| locks_out(&list, &keys(byte))), [false, true, true]);
+    }
 }

@@ -1,15 +1,19 @@
 //! `hovercraft-ctl health`: prints the findings of [`hovercraft_engine::admin_client::health`].
 
-use hovercraft_engine::admin_client::health::{self, Finding, Health};
+use hovercraft_config::Cluster;
+use hovercraft_engine::admin_client::health::{self, Finding, Health, encryption};
 use hovercraft_engine::admin_client::names;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, clients, say};
 
-/// Checks the cluster, and compares its list of clients with that of the file.
+/// Checks the cluster, and compares its list of clients and its encryption with those of the file.
 pub(super) fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
     let mut health = health::check(cli.group, cli.timeout, seen);
     health.notes.extend(clients::difference(cli, seen));
+    if let Ok(file) = Cluster::load(cli.file) {
+        health.notes.extend(encryption::awaits_restart(file.encryption, &health.members));
+    }
     health
 }
 
@@ -31,7 +35,9 @@ pub(super) fn as_text(cli: &Context<'_>, seen: &mut Survey) -> String {
 }
 
 pub(super) fn exit_code(health: &Health) -> u8 {
-    if health.cluster.iter().any(|finding| finding.check == "leader") {
+    if health.is_refused {
+        REFUSED
+    } else if health.cluster.iter().any(|finding| finding.check == "leader") {
         NO_LEADER
     } else if health.members.iter().any(|member| !member.answers) {
         SOME_SILENT

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hovercraft_config::Group;
+use hovercraft_config::{Cluster, Group};
 use hovercraft_engine::admin_client::auth::command;
+use hovercraft_engine::admin_client::responses::Reloaded;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
@@ -11,8 +12,8 @@ use super::status::Row;
 use super::{AdminError, Context, REFUSED, SOME_SILENT, WRONG, say};
 use crate::report::{KeysReloaded, KeysStatus};
 
-/// Makes every member, or one, reload its key file. Returns the exit code.
-pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
+/// Makes every member, or one, reload its key file and its certificate. Returns the exit code.
+pub(super) fn reload(cli: &Context<'_>, file: &Cluster, group: &Group, node: Option<u8>) -> u8 {
     let wanted = |id: u8| node.is_none_or(|node| node == id);
     let members: Vec<_> = group.members.iter().filter(|m| wanted(m.id.number())).collect();
     if members.is_empty() {
@@ -26,14 +27,22 @@ pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
         let answer = command(member.admin, cli.timeout, cli.keys.as_ref(), "/reload");
         let read = answer.and_then(|body| {
             let unknown_format = |_| AdminError::Strange("the response has an unknown format");
-            serde_json::from_slice::<KeysReloaded>(&body).map_err(unknown_format)
+            serde_json::from_slice::<Reloaded>(&body).map_err(unknown_format)
         });
         match read {
-            Ok(KeysReloaded { sends, accepts }) if cli.json => {
-                rows.push(json!({"node": id, "sends": sends, "accepts": accepts}));
-            }
-            Ok(KeysReloaded { sends, accepts }) => {
-                say(&format!("node {id}: {}\n", as_text(&sends, accepts.as_deref())));
+            Ok(Reloaded { keys: KeysReloaded { sends, accepts }, certificate, .. }) => {
+                if cli.json {
+                    rows.push(json!({"node": id, "sends": sends, "accepts": accepts, "certificate": certificate}));
+                } else {
+                    say(&format!("node {id}: {}\n", as_text(&sends, accepts.as_deref())));
+                }
+                if certificate && !cli.json {
+                    say(&format!("node {id}: certificate reloaded\n"));
+                } else if !certificate && file.certificate_files("").is_some() {
+                    eprintln!(
+                        "warning: node {id} was started without `admin_tls`. Only a restart applies that setting"
+                    );
+                }
             }
             Err(error) => {
                 refused |= matches!(error, AdminError::Refused { .. });

@@ -295,10 +295,6 @@ fn program(args: Args) -> ExitCode {
     ExitCode::from(run(&cli, &cluster, &args.command))
 }
 
-#[cfg_attr(
-    not(feature = "tools"),
-    expect(unused_variables, reason = "only `server` needs the whole file")
-)]
 fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
     let now = || survey(cli.group, cli.timeout).group(cli.group);
     match command {
@@ -325,7 +321,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Report(args) => report::run(cli, args),
         Command::Upgrade { json, with_settings } => upgrade::run(cli, *json, *with_settings),
         Command::Transfer { to } => transfer::run(cli, *to),
-        Command::Reload { node } => keys::reload(cli, &now(), *node),
+        Command::Reload { node } => keys::reload(cli, cluster, &now(), *node),
     }
 }
 
@@ -335,6 +331,10 @@ fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
     let file = match cluster.load_keys() {
         _ if named => cluster.load_own_key(),
         Ok(loaded) => Ok(loaded.map(|(file, _)| file)),
+        // The file was read, and contradicts cluster.ron.
+        Err(error) if matches!(*error.problem, hovercraft_config::Problem::NotServed { .. }) => {
+            Err(error)
+        }
         Err(error) => cluster.load_own_key().and_then(|own| own.ok_or(error).map(Some)),
     };
     Ok(file.map_err(|error| error.to_string())?.map(|file| file.keys()))
@@ -343,7 +343,7 @@ fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
 /// The exit code and the message when no leader has responded.
 fn no_leader(seen: &Survey) -> (u8, String) {
     if let Some(why) = seen.denial() {
-        return (NO_LEADER, why.to_string());
+        return (REFUSED, why.to_string());
     }
     let Some((id, admin)) = seen.unreachable_leader() else {
         return (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned());

@@ -10,7 +10,7 @@ use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, PATH};
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
 
-use super::{AdminError, Context, NO_LEADER, SOME_SILENT, aligned, keys, no_leader, say};
+use super::{AdminError, Context, NO_LEADER, REFUSED, SOME_SILENT, aligned, keys, no_leader, say};
 use crate::report::NodeStatus;
 
 /// The refresh interval of `--watch`.
@@ -31,6 +31,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
         let rows: Vec<Row<'_>> = group.members.iter().zip(answers).collect();
         let (code, note) = match (exit_code(&rows), no_leader(&seen)) {
             (NO_LEADER, (SOME_SILENT, why)) => (SOME_SILENT, why + "\n"),
+            (NO_LEADER, (REFUSED, _)) => (REFUSED, String::new()),
             (code, _) => (code, String::new()),
         };
         let text =
@@ -46,15 +47,16 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
     }
 }
 
-/// The line about the setting `encryption`. It is empty if no node encrypts.
+/// The lines about the setting `encryption`. They are empty if no node encrypts.
 fn encryption(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
-    let keyed = rows.iter().filter(|(_, row)| row.as_ref().is_ok_and(|it| it.keys.is_some()));
-    let keyed = Vec::from_iter(keyed.map(|(member, _)| *member));
-    let noticed = ask_each(&keyed, |member| {
-        Ok((member.id.number(), get_json::<Noticed>(member.admin, "/noticed", cli.timeout)?))
+    let answered = rows.iter().filter_map(|(member, row)| Some((member.admin, row.as_ref().ok()?)));
+    let noticed = ask_each(&Vec::from_iter(answered), |&(admin, status)| match status.keys {
+        Some(_) => Ok((status, get_json::<Noticed>(admin, "/noticed", cli.timeout)?)),
+        None => Ok((status, Noticed::default())),
     });
-    let line = encryption::summary(noticed.iter().flatten().map(|(id, noticed)| (*id, noticed)));
-    line.map_or_else(String::new, |line| line + "\n")
+    let nodes = || noticed.iter().flatten().map(|(status, noticed)| (*status, noticed));
+    let summary = encryption::summary(nodes().map(|(status, noticed)| (status.id, noticed)));
+    summary.into_iter().chain(encryption::not_in_effect(nodes())).map(|line| line + "\n").collect()
 }
 
 /// A JSON array on one line, with null for a member that does not respond.
@@ -106,7 +108,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
                 }
             }
             Err(error) => {
-                line.push("no answer".to_owned());
+                line.push(if error.is_denial() { "refuses" } else { "no answer" }.to_owned());
                 line.extend((0..7).map(|_| none()));
                 trouble.push(format!("node {id}: {error}"));
             }

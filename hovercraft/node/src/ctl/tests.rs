@@ -38,6 +38,14 @@ fn the_table_shows_each_member_and_who_does_not_answer() {
 }
 
 #[test]
+fn a_refusal_is_not_shown_as_silence() {
+    let cluster = cluster(1, "");
+    let refusal = AdminError::Refused { status: 403, text: "clear text".to_owned() };
+    let shown = table(&[(&cluster.groups[0].members[0], Err(refusal))]);
+    assert!(shown.contains(" refuses ") && !shown.contains("no answer"), "{shown}");
+}
+
+#[test]
 fn exit_codes_say_who_leads_and_who_is_silent() {
     let cluster = cluster(2, "");
     let members = &cluster.groups[0].members;

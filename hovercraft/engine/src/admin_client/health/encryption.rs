@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Verdict};
+use hovercraft_config::Encryption;
+
+use super::{Finding, NodeStatus, Verdict};
 use crate::admin_client::names;
 use crate::admin_client::responses::Noticed;
 
@@ -34,12 +36,43 @@ pub fn summary<'a>(nodes: impl Iterator<Item = (u8, &'a Noticed)>) -> Option<Str
     }
 }
 
+/// Names the nodes that send clear text despite their setting, because the first line of their key file is `none`.
+pub fn not_in_effect<'a>(
+    nodes: impl Iterator<Item = (&'a NodeStatus, &'a Noticed)>,
+) -> Option<String> {
+    let is_clear = |(status, noticed): &(&NodeStatus, &Noticed)| {
+        setting(noticed) != "off" && status.keys.as_ref().is_some_and(|keys| keys.sends == "none")
+    };
+    let ids = Vec::from_iter(nodes.filter(is_clear).map(|(status, _)| status.id));
+    let text = || {
+        format!(
+            "encryption is not in effect on {} yet, because the first key is `none`",
+            names(&ids)
+        )
+    };
+    (!ids.is_empty()).then(text)
+}
+
+/// A note if the local cluster.ron requires encryption, and some members do not.
+pub fn awaits_restart(in_file: Encryption, members: &[Verdict]) -> Option<String> {
+    let others = reports(members).filter(|(_, noticed)| setting(noticed) != "required");
+    let ids = Vec::from_iter(others.map(|(id, _)| id));
+    (in_file == Encryption::Required && !ids.is_empty()).then(|| {
+        format!(
+            "this cluster.ron has `encryption: required`, which is not in force on {}. A reload does not change that \
+             setting. docs/operations/encryption.md has the steps",
+            names(&ids)
+        )
+    })
+}
+
 pub(super) fn notes(members: &[Verdict]) -> impl Iterator<Item = String> + use<> {
     let differs = summary(reports(members)).filter(|_| by_setting(reports(members)).len() > 1);
     let differs = differs.map(|summary| format!("the nodes have different settings: {summary}"));
     let overruled = reports(members).filter(|(_, noticed)| noticed.is_encryption_overruled);
     let overruled = Some(Vec::from_iter(overruled.map(|(id, _)| id))).filter(|it| !it.is_empty());
-    differs.into_iter().chain(overruled.map(|ids| {
+    let both = members.iter().filter_map(|it| it.status.as_ref().zip(it.noticed.as_ref()));
+    differs.into_iter().chain(not_in_effect(both)).chain(overruled.map(|ids| {
         format!(
             "the cluster requires encryption, but the cluster.ron of {} does not. Write `encryption: required` there",
             names(&ids)
@@ -56,29 +89,36 @@ pub(super) fn find_shut_out(members: &mut [Verdict]) {
     };
     let (off, required) = (ids(&|it| has(it, "off")), ids(&|it| has(it, "required")));
     let refusing = ids(&|it| {
-        let counter = |status: &super::NodeStatus| {
-            status.counters.replica.get("peers_not_encrypted").copied()
-        };
+        let counter =
+            |status: &NodeStatus| status.counters.replica.get("peers_not_encrypted").copied();
         it.status.as_ref().and_then(counter) > Some(0)
     });
     let leads = |it: &Verdict| it.status.as_ref().is_some_and(|status| status.role == "leader");
-    // Restarting the nodes that serve would end the service.
-    let is_premature = members.iter().any(|it| leads(it) && has(it, "off"));
+    let has_state = |word| members.iter().any(|it| has(it, word) && !it.is_empty());
+    // Restarting the nodes that serve would end the service. Restarting the only ones with state would lose it.
+    let is_stranded = !members.iter().any(leads) && has_state("off") && !has_state("required");
+    let is_premature = is_stranded || members.iter().any(|it| leads(it) && has(it, "off"));
     for member in members {
         let finding = if is_premature && required.contains(&member.id) {
             let trouble =
                 format!("it requires encryption, so it refuses the clear text of {}", names(&off));
             let remedy = "Restart it with `encryption: preferred`. Use `required` only after all nodes encrypt";
             Finding::new("encryption", &trouble, remedy)
-        } else if !is_premature && !required.is_empty() && off.contains(&member.id) {
+        } else if (is_stranded || !is_premature) && !required.is_empty() && off.contains(&member.id)
+        {
             let trouble = format!("it does not encrypt, which {} cannot accept", names(&required));
-            Finding::new("encryption", &trouble, REMEDY)
-        } else if member.status.is_none() && !member.has(&["replay"]) && !refusing.is_empty() {
+            let remedy =
+                if is_stranded { "Leave it running, and see the other findings" } else { REMEDY };
+            Finding::new("encryption", &trouble, remedy)
+        } else if member.status.is_none() && !member.has(&["replay", "key"]) && !refusing.is_empty()
+        {
             // The counter does not say whose messages these were, or when.
             let cause = format!("messages in clear text were refused by {}", names(&refusing));
             let first = member.findings.first_mut();
             first.into_iter().for_each(|it| {
-                it.remedy += &format!(". It may not encrypt, because {cause}. {REMEDY}")
+                it.remedy += &format!(
+                    ". It may not encrypt, because {cause}. Compare its cluster.ron with theirs"
+                )
             });
             continue;
         } else {
@@ -119,6 +159,34 @@ mod tests {
         assert_eq!(found(["off", "off", "required"]), [3]);
         assert!(found(["off", "preferred", "off"]).is_empty());
         assert!(found(["required", "preferred", "required"]).is_empty());
+    }
+
+    #[test]
+    fn the_only_node_with_data_is_never_restarted() {
+        let mut members = members(["required", "required", "off"]);
+        for member in &mut members[..2] {
+            member.status = Some(status(member.id, "joining", 0));
+        }
+        find_shut_out(&mut members);
+        super::super::safety::keep_needed_nodes(None, &mut members);
+        let remedies = Vec::from_iter(members.iter().map(|it| it.findings[0].remedy.as_str()));
+        assert!(
+            remedies[..2]
+                .iter()
+                .all(|it| it.starts_with("Restart it with `encryption: preferred`"))
+        );
+        assert!(remedies[2].contains("do not restart it now"), "{remedies:?}");
+    }
+
+    #[test]
+    fn a_setting_that_is_not_in_force_gets_a_note() {
+        let mut members = members(["required", "preferred", "required"]);
+        assert_eq!(awaits_restart(Encryption::Preferred, &members), None);
+        assert!(awaits_restart(Encryption::Required, &members).unwrap().contains("on node 2."));
+        let (sends, accepts) = ("none".to_owned(), Some("a".to_owned()));
+        let keys = crate::report::KeysStatus { sends, accepts, wraps: None, lacks: None };
+        members[1].status.as_mut().unwrap().keys = Some(keys);
+        assert!(notes(&members).any(|it| it.contains("not in effect on node 2")));
     }
 
     #[test]

@@ -2,12 +2,12 @@
 //! bootstrap, diverged states, or another cluster on the same address.
 
 use super::causes::SEE_CLUSTER;
-use super::{Finding, Verdict, data, network, releases};
+use super::{Finding, Verdict, data, majority_of, network, releases};
 use crate::admin_client::compare::Verdict as States;
 use crate::admin_client::keys::{KeyedNode, with_wrong_key};
 use crate::admin_client::names;
 use crate::admin_client::remedies::LOST_MAJORITY;
-use crate::report::Namesake;
+use crate::report::{Members, Namesake};
 
 /// How long a bootstrap is reported, in seconds.
 const BOOTSTRAP_NOTE_SECONDS: u64 = 24 * 3_600;
@@ -22,9 +22,16 @@ const HOLDS_DATA: &str = "Its memory holds your data, and no majority is serving
 const ALONE: &str = "In mode unreplicated no other node has its state, so a restart begins empty. First read the \
     data that you need with `GET /state?query=HEX` on its admin address";
 
+pub(super) const COPY_KEYS: &str = "Stop the node, copy the key file of the others to it, and start it again with \
+    their cluster.ron. If it then asks for its old key, keep that as the second line until it has caught up";
+
+pub(super) const FIRST_KEY: &str = "To give a cluster its first key, make `none` the first line of the key file, and \
+    restart the nodes that already have the key (docs/operations/encryption.md)";
+
 /// Without a serving majority, a restarted node cannot get its state back. This withdraws any advice to restart.
 pub(super) fn forbid_restarts(members: &mut [Verdict]) {
-    for member in members {
+    // The remedy for a member that refuses this program has no restart.
+    for member in members.iter_mut().filter(|it| it.denial.is_none()) {
         let alone = member.status.as_ref().is_some_and(|status| status.role == "alone");
         let ended = |finding: &&mut Finding| ENDED.contains(&finding.check.as_str());
         for finding in member.findings.iter_mut().filter(ended) {
@@ -38,6 +45,21 @@ pub(super) fn forbid_restarts(members: &mut [Verdict]) {
     }
 }
 
+/// Withdraws the advice to restart a member with other settings, if it has state and the rest has no serving majority.
+pub(super) fn keep_needed_nodes(best: Option<&Members>, members: &mut [Verdict]) {
+    let is_spare = |id| {
+        best.is_some_and(|best| majority_of(best, members, Some(id), Verdict::is_available).is_ok())
+    };
+    let needed = members.iter().filter(|it| it.answers && !it.is_empty() && !is_spare(it.id));
+    let needed = Vec::from_iter(needed.map(|it| it.id));
+    for member in members.iter_mut().filter(|it| needed.contains(&it.id)) {
+        let restarts = |it: &&mut Finding| ["key", "encryption"].contains(&it.check.as_str());
+        for finding in member.findings.iter_mut().filter(restarts) {
+            finding.remedy = format!("{HOLDS_DATA}. Follow the other findings first");
+        }
+    }
+}
+
 /// Finds members whose cluster key no other member accepts.
 pub(super) fn other_keys(members: &mut [Verdict]) {
     let keyed = |member: &Verdict| {
@@ -46,8 +68,8 @@ pub(super) fn other_keys(members: &mut [Verdict]) {
     };
     let nodes: Vec<KeyedNode> = members.iter().filter_map(keyed).collect();
     for (id, trouble) in with_wrong_key(&nodes) {
-        let remedy =
-            "Stop the node, copy the key file of the others to it, and start it again".to_owned();
+        let is_first = nodes.iter().all(|other| other.id == id || other.keys.is_none());
+        let remedy = if is_first { FIRST_KEY } else { COPY_KEYS }.to_owned();
         let member = members.iter_mut().find(|member| member.id == id);
         let Some(member) = member else { continue };
         member.findings.insert(0, Finding { check: "key".to_owned(), trouble, remedy });
@@ -210,6 +232,32 @@ mod tests {
             "{trouble}"
         );
         assert!(remedy.contains("not deterministic"), "no node is repaired: {remedy}");
+    }
+
+    #[test]
+    fn a_wrong_key_costs_neither_the_data_nor_the_quorum() {
+        let remedy = |role, others: Option<&str>| {
+            let member = |id, role, key: Option<&str>| {
+                let keys = key.map(|key| crate::report::KeysStatus {
+                    sends: key.to_owned(),
+                    accepts: None,
+                    wraps: None,
+                    lacks: None,
+                });
+                Verdict::of(crate::report::NodeStatus { keys, ..status(id, role, 1) })
+            };
+            let mut members = [
+                member(1, role, Some("a")),
+                member(2, "joining", others),
+                member(3, "joining", others),
+            ];
+            other_keys(&mut members);
+            keep_needed_nodes(None, &mut members);
+            members[0].findings.remove(0).remedy
+        };
+        assert_eq!(remedy("joining", Some("b")), COPY_KEYS);
+        assert_eq!(remedy("joining", None), FIRST_KEY);
+        assert!(remedy("follower", Some("b")).starts_with(HOLDS_DATA));
     }
 
     #[test]

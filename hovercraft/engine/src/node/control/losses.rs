@@ -71,8 +71,12 @@ const OF_BACKEND: [&str; 9] = [
 ];
 
 /// The cause behind a counter, if it has only one.
-fn hint(counter: &str) -> &'static str {
+fn hint(counter: &str, stood_outside: bool) -> &'static str {
     match counter {
+        "peers_not_encrypted" if stood_outside => {
+            " (this node requires encryption, and others do not encrypt. If they hold the cluster's data, do not \
+             restart them: restart this node with `encryption: preferred`)"
+        }
         "bad_mac" => {
             " (wrong key: a node uses a different cluster key, and `hovercraft-ctl health` shows which node)"
         }
@@ -89,6 +93,16 @@ fn hint(counter: &str) -> &'static str {
              release)"
         }
         _ => "",
+    }
+}
+
+/// The warning about a peer whose messages have this protocol version.
+pub(super) fn other_version(version: u8) -> &'static str {
+    if version == hovercraft_types::ENCRYPTED_VERSION {
+        "a peer encrypts, but this node has no cluster key. Its messages are rejected. While a cluster gets its first \
+         key, the first line of the key file must be `none`"
+    } else {
+        "a peer uses another protocol version. Its messages are rejected"
     }
 }
 
@@ -133,7 +147,7 @@ impl Losses {
         for (name, &total) in replica.chain(application).chain(backend) {
             let before = self.seen.insert(name.clone(), total).unwrap_or(0);
             if total > before && !(stood_outside && name == "other_cluster") {
-                words.push(format!("{name} +{}{}", total - before, hint(name)));
+                words.push(format!("{name} +{}{}", total - before, hint(name, stood_outside)));
             }
         }
         if !words.is_empty() {

@@ -7,6 +7,8 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_engine::admin_client::auth::command;
+use hovercraft_engine::admin_client::get_json;
+use hovercraft_engine::admin_client::responses::Noticed;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use serde_json::json;
 use stdio::eprintln;
@@ -235,7 +237,7 @@ impl<'a> Change<'a> {
 
     /// Reports the timeout, and returns the exit code.
     fn late(&mut self, seen: &Survey) -> u8 {
-        let Some((_, leader)) = seen.leader() else { return no_leader(seen).0 };
+        let Some((at, leader)) = seen.leader() else { return no_leader(seen).0 };
         if !self.accepted {
             self.trouble("not done: the command timed out, and nothing was changed".to_owned());
             return REFUSED;
@@ -248,8 +250,14 @@ impl<'a> Change<'a> {
         } else {
             "Then run this command again, because the leader soon drops a pending change"
         };
-        self.trouble(match what {
-            "add" | "replace" => format!(
+        let ask = |admin| get_json::<Noticed>(admin, "/noticed", self.cli.timeout);
+        let mismatch = self.address.and_then(|(_, admin)| mismatch(&ask(admin), &ask(at)));
+        self.trouble(match (what, mismatch) {
+            (_, Some(why)) => format!(
+                "not done yet: node {id} has not joined, because {why}. Restart it with the cluster.ron and the key \
+                 files of the others. {then}"
+            ),
+            ("add" | "replace", None) => format!(
                 "not done yet: node {id} has not joined. If it is not running, start it at {place} with a file that \
                  lists it and the others. {then}"
             ),
@@ -282,5 +290,38 @@ impl<'a> Change<'a> {
     }
 }
 
+/// The setting that keeps a new node out, according to its response and that of the leader.
+fn mismatch(
+    node: &Result<Noticed, AdminError>,
+    leader: &Result<Noticed, AdminError>,
+) -> Option<&'static str> {
+    let setting =
+        |noticed: &Noticed| noticed.encryption.clone().unwrap_or_else(|| "off".to_owned());
+    match (node.as_ref().map(setting).as_deref(), setting(leader.as_ref().ok()?).as_str()) {
+        (Err(error), _) if error.is_unknown_key() => Some("it lacks a key that the leader has"),
+        (Ok("off"), "required") => Some("it does not encrypt, which the leader requires"),
+        (Ok("required"), "off") => Some("it requires encryption, which the leader does not use"),
+        _ => None,
+    }
+}
+
 const WAITING_FOR_LEADER: &str =
     "there is no leader, waiting for an election. `hovercraft-ctl health` shows the cause";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_exclude_each_other_are_blamed() {
+        let with = |setting: &str| {
+            let mut noticed = Noticed::default();
+            noticed.encryption = Some(setting.to_owned());
+            Ok(noticed)
+        };
+        assert!(mismatch(&with("off"), &with("required")).unwrap().contains("does not encrypt"));
+        assert!(mismatch(&with("required"), &with("off")).unwrap().contains("requires encryption"));
+        assert_eq!(mismatch(&with("preferred"), &with("required")), None);
+        assert_eq!(mismatch(&Err(AdminError::Panicked), &with("required")), None);
+    }
+}
