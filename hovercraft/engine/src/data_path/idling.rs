@@ -123,6 +123,8 @@ mod tests {
                 stop: false,
             };
             assert_eq!(idling.after(request, || Instant::MAX), None);
+            // The request took no time, so it earns no polling.
+            assert_eq!(idling.after(Turn { now, ..empty }, || Instant::MAX), None);
             idling.after(empty, || Instant::MAX).is_some()
         };
         assert_eq!([40, 400].map(|us| sleeps_after(Durability::Memory, us)), [false, true]);

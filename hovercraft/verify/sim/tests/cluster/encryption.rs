@@ -98,7 +98,7 @@ fn hc30a_no_packet_shows_a_body_or_a_snapshot() {
         // The R2P2 type of a request, and the kinds of a body chunk and a snapshot chunk.
         let is_request = |it: &[u8]| it[2] >> 4 == 0;
         let is_kind = |kind| move |it: &[u8]| (5..=7).contains(&(it[2] >> 4)) && it[9] == kind;
-        let paths: [&dyn Fn(&[u8]) -> bool; 3] = [&is_request, &is_kind(9), &is_kind(17)];
+        let paths = [&is_request as &dyn Fn(&[u8]) -> bool, &is_kind(9), &is_kind(17)];
         for (place, is_of_path) in paths.iter().enumerate() {
             assert!(clear.iter().any(|it| is_of_path(it) && has_marker(it)), "{mode:?} {place}");
             assert!(encrypted.iter().any(|it| is_of_path(it)), "{mode:?} {place}");
