@@ -75,9 +75,12 @@ fn open_as<'a>(
     key: Option<&MacKey>,
 ) -> Option<(Head, &'a RawHead, &'a [u8])> {
     let (raw, _) = RawHead::ref_from_prefix(packet).ok()?;
+    // Callers try one kind after the other.
+    if raw.kind != kind as u8 {
+        return None;
+    }
     let is_known = raw.version == VERSION || (raw.version == FAST_VERSION && key.is_some());
-    let is_such =
-        raw.kind == kind as u8 && raw.r2p2 == kind.r2p2() && raw.flags.get() & !flags == 0;
+    let is_such = raw.r2p2 == kind.r2p2() && raw.flags.get() & !flags == 0;
     if !is_such || !is_known || packet.len() > PACKET_MAX {
         return None;
     }

@@ -24,6 +24,7 @@ impl Replica {
         us
     }
 
+    #[inline(never)]
     fn compute_log_time_us(&self, now: Instant) -> u64 {
         if is_leader(&self.core) {
             let last = self.meta.last_stamp();

@@ -21,7 +21,7 @@ pub(super) enum Verified {
 }
 
 impl Replica {
-    #[inline(always)]
+    #[inline(never)]
     pub(in crate::replica) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
         if self.keys.verifier().leaves_to_parser(arrival.bytes) {
             self.receive_message(now, arrival, Verified::NotYet);
@@ -48,7 +48,8 @@ impl Replica {
         }
     }
 
-    #[inline(never)]
+    /// Each caller gets its own copy, so that the parser's key is known when it is compiled.
+    #[inline(always)]
     fn receive_message(&mut self, now: Instant, arrival: &Arrival<'_>, verified: Verified) {
         if verified == Verified::BySecondKey
             || self.receive_fast_message(now, arrival, verified).is_none()
