@@ -98,9 +98,9 @@ exits_with() {
     [ "$status" -eq "$1" ] || missing "the exit status is $status instead of $1"
 }
 
-# instructions PROFILE REFERENCE [PERCENT]: fails if an operation's instruction count has grown.
+# instructions PROFILE REFERENCE: fails if an operation needs over 2 % more instructions.
 instructions() {
-    "$TARGET/$1/hovercraft-bench" --ops 2000 --rounds 1 --margin "${3:-2}" --rows "hovercraft/bench/$2" --against "hovercraft/bench/$2"
+    "$TARGET/$1/hovercraft-bench" --ops 2000 --rounds 1 --margin 2 --rows "hovercraft/bench/$2" --against "hovercraft/bench/$2"
 }
 
 # Tests also run the lab's examples. A separate build of them would enable other features, and compile most crates again.

@@ -164,7 +164,7 @@ pub(super) const STEPS: &[Step] = &[
 
     // Builds with link-time optimization.
     long("dist-build", r#"cargo build --locked --profile dist --features "$FEATURES" --bin hovercraft-bench"#),
-    long("dist-instructions", "instructions dist reference.json 10").after("dist-build").programs("valgrind"),
+    long("dist-instructions", "instructions dist reference.json").after("dist-build").programs("valgrind"),
     long("dist-instructions-rdma", r#"deploy/tests/rdma.sh "$TARGET/dist" instructions"#).after("dist-build").only_with(&[DPDK]).programs("jq valgrind"),
     long("dist-benchmark-build", "cargo bench --no-run --locked -p hovercraft-node --bench hand_over"),
     release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#)
