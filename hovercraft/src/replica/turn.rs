@@ -123,7 +123,9 @@ impl Replica {
         self.replication_deadlines(&mut or);
         self.catch_up_deadlines(&mut or);
         self.intake_deadlines(&mut or);
-        or(self.store.expires_at(self.unordered_for(self.leads())));
+        if self.store.has_waiting() {
+            or(self.store.expires_at(self.unordered_for(self.leads())));
+        }
         first
     }
 }

@@ -13,6 +13,12 @@ use crate::entry::Request;
 const AHEAD: usize = 3;
 
 impl Store {
+    /// Whether any body waits. Callers check this before they compute how long one may wait.
+    #[inline(always)]
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.oldest != NONE
+    }
+
     /// [`Self::insert`] of a copy of these bytes. False, with nothing changed, where anything is full.
     #[inline(always)]
     pub(crate) fn insert_copy(

@@ -28,7 +28,14 @@ impl Replica {
         if !self.is_access_in_force(now) || !self.is_service_ready(now) {
             return;
         }
-        self.store.expire(now, self.heard.passed_us(), self.unordered_for(true), &mut self.pool);
+        if self.store.has_waiting() {
+            self.store.expire(
+                now,
+                self.heard.passed_us(),
+                self.unordered_for(true),
+                &mut self.pool,
+            );
+        }
         let eligible = self.eligible();
         self.report_own();
         self.ordering.repliers.set_slack(self.replication.aggregator_slack());
