@@ -131,11 +131,20 @@ impl Status {
             command: from.list(Take::text)?,
             log: from.list(Take::text)?,
             notices: from.list(Take::text)?,
-            cancellation: from.text(),
+            cancellation: take_cancellation(&mut from),
             usage: take_usage(&mut from),
             limits: Limits::new(take_limit(&mut from), take_limit(&mut from)),
         })
     }
+}
+
+/// Without this field, none of the later ones counts.
+fn take_cancellation(from: &mut &[u8]) -> Option<String> {
+    let text = from.text();
+    if text.is_none() {
+        *from = &[];
+    }
+    text
 }
 
 fn take_usage(from: &mut &[u8]) -> Option<Usage> {
