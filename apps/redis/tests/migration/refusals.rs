@@ -121,12 +121,13 @@ fn an_output_file_appears_only_when_it_is_complete_and_replaces_nothing() {
     assert!(Command::new("mkfifo").arg(files.path("pipe")).status().unwrap().success());
     let _open = fs::File::options().read(true).write(true).open(files.path("pipe")).unwrap();
     let stalling = ["--extract-rdb pipe out", "--redis-conf redis.conf --prepare-rdb pipe out"];
-    for (earlier, command) in stalling.into_iter().enumerate() {
+    let mut earlier = None;
+    for command in stalling {
         let tool = files.spawn(command);
-        eventually(|| {
-            let all = fs::read_dir(files.path("")).unwrap().flatten();
-            (all.filter(|it| it.path().join("incomplete").exists()).count() > earlier).then_some(())
-        });
+        earlier = Some(eventually(|| {
+            let mut all = fs::read_dir(files.path("")).unwrap().flatten().map(|it| it.path());
+            all.find(|it| it.join("incomplete").exists() && Some(it) != earlier.as_ref())
+        }));
         drop(tool);
         assert!(!files.path("out").exists());
     }
