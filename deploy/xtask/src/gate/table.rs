@@ -102,7 +102,8 @@ pub(super) const STEPS: &[Step] = &[
     release("lab-2", "HOVERCRAFT_PROGRAMS=$RELEASE in_full nextest debug -E 'package(hovercraft-lab)' --partition count:2/2")
         .after("build build-release").programs("etcd:etcd-server"),
     rooted("ops-ipv6", r#"deploy/tests/ipv6.sh "$RELEASE" memory; deploy/tests/ipv6.sh "$RELEASE" disk"#),
-    rooted("ops-encryption", r#"deploy/tests/encryption.sh "$RELEASE""#).programs("tcpdump openssl python3 redis-server memcached"),
+    rooted("ops-encryption", r#"deploy/tests/encryption.sh "$RELEASE""#).after("build build-release")
+        .programs("tcpdump openssl python3 redis-server memcached"),
     rooted("ops-firewall", r#"deploy/tests/firewall.sh "$RELEASE""#),
     rooted("ops-rolling", r#"deploy/tests/rolling.sh 100 "$RELEASE""#),
     rooted("ops-alerts", r#"deploy/tests/alerts.sh "$RELEASE""#),
