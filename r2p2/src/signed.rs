@@ -147,17 +147,14 @@ impl ClientKey {
     fn sign_with<'a>(
         &self,
         mac: impl Fn(&[u8]) -> [u8; MAC_LEN],
-        [head, tail]: [&[u8]; 2],
+        parts: [&[u8]; 2],
         out: &'a mut Buffer,
     ) -> Option<&'a [u8]> {
-        let len = head.len() + tail.len();
-        let out = out.get_mut(..len + MAC_LEN)?;
-        let (packet, trailer) = out.split_at_mut(len);
-        packet[..head.len()].copy_from_slice(head);
-        packet[head.len()..].copy_from_slice(tail);
+        let out = join(parts, out)?;
+        let (packet, trailer) = out.split_last_chunk_mut()?;
         packet.get_mut(ID)?.copy_from_slice(&self.id.0.get().to_be_bytes());
         KeyId::of_packet(packet)?;
-        trailer.copy_from_slice(&mac(packet));
+        *trailer = mac(packet);
         Some(out)
     }
 
@@ -265,6 +262,16 @@ pub fn challenge(nonce: u64) -> Head {
         &header,
         Some(&Extension { number: nonce, packets: 1, flags, ..Extension::default() }),
     )
+}
+
+/// The two parts of a packet, followed by space for its MAC. `None` if that is too long.
+#[inline(always)]
+fn join<'a>([head, tail]: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a mut [u8]> {
+    let len = head.len() + tail.len();
+    let out = out.get_mut(..len + MAC_LEN)?;
+    out[..head.len()].copy_from_slice(head);
+    out[head.len()..len].copy_from_slice(tail);
+    Some(out)
 }
 
 /// SipHash-2-4-128.

@@ -9,7 +9,7 @@
 
 use r2p2_mac::cipher::Nonce;
 
-use super::{Buffer, ClientKey, ENCRYPTS, ID, KeyId, MAC_LEN, Sender};
+use super::{Buffer, ClientKey, ENCRYPTS, ID, KeyId, MAC_LEN, Sender, join};
 use crate::extension::{EXTENDED_LEN, VERSION, VERSION_AT};
 use crate::header::{DATAGRAM_MAX, HEADER_LEN};
 use crate::request_id::ClientAddress;
@@ -55,20 +55,17 @@ impl ClientKey {
     pub fn encrypt<'a>(
         &self,
         by: Sender,
-        [head, tail]: [&[u8]; 2],
+        parts: [&[u8]; 2],
         out: &'a mut Buffer,
     ) -> Option<&'a [u8]> {
-        let len = head.len() + tail.len();
-        let out = out.get_mut(..len + MAC_LEN)?;
-        let (packet, trailer) = out.split_at_mut(len);
-        packet[..head.len()].copy_from_slice(head);
-        packet[head.len()..].copy_from_slice(tail);
+        let out = join(parts, out)?;
+        let (packet, trailer) = out.split_last_chunk_mut()?;
         let (header_len, nonce) = layout(packet)?;
         let (header, payload) = packet.split_at_mut(header_len);
         header[ID].copy_from_slice(&self.id.0.get().to_be_bytes());
         header[VERSION_AT] = ENCRYPTED;
         let cipher = &self.expanded.ciphers[by as usize];
-        trailer.copy_from_slice(&cipher.encrypt(&nonce, header, payload));
+        *trailer = cipher.encrypt(&nonce, header, payload);
         Some(out)
     }
 
