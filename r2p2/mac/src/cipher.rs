@@ -3,23 +3,43 @@
 //! A repeated nonce reveals only whether two messages, with their headers, are equal. A caller can therefore take the
 //! nonce from a packet's header, and needs no state that a fork, a cloned machine or a restored backup could repeat.
 
+use alloc::boxed::Box;
 use core::fmt;
 
 use aes::Aes128Enc;
 use aes_gcm_siv::aead::inout::InOutBuf;
 use aes_gcm_siv::{AeadInOut as _, AesGcmSiv, KeyInit as _};
 
+#[cfg(target_arch = "x86_64")]
+#[allow(unsafe_code, reason = "AES instructions: see the header of the module")]
+mod ffi;
+
 /// It should differ between the messages of a key, because the cipher's usage limits apply to each nonce.
 pub type Nonce = [u8; 12];
 
 /// An expanded key. `Debug` does not show it.
-pub struct Cipher(AesGcmSiv<Aes128Enc>);
+pub struct Cipher(Key);
+
+/// The key in the form that this CPU's code needs.
+enum Key {
+    #[cfg(target_arch = "x86_64")]
+    Native(ffi::Native),
+    Portable(Box<AesGcmSiv<Aes128Enc>>),
+}
 
 impl Cipher {
     /// Expands the key.
     #[must_use]
     pub fn new(key: [u8; 16]) -> Self {
-        Self(AesGcmSiv::new(&key.into()))
+        #[cfg(target_arch = "x86_64")]
+        if let Some(native) = ffi::Native::new(key) {
+            return Self(Key::Native(native));
+        }
+        Self::portable(key)
+    }
+
+    fn portable(key: [u8; 16]) -> Self {
+        Self(Key::Portable(Box::new(AesGcmSiv::new(&key.into()))))
     }
 
     /// Encrypts `payload` in place. Returns the tag, which covers `header` too.
@@ -30,7 +50,11 @@ impl Cipher {
     #[must_use]
     #[inline(never)]
     pub fn encrypt(&self, nonce: &Nonce, header: &[u8], payload: &mut [u8]) -> [u8; 16] {
-        let tag = self.0.encrypt_inout_detached(nonce.into(), header, payload.into());
+        let tag = match &self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Key::Native(key) => key.encrypt(nonce, header, payload.into()),
+            Key::Portable(key) => key.encrypt_inout_detached(nonce.into(), header, payload.into()),
+        };
         tag.unwrap_or_else(|_| panic!("a message exceeds the cipher's limit")).into()
     }
 
@@ -44,9 +68,13 @@ impl Cipher {
         (header, payload, tag): (&[u8], &[u8], &[u8; 16]),
         out: &mut [u8],
     ) -> bool {
-        InOutBuf::new(payload, out).is_ok_and(|buffers| {
-            self.0.decrypt_inout_detached(nonce.into(), header, buffers, tag.into()).is_ok()
-        })
+        let (Ok(buffers), tag) = (InOutBuf::new(payload, out), tag.into()) else { return false };
+        let result = match &self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Key::Native(key) => key.decrypt(nonce, header, buffers, tag),
+            Key::Portable(key) => key.decrypt_inout_detached(nonce.into(), header, buffers, tag),
+        };
+        result.is_ok()
     }
 }
 
@@ -62,6 +90,8 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
+
+    type New = fn([u8; 16]) -> Cipher;
 
     fn bytes(digits: &str) -> Vec<u8> {
         let pairs = digits.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).unwrap());
@@ -93,15 +123,40 @@ mod tests {
 
     #[test]
     fn the_published_vectors_encrypt_and_decrypt() {
-        for vector in PUBLISHED {
+        for (vector, new) in
+            PUBLISHED.iter().flat_map(|it| [(it, Cipher::new as New), (it, Cipher::portable)])
+        {
             let [key, nonce, header, plaintext, result] = vector.map(bytes);
-            let (cipher, nonce) = (Cipher::new(key.try_into().unwrap()), nonce.try_into().unwrap());
+            let (cipher, nonce) = (new(key.try_into().unwrap()), nonce.try_into().unwrap());
             let mut payload = plaintext.clone();
             let tag = cipher.encrypt(&nonce, &header, &mut payload);
             assert_eq!([&payload[..], &tag].concat(), result);
             let mut out = vec![0; payload.len()];
             assert!(cipher.decrypt(&nonce, (&header, &payload, &tag), &mut out));
             assert_eq!(out, plaintext);
+        }
+    }
+
+    #[test]
+    fn every_cpu_writes_the_same_ciphertext_at_every_length() {
+        let (mut key, mut plaintext) = ([1; 16], Vec::new());
+        for len in 0..300 {
+            let ciphers = [Cipher::new(key), Cipher::portable(key)];
+            let [(payload, tag), portable] = ciphers.each_ref().map(|cipher| {
+                let mut payload = plaintext.clone();
+                let tag = cipher.encrypt(&[2; 12], b"header", &mut payload);
+                (payload, tag)
+            });
+            assert_eq!((&payload, tag), (&portable.0, portable.1), "{len} bytes");
+            for cipher in &ciphers {
+                let mut out = vec![0; len];
+                assert!(cipher.decrypt(&[2; 12], (b"header", &payload, &tag), &mut out));
+                assert_eq!(out, plaintext);
+                assert!(!cipher.decrypt(&[2; 12], (b"heades", &payload, &tag), &mut out));
+                assert_eq!(out, payload, "a refused message stays encrypted");
+            }
+            key = tag;
+            plaintext.push(tag[0]);
         }
     }
 

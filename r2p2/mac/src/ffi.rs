@@ -12,9 +12,9 @@
 
 use alloc::boxed::Box;
 use core::arch::x86_64::{
-    __m128i, __m256i, __m512i, _mm_aesenc_si128, _mm_aesenclast_si128, _mm_aeskeygenassist_si128,
-    _mm_and_si128, _mm_clmulepi64_si128, _mm_set_epi64x, _mm_set1_epi32, _mm_setzero_si128,
-    _mm_shuffle_epi8, _mm_shuffle_epi32, _mm_slli_si128, _mm_xor_si128, _mm256_castsi256_si128,
+    __m128i, __m256i, __m512i, _mm_aesenc_si128, _mm_aesenclast_si128, _mm_and_si128,
+    _mm_clmulepi64_si128, _mm_set_epi64x, _mm_set1_epi32, _mm_setzero_si128, _mm_shuffle_epi8,
+    _mm_shuffle_epi32, _mm_slli_si128, _mm_xor_si128, _mm256_castsi256_si128,
     _mm256_clmulepi64_epi128, _mm256_extracti128_si256, _mm256_setzero_si256, _mm256_xor_si256,
     _mm512_castsi512_si256, _mm512_clmulepi64_epi128, _mm512_extracti64x4_epi64,
     _mm512_setzero_si512, _mm512_xor_si512,
@@ -219,17 +219,20 @@ impl Sum {
 
 /// The key schedule of AES-128 (FIPS 197, section 5.2).
 #[target_feature(enable = "aes,avx")]
-fn round_keys(key: Block) -> [Block; 11] {
+#[inline]
+pub(crate) fn round_keys(key: Block) -> [Block; 11] {
     let mut keys = [key; 11];
     for (round, constant) in (1..).zip([0x01, 0x02, 0x04, 0x08, 0x10, 0x20, 0x40, 0x80, 0x1b, 0x36])
     {
         let before = load(&keys[round - 1]);
-        let substituted = _mm_shuffle_epi32::<0xff>(_mm_aeskeygenassist_si128::<0>(before));
+        // With the rotated last word in all four columns, a last round only substitutes it and adds the constant. That
+        // is faster than the instruction AESKEYGENASSIST.
+        let rotated = _mm_shuffle_epi8(before, _mm_set1_epi32(0x0c0f_0e0d));
+        let substituted = _mm_aesenclast_si128(rotated, _mm_set1_epi32(constant));
         // Each word is the sum of the words up to it.
         let sums = _mm_xor_si128(before, _mm_slli_si128::<4>(before));
         let sums = _mm_xor_si128(sums, _mm_slli_si128::<8>(sums));
-        keys[round] =
-            store(_mm_xor_si128(sums, _mm_xor_si128(substituted, _mm_set1_epi32(constant))));
+        keys[round] = store(_mm_xor_si128(sums, substituted));
     }
     keys
 }
@@ -317,13 +320,13 @@ fn load_at(bytes: &[u8], at: usize) -> __m128i {
 }
 
 #[inline(always)]
-fn load(block: &Block) -> __m128i {
+pub(crate) fn load(block: &Block) -> __m128i {
     // SAFETY: the sizes are equal, and any bytes are a valid vector.
     unsafe { transmute(*block) }
 }
 
 #[inline(always)]
-fn store(vector: __m128i) -> Block {
+pub(crate) fn store(vector: __m128i) -> Block {
     // SAFETY: the sizes are equal, and a vector has no padding.
     unsafe { transmute(vector) }
 }
