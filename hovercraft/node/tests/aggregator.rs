@@ -76,6 +76,23 @@ fn an_aggregator_that_never_worked_is_reported() {
 }
 
 #[test]
+fn a_switch_with_a_wrong_key_says_so() {
+    let cluster = aggregated().config(SWITCHES).steady().start();
+    let leader = cluster.leader();
+    write_keys(&cluster, &[9]);
+    let wrong = switch(&cluster, "--config cluster.ron");
+    wait_until("the warning", || cluster.log("switch").contains("with a wrong key"));
+
+    drop(wrong);
+    write_keys(&cluster, &[0x5A]);
+    let (_right, mut client) = (switch(&cluster, "--config cluster.ron"), cluster.client());
+    wait_until("the switch in use", || {
+        increment(&mut client, b"n", 1);
+        cluster.report(leader).unwrap().aggregator == Some(1)
+    });
+}
+
+#[test]
 fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
     // A leader waits a third of `election_min` for its aggregator, which must outlast a stall.
     let timing = r#"timing: (heartbeat: "20ms", election_min: "3s", election_max: "3750ms")"#;

@@ -83,6 +83,8 @@ pub(super) struct Groups {
 struct End {
     report: GroupReport,
     keys: Sender<ClusterKeys>,
+    /// The counter `bad_mac` at the last warning.
+    refused: u64,
 }
 
 /// One group's switch, owned by its thread.
@@ -132,11 +134,12 @@ impl Groups {
         Ok(())
     }
 
-    /// Maintains the XDP program, once a second.
+    /// Once a second, maintains the XDP program and warns about refused messages.
     pub(super) fn look(&mut self) {
         if self.clock.now() >= self.checked_at + Duration::from_secs(1) {
             self.checked_at = self.clock.now();
             self.kernel.look();
+            self.ends.iter_mut().for_each(End::warn_about_refusals);
         }
     }
 
@@ -173,7 +176,7 @@ impl Groups {
         let (give, take) = channel::bounded(KEYS_MAX);
         let (name, publisher) = (group.name.clone(), Publisher::new(Arc::clone(&board)));
         let report = GroupReport { name, address: own, aggregates, limit, board };
-        self.ends.push(End { report, keys: give });
+        self.ends.push(End { report, keys: give, refused: 0 });
         Some(GroupSwitch { core, front, publisher, keys: take })
     }
 
@@ -199,6 +202,22 @@ impl Groups {
     pub(super) fn reports(&self) -> GroupReports {
         let groups = self.ends.iter().map(|end| end.report.clone()).collect();
         GroupReports { clock: self.clock, groups, kernel: Arc::clone(&self.kernel) }
+    }
+}
+
+impl End {
+    /// Warns again whenever the count has doubled, so a lasting fault does not fill the log.
+    fn warn_about_refusals(&mut self) {
+        let refused = self.report.board.read().get("bad_mac");
+        if refused > self.refused.saturating_mul(2) {
+            self.refused = refused;
+            warn!(
+                group = self.report.name,
+                refused,
+                "refused messages with a wrong key or without encryption. Give the switch the nodes' key file and \
+                 `encryption`, and restart it"
+            );
+        }
     }
 }
 

@@ -223,6 +223,7 @@ fn supervise(
         match (signals.wait(CHECK_EVERY), &mut *groups) {
             (Some(Signal::End), _) => break,
             (Some(Signal::Reload), Some(groups)) => groups.reload_keys(),
+            (_, Some(groups)) => groups.look(),
             _ => {}
         }
         if thread.is_finished() {
