@@ -23,7 +23,7 @@ pub struct Cipher(Key);
 /// The key in the form that this CPU's code needs.
 enum Key {
     #[cfg(target_arch = "x86_64")]
-    Native(ffi::Native),
+    Native(Box<ffi::Native>),
     Portable(Box<AesGcmSiv<Aes128Enc>>),
 }
 
@@ -33,7 +33,7 @@ impl Cipher {
     pub fn new(key: [u8; 16]) -> Self {
         #[cfg(target_arch = "x86_64")]
         if let Some(native) = ffi::Native::new(key) {
-            return Self(Key::Native(native));
+            return Self(Key::Native(Box::new(native)));
         }
         Self::portable(key)
     }
