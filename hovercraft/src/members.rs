@@ -201,6 +201,11 @@ impl Roster {
         false
     }
 
+    /// Drops the confirmation of the incarnation that asks to join with this ID.
+    pub(crate) fn forget(&mut self, id: NodeId) {
+        self.applicants[id.place()] = None;
+    }
+
     /// The node that a requested change waits for, and whose incarnation must be queried.
     pub(crate) fn awaited(&self) -> Option<MemberAddress> {
         match self.wish {

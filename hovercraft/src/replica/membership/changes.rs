@@ -102,6 +102,11 @@ impl Replica {
         let next = roster.next(&self.members_standing(now, core));
         self.membership.roster = roster;
         let Some(next) = next.or_else(|| self.with_moved()) else { return };
+        // The rules or the service's version may have risen since the leader confirmed a new incarnation (Y3).
+        let is_too_old = |one: &&Member| !newest.names(**one) && !self.understands_rules(**one);
+        if let Some(old) = next.learners.iter().find(is_too_old) {
+            return self.membership.roster.forget(old.id);
+        }
         // A configuration that no message can carry must not enter the log. An unsupported address format is an
         // example.
         self.membership.configuration_bytes.clear();

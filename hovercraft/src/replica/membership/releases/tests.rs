@@ -142,6 +142,21 @@ fn hc14_who_does_not_understand_the_rules_is_not_taken_in() {
 }
 
 #[test]
+fn hc14_an_incarnation_that_was_confirmed_before_an_upgrade_is_checked_again() {
+    for (protocol, joins) in [(6, true), (5, false)] {
+        let (mut replica, now) = bootstrapped_beside(None);
+        add(&mut replica, now, 20);
+        hear(&mut replica, now, 20, 6);
+        let nonce = replica.membership.roster.asks(now, member(21)).unwrap();
+        assert!(replica.membership.roster.answers(now, member(21), nonce));
+        assert_eq!(replica.take_newer_rules(now), Ok(true));
+        hear(&mut replica, now, 21, protocol);
+        replica.check_members(now + replica.settings.election_timeout_max);
+        assert_eq!(replica.core.configuration().names(member(21)), joins);
+    }
+}
+
+#[test]
 fn hc7a_nothing_is_ordered_while_other_limits_are_on_their_way() {
     let (mut replica, _) = bootstrapped_beside(Some(0));
     assert!(replica.are_limits_in_force(&replica.core));
