@@ -113,7 +113,9 @@ impl Ledger {
         })?;
         let (service, applied) = (application.service(), application.applied().to_wire());
         let (calls, before) = (service.calls.take(), service.position.get());
-        let next = calls.first().map_or(applied + 1, |call| call.context.index);
+        // A ReadIndex read has the index of an entry that the state already includes.
+        let first = calls.iter().find(|call| !matches!(call.input, Input::Read(_)));
+        let next = first.map_or(applied + 1, |call| call.context.index);
         let mut position =
             before.unwrap_or_else(|| self.calls.partition_point(|(_, it)| it.context.index < next));
         for call in calls {
