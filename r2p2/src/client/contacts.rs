@@ -12,6 +12,8 @@
 //! - D3. Queries are never more frequent than the retries of a request, however many requests are in flight.
 //! - D4. The configured servers are used again if only they reply. The members' own addresses may be unreachable from
 //!   this client.
+//! - D5. While requests get no reply, a server that answers a query gets the next retry. A client that has backed off
+//!   would otherwise spend most of its few retries on servers that it cannot reach.
 //!
 //! [`ClientConfig::members_every`]: super::ClientConfig::members_every
 
@@ -47,6 +49,8 @@ pub(super) struct Contacts {
     turn: usize,
     sent_at: Instant,
     due: Instant,
+    /// Whether a silent server has caused the pending query.
+    is_hurried: bool,
     /// Queries report a bypass of the middleboxes, until one is answered.
     pub(super) reports_bypass: bool,
 }
@@ -68,6 +72,7 @@ impl Contacts {
             turn,
             sent_at: now,
             due: now,
+            is_hurried: false,
             reports_bypass: false,
         }
     }
@@ -79,6 +84,7 @@ impl Contacts {
 
     /// A server is silent: the list may be old.
     pub(super) fn hurry(&mut self, now: Instant, pause: Duration) {
+        self.is_hurried = true;
         self.due = self.due.min(now.max(self.sent_at + pause));
     }
 }
@@ -148,6 +154,9 @@ impl Client {
             return Err(DropReason::Stranger);
         } else if self.contacts.tries > 0 {
             self.keep_given(from);
+        }
+        if core::mem::take(&mut self.contacts.is_hurried) && self.heard_at <= self.preferred_since {
+            self.prefer(from); // D5
         }
         let contacts = &mut self.contacts;
         (contacts.in_vain, contacts.reports_bypass) = (0, false);

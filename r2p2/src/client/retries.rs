@@ -106,6 +106,12 @@ impl Client {
             return self.everybody_answered(open.silent_tries(), open.sent_at);
         }
         self.heard_at = self.now;
+        self.prefer(from);
+    }
+
+    /// Sends the next requests to this server, if it is a known one.
+    #[inline(always)]
+    pub(super) fn prefer(&mut self, from: SocketAddr) {
         if self.config.servers[self.preferred] != from
             && let Some(server) = self.config.servers.iter().position(|&server| server == from)
         {
