@@ -3,7 +3,8 @@
 //! Invariants:
 //! - F1. Chunks are delivered in order, each once. At most one window of them is buffered.
 //! - F2. Two streams are never mixed. A new source or a new attempt starts at chunk 0.
-//! - F3. The leader is asked last, because it is the busiest node.
+//! - F3. The leader is asked after the other working nodes, because it is the busiest. Voters that it does not count
+//!   come last, because each may cost a timeout.
 //! - F4. A source is abandoned only after being silent for as long as the transfer has taken, so an interruption causes
 //!   no restart.
 //! - F5. A source that would report its preparation gets no longer timeout after failed rounds. If it has said nothing
@@ -79,6 +80,10 @@ struct Getting {
 }
 
 impl Getting {
+    fn has_answered(&self) -> bool {
+        self.chunks.heard.max(self.pending_at) != self.began
+    }
+
     /// When the source is given up (F4).
     fn given_up_at(&self, patience: Instant) -> Instant {
         let heard = self.chunks.heard;
@@ -143,12 +148,21 @@ impl Fetch {
         }
     }
 
-    /// The next request that is due, and to whom. `leader` is asked last (F3).
+    /// Whether a source has begun to prepare or to send its snapshot.
+    pub(crate) fn has_source(&self) -> bool {
+        match &self.state {
+            State::Getting(getting) => getting.has_answered() && !getting.refused,
+            State::Building(_) => true,
+            State::Idle | State::Pausing(_) => false,
+        }
+    }
+
+    /// The next request that is due, and to whom. The `uncounted` peers are asked after the `leader` (F3).
     pub(crate) fn poll(
         &mut self,
         now: Instant,
         peers: NodeSet,
-        leader: Option<NodeId>,
+        (leader, uncounted): (Option<NodeId>, NodeSet),
     ) -> Option<(NodeId, SnapshotRequest)> {
         let (tried, silent) = match &self.state {
             State::Pausing(until) if *until <= now => (NodeSet::EMPTY, false),
@@ -159,7 +173,7 @@ impl Fetch {
             State::Getting(_) => return self.ask(now),
             State::Idle | State::Pausing(_) | State::Building(_) => return None,
         };
-        self.try_next(now, tried, silent, peers, leader);
+        self.try_next(now, tried, silent, peers, (leader, uncounted));
         self.ask(now)
     }
 
@@ -169,14 +183,14 @@ impl Fetch {
         tried: NodeSet,
         silent: bool,
         peers: NodeSet,
-        leader: Option<NodeId>,
+        (leader, uncounted): (Option<NodeId>, NodeSet),
     ) {
         let open = |id: &NodeId| !tried.contains(*id);
         let count = u64::from(peers.len().max(1));
         let turn = usize::try_from(self.draw() % count).unwrap_or_default();
         let rotated = || peers.iter().skip(turn).chain(peers.iter().take(turn));
-        let others = rotated().filter(open).find(|id| Some(*id) != leader);
-        let next = others.or_else(|| rotated().find(open));
+        let rank = |id: &NodeId| (uncounted.contains(*id), Some(*id) == leader);
+        let next = rotated().filter(open).min_by_key(rank);
         let Some(from) = next else {
             if silent {
                 self.patience = (self.patience * 2).min(PATIENCE_MAX);
@@ -245,7 +259,7 @@ impl Fetch {
         reports: impl Fn(NodeId) -> bool,
     ) {
         if let State::Getting(getting) = &mut self.state
-            && getting.chunks.heard.max(getting.pending_at) == getting.began
+            && !getting.has_answered()
             && now >= getting.began + time.max(PATIENCE)
         {
             getting.refused |= reports(getting.from);

@@ -251,7 +251,7 @@ fn carry(len: usize, one_lost_of: u64, seed: u64) -> u64 {
     let peers = NodeSet::only(node(2));
     for _ in 0..1_000_000 {
         now += Duration::from_micros(20);
-        while let Some((to, request)) = fetch.poll(now, peers, None) {
+        while let Some((to, request)) = fetch.poll(now, peers, (None, NodeSet::EMPTY)) {
             assert_eq!(to, node(2));
             if way.draw(one_lost_of) == 0 {
                 continue;
@@ -305,30 +305,33 @@ fn chunks_arrive_whole_whatever_is_lost() {
 }
 
 #[test]
-fn f2_f3_another_source_begins_from_nothing_and_the_leader_is_last() {
+fn f2_f3_another_source_begins_from_nothing_and_working_followers_come_first() {
     let mut fetch = Fetch::new(3);
     let mut now = Duration::from_secs(1);
     let mut peers = NodeSet::only(node(2));
     [3, 4, 5].iter().for_each(|&number| peers.insert(node(number)));
     fetch.want(now, LogIndex::from_wire(10));
-    let mut asked = Vec::new();
+    let (mut asked, order) = (Vec::new(), (Some(node(4)), NodeSet::only(node(2))));
     for _ in 0..4 {
-        let (to, request) = fetch.poll(now, peers, Some(node(4))).unwrap();
-        while fetch.poll(now, peers, Some(node(4))).is_some() {}
+        let (to, request) = fetch.poll(now, peers, order).unwrap();
+        while fetch.poll(now, peers, order).is_some() {}
         asked.push(to);
         assert_eq!((request.first, request.have), (0, 0));
+        assert!(!fetch.has_source());
         if asked.len() == 1 {
+            now += Duration::from_millis(1);
             assert!(fetch.chunk(now, to, request.stream, 0, false, &[1; 1_280]));
+            assert!(fetch.has_source());
             assert!(!fetch.chunk(now, to, request.stream + 1, 1, false, &[1; 1_280]), "F2");
         }
         fetch.refused(now, to, request.stream);
     }
-    assert_eq!(asked.last(), Some(&node(4)), "F3: {asked:?}");
+    assert_eq!(asked[2..], [4, 2].map(node), "F3");
     asked.sort_unstable();
     assert_eq!(asked, [2, 3, 4, 5].map(node), "each once");
-    assert!(fetch.poll(now, peers, Some(node(4))).is_none(), "a pause");
+    assert!(fetch.poll(now, peers, order).is_none(), "a pause");
     now += Duration::from_millis(100);
-    assert!(fetch.poll(now, peers, Some(node(4))).is_some());
+    assert!(fetch.poll(now, peers, order).is_some());
     fetch.reached(LogIndex::from_wire(10));
     assert!(fetch.is_idle());
 }
@@ -338,11 +341,11 @@ fn fetching(chunks: u64, last: Option<u64>) -> (Fetch, Duration, u64) {
     let (mut fetch, mut now) = (Fetch::new(3), Duration::from_secs(1));
     let peers = NodeSet::only(node(2));
     fetch.want(now, LogIndex::from_wire(10));
-    let (_, request) = fetch.poll(now, peers, None).unwrap();
+    let (_, request) = fetch.poll(now, peers, (None, NodeSet::EMPTY)).unwrap();
     for number in 0..chunks {
         assert!(fetch.chunk(now, node(2), request.stream, number, last == Some(number), &[1; 9]));
         now += Duration::from_micros(10);
-        while fetch.poll(now, peers, None).is_some() {}
+        while fetch.poll(now, peers, (None, NodeSet::EMPTY)).is_some() {}
     }
     (fetch, now, request.stream)
 }
@@ -351,7 +354,11 @@ fn fetching(chunks: u64, last: Option<u64>) -> (Fetch, Duration, u64) {
 fn a_snapshot_that_has_come_waits_to_be_built_whatever_that_takes() {
     let (mut fetch, begin, stream) = fetching(400, Some(399));
     for ms in 0..5_000 {
-        let asked = fetch.poll(begin + Duration::from_millis(ms), NodeSet::only(node(2)), None);
+        let asked = fetch.poll(
+            begin + Duration::from_millis(ms),
+            NodeSet::only(node(2)),
+            (None, NodeSet::EMPTY),
+        );
         assert_eq!(asked, None, "after {ms} ms");
     }
     let parts: Vec<Part> = core::iter::from_fn(|| fetch.take_part()).collect();
@@ -366,7 +373,7 @@ fn hc13_a_forged_end_ends_no_node() {
     assert!(fetch.take_part().is_some());
     for _ in 0..100 {
         now += Duration::from_millis(1);
-        while fetch.poll(now, NodeSet::only(node(2)), None).is_some() {}
+        while fetch.poll(now, NodeSet::only(node(2)), (None, NodeSet::EMPTY)).is_some() {}
     }
     assert_eq!(fetch.stream(), Some(stream));
 }
@@ -380,7 +387,7 @@ fn who_needs_long_for_the_first_chunk_is_given_longer_each_time() {
     let (mut streams, mut longest) = ((0, begin), Duration::ZERO);
     for ms in 0..40_000 {
         let now = begin + Duration::from_millis(ms);
-        if let Some((_, request)) = fetch.poll(now, peers, None)
+        if let Some((_, request)) = fetch.poll(now, peers, (None, NodeSet::EMPTY))
             && request.stream != streams.0
         {
             assert!(request.stream > streams.0, "V3");

@@ -89,6 +89,11 @@ impl CatchUp {
         !self.fetch.is_idle()
     }
 
+    /// Whether another node prepares or sends a snapshot for this one.
+    pub(super) fn has_source(&self) -> bool {
+        self.fetch.has_source()
+    }
+
     /// Whether this leader slows writers for a follower.
     #[inline]
     pub(super) fn is_throttling(&self) -> bool {

@@ -206,13 +206,14 @@ impl Replica {
         }
         let leader = core.leader();
         let peers = sources.unwrap_or(self.others().1);
+        let uncounted = self.monitor.uncounted(core.configuration().electorate());
         let time = 2 * self.settings.election_timeout_max;
         self.catch_up
             .fetch
             .skip_unreachable(now, time, |id| self.membership.understands_notices(id));
         let head = self.head(now);
         let mut packet = [0; PACKET_MAX];
-        while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, leader) {
+        while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, (leader, uncounted)) {
             if leader.is_some() {
                 self.multicast_watch.ask_for_snapshot(now, request.stream);
             }

@@ -112,6 +112,11 @@ impl Monitor {
         self.heard_before_hint = heard.map(|at| (term, at)).or(self.heard_before_hint);
     }
 
+    /// Those of `voters` that the leader has recently reported as not counting.
+    pub(super) fn uncounted(&self, voters: NodeSet) -> NodeSet {
+        self.reported.map_or(NodeSet::EMPTY, |(counted, _)| voters.without(counted))
+    }
+
     /// Whether a member reports that its long packets do not reach this node.
     pub(super) fn is_behind_narrow_path(&self) -> bool {
         self.paths.is_reported_narrow()
@@ -172,9 +177,11 @@ impl Replica {
             last: if leads { self.core.last_index() } else { LogIndex::ZERO },
             applied: self.ordering.repliers().furthest().max(self.dispatch.applied()),
         };
+        let is_hinted = self.monitor.heard_before_hint.is_some_and(|it| it.0 == term);
+        let has_leader = self.core.leader().is_some() || is_hinted;
         let is_stuck = match leads {
             true => self.has_pending_work() && sample.commit == before.commit,
-            false => self.core.leader().is_some() && self.core.leader_commit().is_none(),
+            false => has_leader && self.core.leader_commit().is_none(),
         };
         let monitor = &mut self.monitor;
         if !leads && monitor.stuck > SAMPLES {
@@ -257,7 +264,7 @@ impl Replica {
         }
         self.monitor.reported = Some((voters, SAMPLES));
         let has_disk = self.core.durable() >= self.core.last_index() && !self.has_disk_trouble(now);
-        let receives = self.monitor.since_chunk <= SAMPLES || self.catch_up.is_fetching();
+        let receives = self.monitor.since_chunk <= SAMPLES || self.catch_up.has_source();
         if is_stuck && has_disk && !receives {
             self.suspect_leader(now, term);
         }

@@ -156,13 +156,20 @@ fn a_seed_decides_everything() {
 
 /// In these runs a follower needs a snapshot that no reachable node can give, a stuck leader's followers
 /// receive only short bodies or yield to an unreachable one, a client retries too rarely for a detour, a follower has
-/// lost its leader after a hint, or leadership could go to a full disk.
+/// lost its leader after a hint, leadership could go to a full disk, a follower waits for a snapshot from unreachable
+/// nodes, or a client's retries go to unreachable ones.
 #[test]
 fn hc27_seeds_with_rare_stalls_pass() {
     for seed in [
         5_000_022, 5_003_092, 5_005_740, 5_008_349, 7_001_659, 7_003_661, 7_004_029, 7_004_822,
-        8_003_243, 8_008_748, 8_008_794,
+        8_003_243, 8_008_748, 8_008_794, 91_001_686, 91_005_117, 91_008_211,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
+}
+
+/// A node's first call after a snapshot is a read of the state at the snapshot's own index.
+#[test]
+fn a_read_index_read_after_a_restore_is_no_divergence() {
+    assert_eq!(simulation().run(91_007_383).found, Ok(()));
 }
