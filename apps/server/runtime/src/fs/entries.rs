@@ -1,11 +1,11 @@
 //! The corrected rules for the last name of a path: a slash after it, the dots, and the order of errors.
 
-use super::paths::Place;
+use super::paths::{LINKS_MAX, Place};
 use super::{Body, InodeId, MISSING, ROOT};
 use crate::abi::{
     EBUSY, EEXIST, EINVAL, EISDIR, ENOENT, ENOTDIR, ENOTEMPTY, EPERM, O_ACCMODE, O_CLOEXEC,
-    O_CREAT, O_DIRECTORY, O_NOFOLLOW, O_PATH, O_RDONLY, O_TMPFILE, O_TRUNC, PAGE, Result, S_IFDIR,
-    S_IFIFO, S_IFMT, S_IFREG, S_IFSOCK, ensure,
+    O_CREAT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_PATH, O_RDONLY, O_TMPFILE, O_TRUNC, PAGE, Result,
+    S_IFDIR, S_IFIFO, S_IFMT, S_IFREG, S_IFSOCK, ensure,
 };
 use crate::kernel::Kernel;
 use crate::sys::read_path;
@@ -23,10 +23,30 @@ impl Entry {
     }
 }
 
+fn len_without_slashes(path: &[u8]) -> usize {
+    path.iter().rposition(|&byte| byte != b'/').map_or(path.len(), |last| last + 1)
+}
+
 impl Kernel {
     fn entry(&mut self, fd: u64, path: &[u8]) -> Result<Entry> {
-        let len = path.iter().rposition(|&byte| byte != b'/').map_or(path.len(), |last| last + 1);
+        let len = len_without_slashes(path);
         Ok(Entry { place: self.place(fd, &path[..len], false)?, has_slash: len < path.len() })
+    }
+
+    /// The entry that `open` would create. If it `follows` a symbolic link, a slash after the target ends the search.
+    fn created_entry(&mut self, fd: u64, path: &[u8], follows: bool) -> Result<Entry> {
+        let (mut entry, mut links) = (self.entry(fd, path)?, 0);
+        while follows
+            && !entry.has_slash
+            && links < LINKS_MAX
+            && let Some(target) = entry.place.inode.and_then(|id| self.link_target(id))
+        {
+            let (target, len) = (target.to_vec(), len_without_slashes(target));
+            links += 1;
+            let place = self.place_from(entry.place.parent, &target[..len], false, &mut links)?;
+            entry = Entry { place, has_slash: len < target.len() };
+        }
+        Ok(entry)
     }
 
     /// The place for a new name.
@@ -60,8 +80,9 @@ impl Kernel {
         ensure(flags & (O_CREAT | O_DIRECTORY) != O_CREAT | O_DIRECTORY, EINVAL)?;
         let is_writable = flags & O_ACCMODE != O_RDONLY;
         ensure(flags & O_TMPFILE == 0 || (is_writable && flags & O_DIRECTORY != 0), EINVAL)?;
-        if flags & O_CREAT != 0 && path.ends_with(b"/") {
-            ensure(self.entry(fd, path)?.is_dots(), EISDIR)?;
+        if flags & O_CREAT != 0 {
+            let entry = self.created_entry(fd, path, flags & (O_EXCL | O_NOFOLLOW) == 0)?;
+            ensure(!entry.has_slash || entry.is_dots(), EISDIR)?;
         }
         Ok(flags)
     }

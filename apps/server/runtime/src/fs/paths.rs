@@ -6,7 +6,7 @@ use super::{Body, InodeId, MISSING, ROOT};
 use crate::abi::{AT_FDCWD, ELOOP, ENAMETOOLONG, ENOENT, ENOTDIR, Result, ensure};
 use crate::kernel::Kernel;
 
-const LINKS_MAX: u32 = 40;
+pub(super) const LINKS_MAX: u32 = 40;
 /// The most absent names that a directory remembers. The clients of a web server can ask for any number of them.
 const ABSENT_MAX: usize = 256;
 
@@ -76,7 +76,7 @@ impl Kernel {
         self.place_from(start, path, follows, &mut 0)
     }
 
-    fn place_from(
+    pub(super) fn place_from(
         &mut self,
         start: InodeId,
         path: &[u8],

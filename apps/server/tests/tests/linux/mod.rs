@@ -195,6 +195,17 @@ fn calls_have_the_recorded_results_of_linux() {
     }
 }
 
+#[test]
+fn open_creates_no_file_through_a_link_whose_target_ends_with_a_slash() {
+    let Some(interpreter) = Interpreter::build() else { return };
+    let sequences = ["", r#"symlink "d/ "d; "#, r#"mknod "d S_IFREG|0o644; "#].map(|before| {
+        Sequence(vec![format!(r#"{before}symlink "d/ "a; symlink "a "b; open "b O_CREAT 0o600"#)])
+    });
+    for lines in interpreter.run(runtime(Rules::Corrected), &sequences) {
+        assert!(lines.iter().any(|line| line.ends_with("-> EISDIR")), "{lines:?}");
+    }
+}
+
 /// original.txt comes from the runtime of release 0.2.0. Rewrite it only in a commit that leaves the runtime alone.
 #[test]
 fn the_original_rules_have_the_results_and_clock_readings_of_release_0_2_0() {
