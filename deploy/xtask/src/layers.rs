@@ -88,6 +88,9 @@ fn within_engine(source: &Path) -> io::Result<Vec<String>> {
             continue;
         };
         let text = fs::read_to_string(&file)?;
+        if text.contains(".service == \"") && name != "service/by_name" {
+            problems.push(format!("{ENGINE}/{name}.rs names a service. Add a field to `Profile`"));
+        }
         problems.extend(upward_imports(&text, &parts[..=rank]).map(|used| {
             format!("{ENGINE}/{name}.rs imports `crate::{used}`. `{part}` may use only earlier parts of the table in lib.rs")
         }));

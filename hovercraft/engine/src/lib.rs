@@ -1,5 +1,6 @@
 //! The engine of a node. It drives the two I/O-free halves of a replica from the crate `hovercraft`, with a service, the
-//! queues of a back end, their clock, and a data directory. It knows no service and no tool.
+//! queues of a back end, their clock, and a data directory. It depends on no service and no tool. A program
+//! describes a service with a profile (`service/profile.rs`). Only a restore follows its name (`service/by_name.rs`).
 //!
 //! Programs use it through `hovercraft-sdk`, which is the documented and stable interface. The hidden modules are public
 //! only for the tools in `hovercraft-node`, and can change in any release.
@@ -15,7 +16,7 @@
 //! | `access` | the client access list in force |
 //! | `credentials` | the keys and the certificate of the admin port |
 //! | `http` | the HTTP server, with TLS, probes and the format of metrics |
-//! | `service` | the boxed service, its version, settings and metrics |
+//! | `service` | the boxed service, its profile, version, settings and metrics |
 //! | `plan` | a node's settings, and why it cannot start |
 //! | `storage` | the data directory, replay, backups and restores |
 //! | `gateway` | delivers event streams |

@@ -1,12 +1,69 @@
-//! The released entry points of a node program. They add the bundled services and `doctor` to the engine's.
+//! The released entry points of a node program. They add the bundled services, their profiles and `doctor` to the
+//! engine's.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use hovercraft_config::Group;
-use hovercraft_engine::Plan;
 use hovercraft_engine::stepped::{AnyQueue, Attendant, StepError, Stepped};
+use hovercraft_engine::{Handle, Plan, StartError, Started, Wire};
 use r2p2::service::Service;
+
+use crate::profiles;
+
+/// A node that runs in this process. Dropping it stops the node immediately, without a graceful shutdown.
+#[derive(Debug)]
+pub struct Node(hovercraft_engine::Node);
+
+impl Node {
+    /// Opens the back end and the admin port, allocates memory, and starts the threads.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] with the cause and a remedy.
+    pub fn start<S: Service + Send + 'static>(
+        plan: Plan,
+        make: impl Fn() -> S + Send + Sync + 'static,
+    ) -> Result<Self, StartError> {
+        let profile = profiles::of(&plan.group.service);
+        hovercraft_engine::Node::start(plan.with_profile(profile), make).map(Self)
+    }
+
+    /// Returns a handle for querying the node.
+    #[must_use]
+    pub fn handle(&self) -> Handle {
+        self.0.handle()
+    }
+
+    /// The threads on the request path, in no particular order.
+    #[must_use]
+    pub fn started(&self) -> &[Started] {
+        self.0.started()
+    }
+
+    /// The back end in use.
+    #[must_use]
+    pub fn wire(&self) -> &Wire {
+        self.0.wire()
+    }
+
+    /// A description of the NIC that the node uses through AF_XDP. `None` without AF_XDP.
+    #[must_use]
+    pub fn card(&self) -> Option<&str> {
+        self.0.card()
+    }
+
+    /// Whether all threads are running. A thread that exits unexpectedly has printed the violated invariant to stderr.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.0.is_whole()
+    }
+}
+
+// The released type implements `Drop`. Dropping the field stops the node.
+impl Drop for Node {
+    fn drop(&mut self) {}
+}
 
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
@@ -26,14 +83,14 @@ impl Services {
         name: &'static str,
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
-        Self(self.0.with(name, move |group, _| make(group)))
+        Self(self.0.with(name, move |group, _| make(group)).with_profiles(profiles::of))
     }
 
     /// Adds the bundled services `kv`, `synthetic`, `redis` and `server`.
     #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
-        Self(crate::bundled::add_to(self.0))
+        Self(crate::bundled::add_to(self.0).with_profiles(profiles::of))
     }
 
     /// Creates a node whose event loops the caller drives. The network half receives and sends on the first queue. The

@@ -50,6 +50,7 @@ mod doctor;
 #[cfg(feature = "ctl")]
 #[path = "../../engine/src/admin_client/fixtures.rs"]
 mod fixtures;
+mod profiles;
 #[cfg(feature = "tools")]
 pub mod switch;
 #[cfg(test)]
@@ -66,7 +67,7 @@ pub mod admin {
 
 #[cfg(feature = "tools")]
 pub use commands::commands;
-pub use compat::{Services, follow, main, run};
+pub use compat::{Node, Services, follow, main, run};
 #[cfg(feature = "jemalloc")]
 #[doc(hidden)]
 pub use hovercraft_engine::Jemalloc;
@@ -75,6 +76,6 @@ pub use hovercraft_engine::bench;
 #[cfg(feature = "jemalloc")]
 pub use hovercraft_engine::use_jemalloc;
 pub use hovercraft_engine::{
-    AskError, DpdkOptions, Handle, Node, Plan, PlanError, ReloadError, StartError, Started,
-    StateReport, Wire, report, stepped,
+    AskError, DpdkOptions, Handle, Plan, PlanError, ReloadError, StartError, Started, StateReport,
+    Wire, report, stepped,
 };

@@ -92,7 +92,7 @@ impl Notices {
         let states = differed.or(last);
         let states = states
             .map(|(at, comparison)| Compared { seconds_ago: at.elapsed().as_secs(), comparison });
-        Noticed {
+        let mut noticed = Noticed {
             born: born.or_else(|| bootstrap_on_disk(handle, view.as_ref()?)),
             states,
             divergence: open.map(|(_, open)| open),
@@ -109,16 +109,18 @@ impl Notices {
             nic: handle.boards().nic.all().iter().chain(&notes.neighbours).cloned().collect(),
             service_versions: handle.boards().service_versions,
             machine: service.as_ref().and_then(|service| service.machine.clone()),
-            memory: service.as_ref().and_then(|service| service.memory()),
-            redis: service.as_ref().and_then(|service| service.redis()),
-            server: service.and_then(|service| service.server()),
             slow_entry: super::abort::slow_entry(handle),
             repairs: handle.boards().divergence.repairs(),
             rerouted_hosts: handle.boards().network.read().get("rerouted_hosts"),
             stale_observers: shipping.stale_observers.list(),
             encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
             is_encryption_overruled: handle.plan().credentials.is_overruled(),
+            ..Noticed::default()
+        };
+        if let Some(service) = service {
+            (handle.plan().profile.report)(&|name| service.count(name), &mut noticed);
         }
+        noticed
     }
 }
 

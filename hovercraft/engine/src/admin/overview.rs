@@ -128,9 +128,9 @@ impl Overview {
             }
             _ => {}
         }
-        let group = &handle.plan().group;
-        let response =
-            json(&health::check(group, HEALTH_TIMEOUT, &mut survey(group, HEALTH_TIMEOUT)));
+        let (group, profile) = (&handle.plan().group, handle.plan().profile);
+        let mut seen = survey(group, HEALTH_TIMEOUT);
+        let response = json(&health::check(group, profile.health, HEALTH_TIMEOUT, &mut seen));
         *last() = Some((Instant::now(), response.body.clone()));
         response
     }

@@ -5,15 +5,12 @@ mod data;
 mod disks;
 pub mod encryption;
 mod machines;
-mod memory;
 mod network;
 mod progress;
 mod readiness;
-mod redis;
 mod refusals;
 mod releases;
 mod safety;
-mod server;
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -41,7 +38,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(check: &str, trouble: &str, remedy: &str) -> Self {
+    #[must_use]
+    pub fn new(check: &str, trouble: &str, remedy: &str) -> Self {
         Self { check: check.to_owned(), trouble: trouble.to_owned(), remedy: remedy.to_owned() }
     }
 }
@@ -50,7 +48,7 @@ impl Finding {
 #[derive(Debug, Serialize)]
 pub struct Verdict {
     pub id: u8,
-    admin: SocketAddr,
+    pub admin: SocketAddr,
     /// According to the leader's configuration, if that is known.
     pub standing: Option<String>,
     pub answers: bool,
@@ -59,9 +57,9 @@ pub struct Verdict {
     pub(crate) well: bool,
     pub findings: Vec<Finding>,
     #[serde(skip)]
-    status: Option<NodeStatus>,
+    pub status: Option<NodeStatus>,
     #[serde(skip)]
-    noticed: Option<Noticed>,
+    pub noticed: Option<Noticed>,
     #[serde(skip)]
     denial: Option<refusals::Denial>,
 }
@@ -145,6 +143,18 @@ pub struct Health {
     pub members: Vec<Verdict>,
 }
 
+/// The checks of one service. It gets the members, whether a majority serves, and the timeout for queries of its own.
+pub type ServiceCheck = fn(&[Verdict], bool, Duration) -> ServiceHealth;
+
+/// The result of a [`ServiceCheck`].
+#[derive(Debug, Default)]
+pub struct ServiceHealth {
+    /// Why the service is unavailable. The report lists it before the findings about the switch.
+    pub outage: Option<Finding>,
+    pub findings: Vec<Finding>,
+    pub notes: Vec<String>,
+}
+
 /// The responses of one member.
 struct Responses {
     live: Result<Vec<u8>, AdminError>,
@@ -161,7 +171,12 @@ impl Responses {
 }
 
 /// Queries all members, sends a probe through the log, and runs all checks. Renews `seen` if a member delays that.
-pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
+pub fn check(
+    group: &Group,
+    check_service: ServiceCheck,
+    timeout: Duration,
+    seen: &mut Survey,
+) -> Health {
     let all_nodes = seen.all_nodes(group);
     let said = ask_each(&all_nodes, |&(_, admin)| Ok(ask(admin, timeout)));
     if said.iter().flatten().any(|it| it.status.is_err()) {
@@ -205,13 +220,10 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
     cluster.extend(measured.as_ref().and_then(|it| it.stall()).filter(|_| serves));
     cluster.extend(progress::stale_observers(&members).filter(|_| serves));
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
-    // Without a majority the server cannot make progress, and other findings say why.
-    cluster.extend(server::finding(group, &members).filter(|_| serves));
+    let service = check_service(&members, serves, timeout);
+    cluster.extend(service.outage);
     cluster.extend(network::failing_switch(&members).filter(|_| serves));
-    cluster.extend(memory::finding(group, &members));
-    cluster.extend(redis::findings(group, &members, serves));
-    let metrics = if serves { redis::metrics(group, &members, timeout) } else { String::new() };
-    cluster.extend(redis::refusing_proxies(&metrics));
+    cluster.extend(service.findings);
     causes::advise_strangers(group, seen, &mut members);
     refusals::find_wrong_keys(&mut members);
     encryption::find_shut_out(&mut members);
@@ -220,7 +232,7 @@ pub fn check(group: &Group, timeout: Duration, seen: &mut Survey) -> Health {
     }
     causes::name(&cluster, &mut members);
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
-    let notes = notes.chain(server::note(group, &members)).chain(redis::old_limit(&metrics));
+    let notes = notes.chain(service.notes);
     let notes = notes.chain(progress::rerouted_hosts(&members)).chain(encryption::notes(&members));
     let unreachable = seen.unreachable_leader().map(|(id, _)| id);
     let unmeasured = "not measured, because the leader's admin port is unreachable";

@@ -119,30 +119,30 @@ impl SlowEntry {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MemoryReport {
     /// 0 is no limit.
-    pub(crate) limit: u64,
-    pub(crate) used: u64,
-    pub(crate) evictable: u64,
+    pub limit: u64,
+    pub used: u64,
+    pub evictable: u64,
 }
 
 /// The real memory of a node's Redis server, and the state of an import.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RedisReport {
-    pub(crate) resident_bytes: u64,
-    pub(crate) has_import_failed: bool,
+    pub resident_bytes: u64,
+    pub has_import_failed: bool,
     /// 0 without an import.
-    pub(crate) import_idle_seconds: u64,
+    pub import_idle_seconds: u64,
 }
 
 /// The metrics of the service `server` that `health` uses.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ServerReport {
-    pub(crate) is_listening: bool,
-    pub(crate) starts: u64,
+    pub is_listening: bool,
+    pub starts: u64,
     /// Exits that no restart asked for.
-    pub(crate) crashes: u64,
+    pub crashes: u64,
     /// Those of them that were aborts. Release 0.2.0 does not send it.
     #[serde(default)]
-    pub(crate) aborts: u64,
+    pub aborts: u64,
 }
 
 /// What a node has done about its own divergence since it started (HC26).

@@ -51,7 +51,8 @@ impl Services {
         plan: Plan,
         queues: [AnyQueue; 2],
     ) -> Result<(Stepped, Attendant), StepError> {
-        let service = self.find(&plan.cluster, &plan.group)?.factory(&plan);
-        Ok(stepped::start(plan, service, queues).map_err(released)?)
+        let known = self.find(&plan.cluster, &plan.group)?;
+        let service = known.factory(&plan);
+        Ok(stepped::start(plan.with_profile(known.profile), service, queues).map_err(released)?)
     }
 }

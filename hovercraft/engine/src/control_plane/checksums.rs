@@ -16,7 +16,6 @@ use super::handle::{Handle, unavailable};
 use crate::admin_client::compare::{Comparison, Verdict};
 use crate::data_path::questions::{ApplicationQuestion, State, Wanted};
 use crate::http::{Answer, Status};
-use crate::service::by_name::runs_a_server;
 use crate::storage::checksum::checksum;
 use crate::storage::replay_check::{FILE, encode};
 
@@ -71,7 +70,7 @@ fn current_state(handle: &Handle) -> Option<(LogIndex, Box<dyn Snapshot>)> {
 
 /// `None` in memory mode, and for a replicated server, which checks every step of its replays itself.
 fn file_of(handle: &Handle) -> Option<PathBuf> {
-    let plan = Some(handle.plan()).filter(|plan| !runs_a_server(&plan.group))?;
+    let plan = Some(handle.plan()).filter(|plan| !plan.profile.runs_a_server)?;
     Some(plan.cluster.data_dir(&plan.group, plan.member.id)?.join(FILE))
 }
 

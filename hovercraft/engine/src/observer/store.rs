@@ -69,7 +69,7 @@ impl Directory {
             Name::parse(name).is_some()
                 || migration::is_old_file(name)
                 || name == "lost+found"
-                || (name == "server" && group.service == "server")
+                || plan.profile.directory == Some(name)
         };
         if let Some(name) = file_names(path)?.into_iter().find(|name| !is_own(name)) {
             return Err(refused(&format!(

@@ -24,6 +24,7 @@ use thiserror::Error;
 use self::start_error::ADMIN_ON_DPDK;
 use crate::credentials::Credentials;
 use crate::service::execution::Execution;
+use crate::service::profile::Profile;
 
 /// All settings that a node starts with.
 #[derive(Clone, Debug)]
@@ -56,6 +57,8 @@ pub struct Plan {
     pub(crate) restore_open: bool,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
+    /// The properties of its service.
+    pub(crate) profile: Profile,
     /// Whether the process exits when the node stops.
     pub(crate) owns_process: bool,
 }
@@ -172,12 +175,20 @@ impl Plan {
             restore: None,
             restore_open: false,
             execution: Arc::default(),
+            profile: Profile::default(),
             owns_process: false,
             cluster,
             group,
             member,
             warnings,
         })
+    }
+
+    /// Sets the properties of the node's service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_profile(self, profile: Profile) -> Self {
+        Self { profile, ..self }
     }
 
     /// Uses DPDK instead of kernel UDP.

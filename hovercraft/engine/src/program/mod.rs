@@ -26,7 +26,6 @@ use crate::os::ffi::Signals;
 use crate::os::threads::Started;
 use crate::os::{allocator, notify};
 use crate::plan::{self, DpdkOptions, Plan, features, words};
-use crate::service::by_name::runs_a_server;
 use crate::service::machine;
 use crate::service::steps::Steps;
 use crate::storage::backup::Output;
@@ -90,8 +89,9 @@ fn observe(
         observer::Options { address, from: args.from.clone(), data_dir: args.data_dir.clone() };
     let (plan, options) = observer::plan(cluster, args.group.as_deref(), options)?;
     let data_dirs = options.data_dir.clone().map_or(DataDirs::None, DataDirs::Own);
-    let service = services.find(&plan.cluster, &plan.group)?.factory_with(&plan, data_dirs);
-    let ended = observer::run(plan, options, service);
+    let known = services.find(&plan.cluster, &plan.group)?;
+    let service = known.factory_with(&plan, data_dirs);
+    let ended = observer::run(plan.with_profile(known.profile), options, service);
     Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
 }
 
@@ -129,7 +129,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
-        if group.settings.is_some() || runs_a_server(group) {
+        if group.settings.is_some() || known.profile.runs_a_server {
             machine::check(&*(known.make)(group, &DataDirs::None, Arc::<Steps>::default()), group)
                 .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
@@ -184,7 +184,7 @@ fn plan<'a>(
         }
     };
     features::check_xdp(&plan.group, plan.card.is_some())?;
-    Ok((known, plan))
+    Ok((known, plan.with_profile(known.profile)))
 }
 
 /// Runs a node until it ends.

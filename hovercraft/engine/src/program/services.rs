@@ -10,6 +10,7 @@ use r2p2::service::Service;
 use crate::plan::{Plan, PlanError};
 use crate::service::Make;
 use crate::service::execution::{AnyService, Watched};
+use crate::service::profile::Profile;
 
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
@@ -37,6 +38,7 @@ pub(crate) struct Known {
     pub(crate) make: Arc<MakeService>,
     /// The first version that has steps.
     steps_from: Option<u16>,
+    pub(crate) profile: Profile,
 }
 
 impl Known {
@@ -64,7 +66,7 @@ impl Services {
         make: impl Fn(&Group, &DataDirs) -> S + Send + Sync + 'static,
     ) -> Self {
         let make: Arc<MakeService> = Arc::new(move |group, dirs, _| Box::new(make(group, dirs)));
-        self.known.push(Known { name, make, steps_from: None });
+        self.known.push(Known { name, make, steps_from: None, profile: Profile::default() });
         self
     }
 
@@ -79,7 +81,22 @@ impl Services {
     ) -> Self {
         let make: Arc<MakeService> =
             Arc::new(move |group, dirs, arbiter| Box::new(make(group, dirs, arbiter)));
-        self.known.push(Known { name, make, steps_from: Some(first_version) });
+        self.known.push(Known {
+            name,
+            make,
+            steps_from: Some(first_version),
+            profile: Profile::default(),
+        });
+        self
+    }
+
+    /// Gives each service that was added so far the profile for its name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_profiles(mut self, profile_of: fn(&str) -> Profile) -> Self {
+        for known in &mut self.known {
+            known.profile = profile_of(known.name);
+        }
         self
     }
 

@@ -1,17 +1,13 @@
-//! What a node does differently for the names of three bundled services.
+//! What a restore does differently for the names of two bundled services.
 //!
 //! It follows from `service` in cluster.ron, because all members must agree on it, whichever program they run.
+//! A property that concerns only one node belongs in a [`Profile`](super::profile::Profile).
 
 use hovercraft_config::Group;
 
 /// Whether a restore continues at a higher index. The store's revisions, lease IDs and fencing tokens are log indexes.
 pub(crate) fn is_renumbered(group: &Group) -> bool {
     group.service == "kv"
-}
-
-/// Whether the service runs another program. It checks that program when it is created, and each step of its replays.
-pub(crate) fn runs_a_server(group: &Group) -> bool {
-    group.service == "server"
 }
 
 /// Whether the service restores from a Redis RDB file.

@@ -14,7 +14,7 @@ use prometheus_client::metrics::MetricType;
 use r2p2::service::events::MachineStatus;
 use r2p2::service::{Metric, Service};
 
-use crate::admin_client::responses::{MachineReport, MemoryReport, RedisReport, ServerReport};
+use crate::admin_client::responses::MachineReport;
 use crate::http::metrics::describe;
 
 /// A metric of the node's own, which has the prefix of the service's.
@@ -83,36 +83,8 @@ impl ServiceView {
     }
 
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "they are counts")]
-    fn count(&self, name: &str) -> Option<u64> {
+    pub(crate) fn count(&self, name: &str) -> Option<u64> {
         Some(self.metrics.iter().find(|it| it.name == name)?.value as u64)
-    }
-
-    /// The state of a replicated server, from the metrics of the service `server`.
-    pub(crate) fn server(&self) -> Option<ServerReport> {
-        Some(ServerReport {
-            is_listening: self.count("server_listening")? != 0,
-            starts: self.count("server_starts")?,
-            crashes: self.count("server_crashes")?,
-            aborts: self.count("server_aborts")?,
-        })
-    }
-
-    /// The memory in use, from the metrics of the service `redis`.
-    pub(crate) fn memory(&self) -> Option<MemoryReport> {
-        Some(MemoryReport {
-            limit: self.count("redis_maxmemory_bytes")?,
-            used: self.count("redis_used_memory_bytes")?,
-            evictable: self.count("redis_evictable_bytes")?,
-        })
-    }
-
-    /// The real memory and the state of an import, from the metrics of the service `redis`.
-    pub(crate) fn redis(&self) -> Option<RedisReport> {
-        Some(RedisReport {
-            resident_bytes: self.count("redis_resident_bytes")?,
-            has_import_failed: self.count("redis_import_failed")? != 0,
-            import_idle_seconds: self.count("redis_import_idle_seconds")?,
-        })
     }
 
     /// Why the metric at this position cannot be exported.

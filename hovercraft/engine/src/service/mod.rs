@@ -3,6 +3,7 @@
 pub(crate) mod by_name;
 pub mod execution;
 pub(crate) mod machine;
+pub mod profile;
 pub(crate) mod steps;
 
 use std::sync::Arc;

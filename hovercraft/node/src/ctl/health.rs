@@ -6,10 +6,12 @@ use hovercraft_engine::admin_client::names;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, clients, say};
+use crate::profiles;
 
 /// Checks the cluster, and compares its list of clients and its encryption with those of the file.
 pub(super) fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
-    let mut health = health::check(cli.group, cli.timeout, seen);
+    let profile = profiles::of(&cli.group.service);
+    let mut health = health::check(cli.group, profile.health, cli.timeout, seen);
     health.notes.extend(clients::difference(cli, seen));
     if let Ok(file) = Cluster::load(cli.file) {
         health.notes.extend(encryption::awaits_restart(file.encryption, &health.members));

@@ -2,11 +2,12 @@
 
 use core::time::Duration;
 
-use hovercraft_config::Group;
+use hovercraft_engine::admin_client::auth::get;
+use hovercraft_engine::admin_client::health::{Finding, ServiceHealth, Verdict};
+use hovercraft_engine::admin_client::responses::{MemoryReport, RedisReport};
+use hovercraft_engine::service::profile::Counts;
 
-use super::{Finding, Verdict};
-use crate::admin_client::get;
-use crate::admin_client::responses::{MemoryReport, RedisReport};
+use super::memory;
 
 /// What a server needs for itself and its buffers.
 const OVERHEAD_BYTES: u64 = 32 << 20;
@@ -14,8 +15,26 @@ const OVERHEAD_BYTES: u64 = 32 << 20;
 /// A follower sends several steps per second, also for an idle source.
 const IDLE_SECONDS_MAX: u64 = 15;
 
-pub(super) fn findings(group: &Group, members: &[Verdict], serves: bool) -> Vec<Finding> {
-    let reports = members.iter().filter(|_| group.service == "redis").filter_map(|member| {
+pub(super) fn report(count: Counts<'_>) -> Option<RedisReport> {
+    Some(RedisReport {
+        resident_bytes: count("redis_resident_bytes")?,
+        has_import_failed: count("redis_import_failed")? != 0,
+        import_idle_seconds: count("redis_import_idle_seconds")?,
+    })
+}
+
+pub(super) fn health(members: &[Verdict], serves: bool, timeout: Duration) -> ServiceHealth {
+    let metrics = if serves { metrics(members, timeout) } else { String::new() };
+    let of_servers = memory::finding(members).into_iter().chain(findings(members, serves));
+    ServiceHealth {
+        outage: None,
+        findings: of_servers.chain(refusing_proxies(&metrics)).collect(),
+        notes: Vec::from_iter(old_limit(&metrics)),
+    }
+}
+
+fn findings(members: &[Verdict], serves: bool) -> Vec<Finding> {
+    let reports = members.iter().filter_map(|member| {
         let noticed = member.noticed.as_ref()?;
         Some((member.status.as_ref()?.applied, member.id, noticed.memory?, noticed.redis?))
     });
@@ -60,11 +79,11 @@ fn import(report: RedisReport) -> Option<Finding> {
     ))
 }
 
-/// The text of `/metrics` of the member that has applied the most. It is empty for another service.
-pub(super) fn metrics(group: &Group, members: &[Verdict], timeout: Duration) -> String {
-    let reporting = members.iter().filter(|member| {
-        group.service == "redis" && member.noticed.as_ref().is_some_and(|it| it.redis.is_some())
-    });
+/// The text of `/metrics` of the member that has applied the most.
+fn metrics(members: &[Verdict], timeout: Duration) -> String {
+    let reporting = members
+        .iter()
+        .filter(|member| member.noticed.as_ref().is_some_and(|it| it.redis.is_some()));
     let newest = reporting.max_by_key(|member| member.status.as_ref().map(|it| it.applied));
     let text = newest.and_then(|member| get(member.admin, "/metrics", timeout).ok());
     String::from_utf8_lossy(&text.unwrap_or_default()).into()
@@ -77,7 +96,7 @@ fn gauge(metrics: &str, name: &str) -> Option<u64> {
     line.rsplit(' ').next()?.trim_end_matches(".0").parse().ok().filter(|&value| value > 0)
 }
 
-pub(super) fn refusing_proxies(metrics: &str) -> Option<Finding> {
+fn refusing_proxies(metrics: &str) -> Option<Finding> {
     let count = gauge(metrics, "refusing_proxies")?;
     Some(Finding::new(
         "proxy",
@@ -90,7 +109,7 @@ pub(super) fn refusing_proxies(metrics: &str) -> Option<Finding> {
 }
 
 /// The last step of the upgrade to version 2 of the service.
-pub(super) fn old_limit(metrics: &str) -> Option<String> {
+fn old_limit(metrics: &str) -> Option<String> {
     let used = gauge(metrics, "pending_used_memory_bytes")?;
     let limit = gauge(metrics, "maxmemory_bytes")?;
     Some(format!(

@@ -1,17 +1,24 @@
 //! The finding that a replicated Redis is close to its `maxmemory`.
 
-use hovercraft_config::Group;
-
-use super::{Finding, Verdict};
-use crate::admin_client::responses::MemoryReport;
+use hovercraft_engine::admin_client::health::{Finding, Verdict};
+use hovercraft_engine::admin_client::responses::MemoryReport;
+use hovercraft_engine::service::profile::Counts;
 
 /// The share of the limit at which the finding appears, in percent.
 const WARNING: u64 = 80;
 
-pub(super) fn finding(group: &Group, members: &[Verdict]) -> Option<Finding> {
+pub(super) fn report(count: Counts<'_>) -> Option<MemoryReport> {
+    Some(MemoryReport {
+        limit: count("redis_maxmemory_bytes")?,
+        used: count("redis_used_memory_bytes")?,
+        evictable: count("redis_evictable_bytes")?,
+    })
+}
+
+pub(super) fn finding(members: &[Verdict]) -> Option<Finding> {
     let report = |it: &Verdict| Some((it.status.as_ref()?.applied, it.noticed.as_ref()?.memory?));
     let (_, newest) = members.iter().filter_map(report).max_by_key(|&(applied, _)| applied)?;
-    judge(newest).filter(|_| group.service == "redis")
+    judge(newest)
 }
 
 /// A cache is meant to be full, so only the data that the policy cannot evict counts.

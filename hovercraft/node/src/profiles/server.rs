@@ -1,20 +1,39 @@
 //! Findings and notes about the service `server`.
 
-use hovercraft_config::Group;
+use core::time::Duration;
 
-use super::{Finding, Verdict};
-use crate::admin_client::responses::ServerReport;
+use hovercraft_engine::admin_client::health::{Finding, ServiceHealth, Verdict};
+use hovercraft_engine::admin_client::responses::ServerReport;
+use hovercraft_engine::service::profile::Counts;
+
+pub(super) fn report(count: Counts<'_>) -> Option<ServerReport> {
+    Some(ServerReport {
+        is_listening: count("server_listening")? != 0,
+        starts: count("server_starts")?,
+        crashes: count("server_crashes")?,
+        aborts: count("server_aborts")?,
+    })
+}
+
+pub(super) fn health(members: &[Verdict], serves: bool, _timeout: Duration) -> ServiceHealth {
+    ServiceHealth {
+        // Without a majority the server cannot make progress, and other findings say why.
+        outage: finding(members).filter(|_| serves),
+        findings: Vec::new(),
+        notes: Vec::from_iter(note(members)),
+    }
+}
 
 /// The report of the member that has applied the most.
-fn newest(group: &Group, members: &[Verdict]) -> Option<ServerReport> {
+fn newest(members: &[Verdict]) -> Option<ServerReport> {
     let report = |it: &Verdict| Some((it.status.as_ref()?.applied, it.noticed.as_ref()?.server?));
     let (_, report) = members.iter().filter_map(report).max_by_key(|&(applied, _)| applied)?;
-    (group.service == "server").then_some(report)
+    Some(report)
 }
 
 /// A server that was started and does not listen. One that keeps crashing spends most of its time in that state.
-pub(super) fn finding(group: &Group, members: &[Verdict]) -> Option<Finding> {
-    let report = newest(group, members).filter(|it| it.starts > 0 && !it.is_listening)?;
+fn finding(members: &[Verdict]) -> Option<Finding> {
+    let report = newest(members).filter(|it| it.starts > 0 && !it.is_listening)?;
     Some(Finding::new(
         "server",
         &format!("the server does not listen on all its ports. Crashes so far: {}", report.crashes),
@@ -23,8 +42,8 @@ pub(super) fn finding(group: &Group, members: &[Verdict]) -> Option<Finding> {
     ))
 }
 
-pub(super) fn note(group: &Group, members: &[Verdict]) -> Option<String> {
-    match newest(group, members)? {
+fn note(members: &[Verdict]) -> Option<String> {
+    match newest(members)? {
         ServerReport { starts: 0, .. } => {
             Some("the server has not started. The first hovercraft-proxy starts it".to_owned())
         }

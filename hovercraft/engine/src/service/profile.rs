@@ -1,0 +1,33 @@
+//! What a program tells the engine about a service, apart from how to create it.
+
+use crate::admin_client::health::{ServiceCheck, ServiceHealth};
+use crate::admin_client::responses::Noticed;
+
+/// Looks up one of the service's metrics by its name.
+pub type Counts<'a> = &'a dyn Fn(&str) -> Option<u64>;
+
+/// The properties of a service. The default suits one that needs no special treatment.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Profile {
+    /// Whether the service runs another program. It checks that program when it is created, and each step of its
+    /// replays.
+    pub runs_a_server: bool,
+    /// The subdirectory that the service keeps in a data directory.
+    pub directory: Option<&'static str>,
+    /// Adds reports from the service's metrics to `/noticed`.
+    pub report: fn(Counts<'_>, &mut Noticed),
+    /// Adds findings and notes to `/cluster/health`.
+    pub health: ServiceCheck,
+}
+
+impl Default for Profile {
+    fn default() -> Self {
+        Self {
+            runs_a_server: false,
+            directory: None,
+            report: |_, _| {},
+            health: |_, _, _| ServiceHealth::default(),
+        }
+    }
+}

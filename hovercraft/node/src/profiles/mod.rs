@@ -1,0 +1,34 @@
+//! What a node and `hovercraft-ctl health` do differently for the bundled services.
+//!
+//! A profile follows from the service's name and needs no Cargo feature, because a user's program may register a
+//! bundled service itself.
+
+mod memory;
+mod redis;
+mod server;
+
+use hovercraft_engine::admin_client::responses::Noticed;
+use hovercraft_engine::service::profile::{Counts, Profile};
+
+/// The profile for the name that `service` has in cluster.ron.
+pub(crate) fn of(service: &str) -> Profile {
+    let mut profile = Profile::default();
+    profile.report = report;
+    match service {
+        "redis" => profile.health = redis::health,
+        "server" => {
+            profile.runs_a_server = true;
+            profile.directory = Some("server");
+            profile.health = server::health;
+        }
+        _ => {}
+    }
+    profile
+}
+
+/// A service that exports the metrics of a report gets that report, whatever its name is.
+fn report(count: Counts<'_>, noticed: &mut Noticed) {
+    noticed.memory = memory::report(count);
+    noticed.redis = redis::report(count);
+    noticed.server = server::report(count);
+}
