@@ -45,6 +45,7 @@
 //!
 //! The same methods work on processes. In an integration test, `program` is `env!("CARGO_BIN_EXE_NAME")`. The nodes get
 //! unused loopback addresses and a temporary directory. If the test fails, it prints the end of each log.
+//! The type of such a cluster is `TestCluster`, and that of a simulated one is `TestCluster<Simulated>`.
 //!
 //! ```standalone_crate
 //! # mod example { include!("../doc/counter.rs"); }
@@ -71,6 +72,5 @@
 //! ```
 
 pub use hovercraft_machine::harness::{Harness, Session};
-pub use hovercraft_testkit::processes::Processes;
 pub use hovercraft_testkit::simulated::{FaultSearch, Random, Request, Simulated};
 pub use hovercraft_testkit::{Backend, Error, Reply, TestCluster};
