@@ -7,6 +7,7 @@ use core::time::Duration;
 use std::io;
 use std::path::PathBuf;
 
+use clap::builder::TypedValueParser as _;
 use clap::{Parser, ValueEnum};
 use hovercraft_config::{Cluster, ConfigError, Mode, cluster_file, text, usual_cluster_file};
 use hovercraft_types::limits::Limits;
@@ -14,8 +15,9 @@ use r2p2::client::PLAIN_IDS;
 use thiserror::Error;
 
 use crate::arrivals::{Gaps, Schedule};
+use crate::compat;
 use crate::pace::Pace;
-use crate::phases::{PhaseError, Phases, parse_duration, parse_retry_after};
+use crate::phases::{PhaseError, Phases, parse_duration, parse_retry};
 use crate::progress::Progress;
 use crate::workload::quantity::probability;
 use crate::workload::{KvShape, Workload, WorkloadError};
@@ -101,7 +103,7 @@ pub struct Arguments {
     pub timeout: Duration,
     /// Retry a request after this time, doubled on each attempt. `auto` follows the measured round-trip time. With
     /// --plain there are no retries, and new requests go to another server instead.
-    #[arg(long, value_parser = parse_retry_after, default_value = "auto")]
+    #[arg(long, value_parser = parse_retry.map(compat::retry_after), default_value = "auto")]
     pub retry_after: Duration,
     /// How a thread waits when no request is due.
     #[arg(long, value_enum, default_value_t = Idle::Wait)]
@@ -173,7 +175,7 @@ pub struct Plan {
     pub plain: bool,
     /// Request timeout.
     pub timeout: Duration,
-    /// Time until the first retry.
+    /// Time until the first retry, as in [`hovercraft_client::Options::retry_after`].
     pub retry_after: Duration,
     /// How a thread waits when no request is due.
     pub idle: Idle,

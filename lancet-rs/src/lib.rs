@@ -35,6 +35,7 @@ mod batches;
 mod checks;
 pub mod cli;
 pub mod closed_loop;
+mod compat;
 pub mod connections;
 mod details;
 mod dpdk;

@@ -9,6 +9,7 @@
 
 use core::time::Duration;
 
+use hovercraft_client::Retry;
 use hovercraft_config::{QuantityError, Span};
 use thiserror::Error;
 
@@ -191,8 +192,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// A duration, or `auto`.
-pub(crate) fn parse_retry_after(text: &str) -> Result<Duration, DurationError> {
-    if text == "auto" { Ok(hovercraft_client::Options::RETRY_AUTO) } else { parse_duration(text) }
+pub(crate) fn parse_retry(text: &str) -> Result<Retry, DurationError> {
+    if text == "auto" { Ok(Retry::Adaptive) } else { parse_duration(text).map(Retry::Fixed) }
 }
 
 #[cfg(test)]
