@@ -51,12 +51,11 @@ mod tests {
 
     #[test]
     fn an_interface_that_is_not_there_is_told_with_those_that_are() {
-        let root =
-            std::env::temp_dir().join(format!("hovercraft-interface-{}", std::process::id()));
-        fs::create_dir_all(root.join("proc/self/net")).unwrap();
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("proc/self/net")).unwrap();
         let table = "Inter-|   Receive  |  Transmit\n face |bytes    packets\n  eth1: 31 4 0\n";
-        fs::write(root.join("proc/self/net/dev"), table).unwrap();
-        let said = |device| check_interface(device, &root).map_err(|error| error.to_string());
+        fs::write(root.path().join("proc/self/net/dev"), table).unwrap();
+        let said = |device| check_interface(device, root.path()).map_err(|error| error.to_string());
         let wrong = said("net_af_packet0,iface=eth0,qpairs=1").unwrap_err();
         assert!(
             wrong.contains("interface eth0 does not exist; this network namespace has eth1"),
@@ -67,6 +66,5 @@ mod tests {
         {
             assert_eq!(said(right), Ok(()), "{right}");
         }
-        fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -128,11 +128,11 @@ fn c1_connections_are_replaced_and_released_without_limit() {
 
 #[test]
 fn the_active_port_and_the_roce_v2_gid_of_the_own_address_are_selected() {
-    let root = std::env::temp_dir().join(format!("hovercraft-rdma-{}", std::process::id()));
-    let find = |choice, own: [u8; 4]| Port::find(&root, choice, Some(own.into()));
+    let root = tempfile::tempdir().unwrap();
+    let find = |choice, own: [u8; 4]| Port::find(root.path(), choice, Some(own.into()));
     assert!(find("", [0; 4]).unwrap_err().cause.contains("no RDMA device"));
     let write = |file: &str, text: &str| {
-        let path = root.join("sys/class/infiniband/mlx5_0/ports").join(file);
+        let path = root.path().join("sys/class/infiniband/mlx5_0/ports").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, format!("{text}\n")).unwrap();
     };
@@ -165,14 +165,13 @@ fn the_active_port_and_the_roce_v2_gid_of_the_own_address_are_selected() {
     {
         assert!(find(choice, [0; 4]).unwrap_err().remedy.contains(remedy), "{choice}");
     }
-    fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]
 fn without_a_name_the_device_with_the_own_address_or_else_an_active_one_is_selected() {
-    let root = std::env::temp_dir().join(format!("hovercraft-rdma-choice-{}", std::process::id()));
+    let root = tempfile::tempdir().unwrap();
     let write = |file: String, text: &str| {
-        let path = root.join("sys/class/infiniband").join(file);
+        let path = root.path().join("sys/class/infiniband").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, format!("{text}\n")).unwrap();
     };
@@ -191,9 +190,8 @@ fn without_a_name_the_device_with_the_own_address_or_else_an_active_one_is_selec
     }
     // Loopback stands in for an IPoIB interface.
     write("mlx5_3/device/net/lo/mtu".to_owned(), "2044");
-    let device = |own: [u8; 4]| Port::find(&root, "", Some(own.into())).unwrap().device;
+    let device = |own: [u8; 4]| Port::find(root.path(), "", Some(own.into())).unwrap().device;
     let addresses = [[10, 2, 0, 1], [192, 0, 2, 1], [127, 0, 0, 1]];
     assert_eq!(addresses.map(device), ["mlx5_2", "mlx5_1", "mlx5_3"]);
-    assert!(Port::find(&root, "efa_0", None).unwrap_err().cause.contains("EFA"));
-    fs::remove_dir_all(&root).unwrap();
+    assert!(Port::find(root.path(), "efa_0", None).unwrap_err().cause.contains("EFA"));
 }

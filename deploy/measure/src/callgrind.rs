@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, Output};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::{env, fs, io};
+use std::{fs, io};
 
 use thiserror::Error;
 
@@ -186,41 +185,24 @@ fn run(
     if !available() {
         return Err(Error::Missing);
     }
-    let counts = CountsFile::new();
+    let io = |error| Error::Io { program: program.into(), error };
+    let directory = tempfile::tempdir().map_err(io)?;
+    let counts = directory.path().join("callgrind.out");
     let mut command = Command::new("valgrind");
     command.args(["--tool=callgrind", "--quiet"]).args(options);
-    command.arg(format!("--callgrind-out-file={}", counts.0.display()));
+    command.arg(format!("--callgrind-out-file={}", counts.display()));
     if let Some(function) = toggle {
         command.arg(format!("--toggle-collect={function}"));
     }
-    let io = |error| Error::Io { program: program.into(), error };
     let output = command.arg(program).args(args).output().map_err(io)?;
     if !output.status.success() {
         let stderr = said(&output);
         return Err(Error::Failed { program: program.into(), status: output.status, stderr });
     }
-    fs::read_to_string(&counts.0).map_err(io)
+    fs::read_to_string(counts).map_err(io)
 }
 
 fn said(output: &Output) -> String {
     let both = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     both.join("\n").trim().to_owned()
-}
-
-/// Callgrind's output file. Dropping this value deletes it.
-struct CountsFile(PathBuf);
-
-impl CountsFile {
-    fn new() -> Self {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Self(env::temp_dir().join(format!("callgrind-{}-{number}.out", process::id())))
-    }
-}
-
-impl Drop for CountsFile {
-    fn drop(&mut self) {
-        // The file does not exist if callgrind did not start.
-        _ = fs::remove_file(&self.0);
-    }
 }

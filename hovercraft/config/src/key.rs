@@ -354,9 +354,8 @@ mod tests {
 
     #[test]
     fn a_saved_key_is_its_owners_alone() {
-        let directory = std::env::temp_dir().join(format!("hc-key-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
-        let path = directory.join("cluster.key");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cluster.key");
         let key = ClusterKey::new([7; 32]);
         key.save_new(&path).unwrap();
         let file = KeyFile { first: key.clone(), second: None };
@@ -364,6 +363,5 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         assert_eq!(KeyFile::load(&path).unwrap(), (file, Some(0o640)));
         assert!(key.save_new(&path).is_err());
-        fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -48,17 +48,18 @@ const TARGETS: [Target; 4] = [
 fn the_programs_fit_tofino_1_and_2() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for (chip, architecture, number, name, options, most) in TARGETS {
-        let directory = std::env::temp_dir().join(format!("{chip}-{name}-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
         fs::create_dir_all(directory.join("out/logs")).unwrap();
         let bfrt = directory.join("bfrt.json");
         let mut compiler = Command::new("p4c-barefoot");
         compiler.args(["--target", chip, "--arch", architecture]).args(options);
         compiler.arg(format!("-D__TARGET_TOFINO__={number}"));
-        compiler.arg("--bf-rt-schema").arg(&bfrt).arg("-o").arg(&directory);
+        compiler.arg("--bf-rt-schema").arg(&bfrt).arg("-o").arg(directory);
         run(compiler.arg(sources.join(name).with_extension("p4")));
         let assembly = directory.join("pipe").join(name).with_extension("bfa");
         let mut assembler = Command::new("bfas");
-        assembler.current_dir(&directory).args(["--target", chip]).arg(&assembly);
+        assembler.current_dir(directory).args(["--target", chip]).arg(&assembly);
         run(assembler.args(["-o", "out"]));
         assert!(directory.join("out").join(chip).with_extension("bin").is_file(), "{chip}: {name}");
 
@@ -76,7 +77,6 @@ fn the_programs_fit_tofino_1_and_2() {
         assert_eq!(has_counters, options.contains(&"-DCOUNTS"));
         let (kept, _) = tofino::fit(plan(tofino::TICK), &bfrt).unwrap();
         assert!(kept.entries.len() >= 4, "{:?}", kept.entries.keys());
-        fs::remove_dir_all(directory).unwrap();
     }
 }
 
@@ -85,9 +85,9 @@ fn the_programs_fit_tofino_1_and_2() {
 fn bmv2_takes_its_tables_and_later_changes() {
     const THRIFT: u16 = 9_091;
     bmv2::present().unwrap();
-    let directory = std::env::temp_dir().join(format!("hovercraft-told-{}", std::process::id()));
-    let compiled = directory.with_extension("json");
-    program::compile(&directory, &compiled).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let compiled = directory.path().join("program.json");
+    program::compile(directory.path(), &compiled).unwrap();
     let mut command = Command::new("simple_switch");
     command.args(["--log-level", "off", "--thrift-port", &THRIFT.to_string()]);
     command.args(["--notifications-addr", "ipc:///tmp/hovercraft-told.ipc"]).arg(&compiled);
@@ -97,8 +97,6 @@ fn bmv2_takes_its_tables_and_later_changes() {
         TcpStream::connect(("127.0.0.1", THRIFT)).ok()?;
         Runtime::connect(THRIFT).ok()
     });
-    fs::remove_dir_all(directory).unwrap();
-    fs::remove_file(compiled).unwrap();
     let (mut runtime, plan) = (connected.expect("simple_switch listens"), plan(bmv2::TICK));
     let first = runtime.apply(&plan).unwrap().len();
     let again = runtime.apply(&plan).unwrap();

@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn facts_are_read_from_the_files_that_linux_has() {
-        let root = std::env::temp_dir().join(format!("hovercraft-machine-{}", std::process::id()));
+        let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
-            let path = root.join(path);
+            let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
@@ -96,10 +96,9 @@ mod tests {
             huge_megabytes_free: 2_248,
             huge_is_mounted: false,
         };
-        assert_eq!(Machine::read(&root), expected);
+        assert_eq!(Machine::read(root.path()), expected);
         write("proc/mounts", "nodev /mnt/huge hugetlbfs rw,pagesize=2M 0 0\n");
         expected.huge_is_mounted = true;
-        assert_eq!(Machine::read(&root), expected);
-        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(Machine::read(root.path()), expected);
     }
 }

@@ -131,11 +131,11 @@ fn with_bmv2(program: &Path, act: impl FnOnce(&mut Bmv2) -> Result<bool>) -> Res
     if program.extension().is_none_or(|kind| kind != "p4") {
         return act(&mut Bmv2::new(program)?);
     }
-    let compiled = std::env::temp_dir().join(format!("hovercraft-{}.json", std::process::id()));
+    let directory = tempfile::tempdir()?;
+    let compiled = directory.path().join("program.json");
     compile_file(program, &compiled)?;
-    let done = Bmv2::new(&compiled).and_then(|mut switch| act(&mut switch));
-    fs::remove_file(&compiled)?;
-    done
+    let mut switch = Bmv2::new(&compiled)?;
+    act(&mut switch)
 }
 
 fn run(paths: &[PathBuf], with: &mut impl Implementation) -> Result<bool> {

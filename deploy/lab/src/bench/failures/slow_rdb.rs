@@ -21,14 +21,9 @@ const KEYS: u32 = 10;
 const RETURN: [Figure; 1] = [("time", "Redis, 10 s to write its RDB file: catch-up", "s", None)];
 
 pub(super) fn rows(setup: &Setup<'_>) -> Vec<Row> {
-    let directory =
-        std::env::temp_dir().join(format!("hovercraft-slow-rdb-{}", std::process::id()));
     let measured = System::Redis.check().and_then(|()| {
-        fs::create_dir(&directory)
-            .with_context(|| format!("cannot create {}", directory.display()))?;
-        let measured = measure(setup, &directory);
-        fs::remove_dir_all(&directory)?;
-        measured
+        let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+        measure(setup, directory.path())
     });
     Row::all(RETURN, measured)
 }

@@ -1,6 +1,5 @@
 //! Runs the C preprocessor on a P4 file, as p4c does, and splits the result into tokens.
 
-use core::sync::atomic::{AtomicU32, Ordering};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -116,17 +115,13 @@ fn token_len(text: &str) -> usize {
 }
 
 fn preprocess(source: &Path, defines: &[String]) -> Result<String> {
-    static RUNS: AtomicU32 = AtomicU32::new(0);
-    let run = RUNS.fetch_add(1, Ordering::Relaxed);
-    let includes = std::env::temp_dir().join(format!("hovercraft-p4-{}-{run}", std::process::id()));
-    fs::create_dir(&includes).with_context(|| includes.display().to_string())?;
-    let output = INCLUDES.iter().try_for_each(|(name, text)| fs::write(includes.join(name), text));
-    let output = output.and_then(|()| {
-        let mut command = Command::new("cc");
-        command.args(["-E", "-undef", "-nostdinc", "-x", "c", "-I"]).arg(&includes);
-        command.args(defines).arg(source).output()
-    });
-    fs::remove_dir_all(&includes)?;
+    let includes = tempfile::tempdir()?;
+    for (name, text) in INCLUDES {
+        fs::write(includes.path().join(name), text)?;
+    }
+    let mut command = Command::new("cc");
+    command.args(["-E", "-undef", "-nostdinc", "-x", "c", "-I"]).arg(includes.path());
+    let output = command.args(defines).arg(source).output();
     let output = output.context("cannot run the preprocessor `cc -E`. Install a C compiler")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim_end());
     Ok(String::from_utf8(output.stdout)?)
