@@ -9,6 +9,7 @@ use dataplane::net::{
     Checksum, DeviceSays, HEADERS_MAX, MacAddress, Offload, Stack, StackConfig, StackEvent,
 };
 use etherparse::IpNumber;
+use testing::Random;
 
 use super::frames::{IpFrame, arp_reply, arp_request, config, group, host, ip, mac, read};
 
@@ -16,25 +17,16 @@ fn frames() -> u64 {
     std::env::var("FUZZ_RUNS").map_or(300_000, |runs| runs.parse().unwrap())
 }
 
-struct Random(u64);
+struct Inputs(Random);
 
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        self.0 >> 24
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next()).unwrap() % bound
-    }
-
+impl Inputs {
     fn byte(&mut self) -> u8 {
-        self.next().to_le_bytes()[0]
+        self.0.draw().to_le_bytes()[0]
     }
 
     fn noise(&mut self) -> Vec<u8> {
-        let most = if self.below(8) == 0 { 1_600 } else { 80 };
-        let len = self.below(most);
+        let most = if self.0.index(8) == 0 { 1_600 } else { 80 };
+        let len = self.0.index(most);
         let mut bytes: Vec<u8> = (0..len).map(|_| self.byte()).collect();
         for (place, value) in mac(1).0.into_iter().enumerate() {
             if let Some(byte) = bytes.get_mut(place) {
@@ -42,7 +34,7 @@ impl Random {
             }
         }
         let kinds = [[8, 0], [8, 6], [0x81, 0]];
-        let kind = kinds[self.below(3)];
+        let kind = kinds[self.0.index(3)];
         if bytes.len() > 14 {
             bytes[12..14].copy_from_slice(&kind);
         }
@@ -51,13 +43,13 @@ impl Random {
 
     /// A frame that was good, with a few bytes changed; IPv4's checksum put right in half of them.
     fn mutated(&mut self, good: &[Vec<u8>]) -> Vec<u8> {
-        let mut bytes = good[self.below(good.len())].clone();
-        for _ in 0..1 + self.below(4) {
-            let place = self.below(bytes.len().min(64));
-            match self.below(4) {
+        let mut bytes = good[self.0.index(good.len())].clone();
+        for _ in 0..1 + self.0.index(4) {
+            let place = self.0.index(bytes.len().min(64));
+            match self.0.index(4) {
                 0 => bytes[place] = self.byte(),
-                1 => bytes[place] = [0, 0xff, 0x7f, 0x80][self.below(4)],
-                2 => bytes[place] ^= 1 << self.below(8),
+                1 => bytes[place] = [0, 0xff, 0x7f, 0x80][self.0.index(4)],
+                2 => bytes[place] ^= 1 << self.0.index(8),
                 _ => bytes.truncate(place.max(1)),
             }
         }
@@ -66,12 +58,12 @@ impl Random {
 
     fn device(&mut self, vlan: Option<u16>) -> DeviceSays {
         let says = [Checksum::Good, Checksum::Bad, Checksum::Unknown];
-        let tag = if self.below(4) == 0 {
+        let tag = if self.0.index(4) == 0 {
             Some(u16::from_be_bytes([self.byte(), self.byte()]))
         } else {
             vlan
         };
-        DeviceSays { ipv4: says[self.below(3)], udp: says[self.below(3)], vlan: tag }
+        DeviceSays { ipv4: says[self.0.index(3)], udp: says[self.0.index(3)], vlan: tag }
     }
 }
 
@@ -98,13 +90,13 @@ fn good() -> Vec<Vec<u8>> {
 #[test]
 fn any_frame_is_counted_and_harms_nobody() {
     let good = good();
-    let mut random = Random(1);
+    let mut random = Inputs(Random::new(1));
     for vlan in [None, Some(5)] {
         let mut stack = Stack::new(StackConfig { vlan, ..config(1) }, Duration::ZERO).unwrap();
         let mut addressing = stack.addressing(Offload::default());
         let (mut handed_up, mut answers, mut now) = (0_u64, 0_u64, Duration::ZERO);
         for run in 0..frames() / 2 {
-            now += Duration::from_micros(random.next() % 2_000);
+            now += Duration::from_micros(random.0.below(2_000));
             let frame = if run % 4 == 0 { random.noise() } else { random.mutated(&good) };
             let before = stack.counters();
             let datagram = stack.take(now, &frame, random.device(vlan));
@@ -117,7 +109,7 @@ fn any_frame_is_counted_and_harms_nobody() {
             let full = after.of(StackEvent::OwnDropped) - before.of(StackEvent::OwnDropped);
             assert_eq!(raised + full, 1, "{frame:02x?}");
             if run % 16 == 0 {
-                let to = host(u8::try_from(2 + random.below(250)).unwrap());
+                let to = host(u8::try_from(2 + random.0.below(250)).unwrap());
                 let payload = addressing.payload(b"answer", b"", 1).unwrap();
                 let mut headers = [0; HEADERS_MAX];
                 if addressing.write(to.into(), payload, &mut headers).is_err() {
