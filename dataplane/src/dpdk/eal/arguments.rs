@@ -131,7 +131,7 @@ impl Arguments {
 const DEFAULT_MEGABYTES: u64 = 512;
 
 /// Parses a list such as `0-3,8`.
-fn list_of(list: &str) -> Vec<u32> {
+pub(super) fn list_of(list: &str) -> Vec<u32> {
     let mut numbers = Vec::new();
     for part in list.split(',').map(str::trim) {
         let (from, to) = part.split_once('-').unwrap_or((part, part));

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use super::arguments::list_of;
 use crate::processors;
 
 /// The resources that the EAL needs.
@@ -29,7 +30,7 @@ impl Machine {
             |line: &str| -> Option<u64> { line.split_whitespace().nth(1)?.parse().ok() };
         let memory = text("proc/meminfo");
         let available = memory.lines().find(|line| line.starts_with("MemAvailable:"));
-        let mut cpus = cpus_of(&text("sys/devices/system/cpu/online"));
+        let mut cpus = list_of(&text("sys/devices/system/cpu/online"));
         if root == Path::new("/") {
             let usable = processors::usable();
             cpus.retain(|cpu| usable.is_empty() || usable.contains(cpu));
@@ -44,18 +45,6 @@ impl Machine {
                 .any(|line| line.split_whitespace().nth(2) == Some("hugetlbfs")),
         }
     }
-}
-
-/// Parses a list such as `0-3,8`.
-fn cpus_of(list: &str) -> Vec<u32> {
-    let mut cpus = Vec::new();
-    for part in list.trim().split(',') {
-        let (from, to) = part.split_once('-').unwrap_or((part, part));
-        if let (Ok(from), Ok(to)) = (from.parse::<u32>(), to.parse::<u32>()) {
-            cpus.extend(from..=to);
-        }
-    }
-    cpus
 }
 
 /// Megabytes in the pages that the file `count` counts, in each directory named like `hugepages-2048kB`.
