@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use super::arguments::list_of;
 use crate::processors;
 
 /// The resources that the EAL needs.
@@ -29,7 +30,7 @@ impl Machine {
             |line: &str| -> Option<u64> { line.split_whitespace().nth(1)?.parse().ok() };
         let memory = text("proc/meminfo");
         let available = memory.lines().find(|line| line.starts_with("MemAvailable:"));
-        let mut cpus = cpus_of(&text("sys/devices/system/cpu/online"));
+        let mut cpus = list_of(&text("sys/devices/system/cpu/online"));
         if root == Path::new("/") {
             let usable = processors::usable();
             cpus.retain(|cpu| usable.is_empty() || usable.contains(cpu));
@@ -44,18 +45,6 @@ impl Machine {
                 .any(|line| line.split_whitespace().nth(2) == Some("hugetlbfs")),
         }
     }
-}
-
-/// Parses a list such as `0-3,8`.
-fn cpus_of(list: &str) -> Vec<u32> {
-    let mut cpus = Vec::new();
-    for part in list.trim().split(',') {
-        let (from, to) = part.split_once('-').unwrap_or((part, part));
-        if let (Ok(from), Ok(to)) = (from.parse::<u32>(), to.parse::<u32>()) {
-            cpus.extend(from..=to);
-        }
-    }
-    cpus
 }
 
 /// Megabytes in the pages that the file `count` counts, in each directory named like `hugepages-2048kB`.
@@ -77,9 +66,9 @@ mod tests {
 
     #[test]
     fn facts_are_read_from_the_files_that_linux_has() {
-        let root = std::env::temp_dir().join(format!("hovercraft-machine-{}", std::process::id()));
+        let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
-            let path = root.join(path);
+            let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         };
@@ -96,10 +85,9 @@ mod tests {
             huge_megabytes_free: 2_248,
             huge_is_mounted: false,
         };
-        assert_eq!(Machine::read(&root), expected);
+        assert_eq!(Machine::read(root.path()), expected);
         write("proc/mounts", "nodev /mnt/huge hugetlbfs rw,pagesize=2M 0 0\n");
         expected.huge_is_mounted = true;
-        assert_eq!(Machine::read(&root), expected);
-        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(Machine::read(root.path()), expected);
     }
 }
