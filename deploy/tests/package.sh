@@ -29,7 +29,7 @@ if [ "${#packages[@]}" -ne 1 ] || [ ! -e "${packages[0]}" ]; then
     fail "$folder has no package, or several: deploy/package.sh makes one"
 fi
 
-succeeds debootstrap --variant=minbase --include=systemd "$suite" "$root" "$(debian_mirror)"
+succeeds debootstrap --variant=minbase --include=systemd,iproute2 "$suite" "$root" "$(debian_mirror)"
 mount -t proc proc "$root/proc"
 printf 'Debian %s: %s\n' "$(cat "$root/etc/debian_version")" "$(chroot "$root" ldd --version | head -1)"
 

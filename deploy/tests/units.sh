@@ -23,7 +23,7 @@ processes() { systemctl show --property MainPID hovercraft-node@1 hovercraft-nod
 
 timeout 20 systemctl start hovercraft-node@1 || fail 'the first node is not ready without the others'
 systemctl start hovercraft-node@2 hovercraft-node@3
-healthy 'a birth'
+healthy 'the bootstrap'
 kvctl put greeting hello
 
 before=$(processes)
@@ -39,6 +39,24 @@ systemctl kill --signal KILL hovercraft-node@1
 sleep 2
 healthy 'a node killed'
 [ "$(kvctl get greeting)" = hello ] || fail 'a write was lost'
+
+# The commands that `init` prints, with all three hosts on this one. Its cluster is encrypted and durable.
+systemctl stop 'hovercraft-node@*'
+mv /etc/hovercraft /etc/hovercraft.before
+install -d --mode 755 /etc/hovercraft
+for node in 1 2 3; do ip address add "10.0.0.$node/32" dev lo; done
+cd "$(mktemp -d)"
+hovercraft-ctl init 10.0.0.{1,2,3} | sed -n 's/sudo //gp' >commands
+grep -v 'kvctl\|health' commands | sh -e || fail 'a command of init fails'
+healthy 'the cluster of init'
+grep 'kvctl\|health' commands | sh -e || fail 'the cluster of init does not serve'
+systemctl kill --signal KILL 'hovercraft-node@*'
+sleep 2
+healthy 'all nodes killed'
+[ "$(kvctl get greeting)" = hello ] || fail 'the cluster of init has lost a write'
+lancet --rate 1000 --duration 2s --workload kv || fail 'the cluster of init does not serve load'
+rm -r /etc/hovercraft
+mv /etc/hovercraft.before /etc/hovercraft
 
 dpkg --remove hovercraft
 ! systemctl is-active 'hovercraft-node@*' || fail 'removal leaves nodes running'
