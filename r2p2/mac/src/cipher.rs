@@ -74,6 +74,10 @@ impl Cipher {
             Key::Native(key) => key.decrypt(nonce, header, buffers, tag),
             Key::Portable(key) => key.decrypt_inout_detached(nonce.into(), header, buffers, tag),
         };
+        if result.is_err() {
+            // The library encrypts a refused message again only if it decrypts in place.
+            out.fill(0);
+        }
         result.is_ok()
     }
 }
@@ -153,7 +157,7 @@ mod tests {
                 assert!(cipher.decrypt(&[2; 12], (b"header", &payload, &tag), &mut out));
                 assert_eq!(out, plaintext);
                 assert!(!cipher.decrypt(&[2; 12], (b"heades", &payload, &tag), &mut out));
-                assert_eq!(out, payload, "a refused message stays encrypted");
+                assert_eq!(out, vec![0; len]);
             }
             key = tag;
             plaintext.push(tag[0]);
