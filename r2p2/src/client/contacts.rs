@@ -49,8 +49,8 @@ pub(super) struct Contacts {
     turn: usize,
     sent_at: Instant,
     due: Instant,
-    /// Whether a silent server has caused the pending query.
-    is_hurried: bool,
+    /// When the client last left a silent server, until a query is answered (D5).
+    pub(super) left_server_at: Option<Instant>,
     /// Queries report a bypass of the middleboxes, until one is answered.
     pub(super) reports_bypass: bool,
 }
@@ -72,7 +72,7 @@ impl Contacts {
             turn,
             sent_at: now,
             due: now,
-            is_hurried: false,
+            left_server_at: None,
             reports_bypass: false,
         }
     }
@@ -84,7 +84,6 @@ impl Contacts {
 
     /// A server is silent: the list may be old.
     pub(super) fn hurry(&mut self, now: Instant, pause: Duration) {
-        self.is_hurried = true;
         self.due = self.due.min(now.max(self.sent_at + pause));
     }
 }
@@ -155,7 +154,7 @@ impl Client {
         } else if self.contacts.tries > 0 {
             self.keep_given(from);
         }
-        if core::mem::take(&mut self.contacts.is_hurried) && self.heard_at <= self.preferred_since {
+        if self.contacts.left_server_at.take().is_some_and(|at| !news && self.heard_at < at) {
             self.prefer(from); // D5
         }
         let contacts = &mut self.contacts;

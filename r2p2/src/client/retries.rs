@@ -90,6 +90,7 @@ impl Client {
         if sent_to == Some(self.preferred) && silent {
             self.preferred = (self.preferred + 1) % self.config.servers.len();
             self.preferred_since = self.now;
+            self.contacts.left_server_at = Some(self.now);
             self.contacts.hurry(self.now, self.config.retry_after);
         }
     }
