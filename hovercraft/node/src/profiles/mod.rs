@@ -1,7 +1,7 @@
 //! What a node and `hovercraft-ctl health` do differently for the bundled services.
 //!
 //! A profile follows from the service's name and needs no Cargo feature, because a user's program may register a
-//! bundled service itself.
+//! bundled service itself through this crate.
 
 mod memory;
 mod redis;

@@ -97,16 +97,15 @@ impl Replica {
         if !settled || core.is_transferring() {
             return;
         }
-        let mut roster =
-            core::mem::replace(&mut self.membership.roster, crate::members::Roster::new(0));
+        let mut roster = self.membership.roster.clone();
         let next = roster.next(&self.members_standing(now, core));
-        self.membership.roster = roster;
-        let Some(next) = next.or_else(|| self.with_moved()) else { return };
         // The rules or the service's version may have risen since the leader confirmed a new incarnation (Y3).
         let is_too_old = |one: &&Member| !newest.names(**one) && !self.understands_rules(**one);
-        if let Some(old) = next.learners.iter().find(is_too_old) {
+        if let Some(old) = next.iter().flat_map(|it| &it.learners).find(is_too_old) {
             return self.membership.roster.forget(old.id);
         }
+        self.membership.roster = roster;
+        let Some(next) = next.or_else(|| self.with_moved()) else { return };
         // A configuration that no message can carry must not enter the log. An unsupported address format is an
         // example.
         self.membership.configuration_bytes.clear();
