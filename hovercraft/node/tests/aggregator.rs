@@ -78,14 +78,18 @@ fn an_aggregator_that_never_worked_is_reported() {
 #[test]
 fn a_switch_with_a_wrong_key_says_so() {
     let cluster = aggregated().config(SWITCHES).steady().start();
-    let leader = cluster.leader();
+    let (leader, mut client) = (cluster.leader(), cluster.client());
     write_keys(&cluster, &[9]);
     let wrong = switch(&cluster, "--config cluster.ron");
-    wait_until("the warning", || cluster.log("switch").contains("with a wrong key"));
+    // An idle leader does not look for its switch.
+    wait_until("the warning", || {
+        increment(&mut client, b"n", 1);
+        cluster.log("switch").contains("with a wrong key")
+    });
 
     drop(wrong);
     write_keys(&cluster, &[0x5A]);
-    let (_right, mut client) = (switch(&cluster, "--config cluster.ron"), cluster.client());
+    let _right = switch(&cluster, "--config cluster.ron");
     wait_until("the switch in use", || {
         increment(&mut client, b"n", 1);
         cluster.report(leader).unwrap().aggregator == Some(1)
