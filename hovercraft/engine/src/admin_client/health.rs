@@ -201,8 +201,10 @@ pub fn check(
     data::outdated_directories(seen, &mut members);
     let measured = progress::measure(group, timeout, seen, &mut members);
     let serves = best.is_some_and(|best| has_majority(best, &members, Verdict::is_available));
-    if !serves && !on_disk {
-        safety::forbid_restarts(&mut members);
+    match (serves, on_disk) {
+        (true, _) => {}
+        (false, true) => safety::refer_panics_to_cluster(&mut members),
+        (false, false) => safety::forbid_restarts(&mut members),
     }
     let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
     releases::find_outdated(&mut members);

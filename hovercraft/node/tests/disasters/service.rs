@@ -83,6 +83,7 @@ fn a_service_that_panics_on_disk_is_fixed() {
     let mut site = Site::serving(true, &ALL);
     site.trigger("panic");
     site.advises(0, "quorum", "fix the service and restart the nodes");
+    site.advises(1, "service", "See the cluster's finding `quorum`");
     site.kill_all();
     site.attempt(Step::RecoverSurvivors, 1, &[DIRS]).exits(1).warns("the service panics at entry");
     site.set_faulty(&[]);

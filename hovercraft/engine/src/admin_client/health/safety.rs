@@ -45,6 +45,14 @@ pub(super) fn forbid_restarts(members: &mut [Verdict]) {
     }
 }
 
+/// Without a serving majority, a durable node whose service has panicked would only replay the same entry.
+pub(super) fn refer_panics_to_cluster(members: &mut [Verdict]) {
+    let findings = members.iter_mut().flat_map(|member| &mut member.findings);
+    for finding in findings.filter(|finding| finding.check == "service") {
+        SEE_CLUSTER.clone_into(&mut finding.remedy);
+    }
+}
+
 /// Withdraws the advice to restart a member with other settings, if it has state and the rest has no serving majority.
 pub(super) fn keep_needed_nodes(best: Option<&Members>, members: &mut [Verdict]) {
     let is_spare = |id| {
