@@ -43,7 +43,7 @@ impl<B: Backend> TestCluster<B> {
     /// Waits until these nodes agree on a leader among them, and returns it.
     #[track_caller]
     pub fn leader_of(&self, nodes: &[u8]) -> u8 {
-        self.wait_for("a leader that all agree on", || {
+        self.wait_for(&format!("a leader that the nodes {nodes:?} agree on"), || {
             let leader = self.status(*nodes.first()?)?.leader.filter(|it| nodes.contains(it))?;
             let agrees = |&node| self.status(node).is_some_and(|it| it.leader == Some(leader));
             nodes.iter().all(agrees).then_some(leader)

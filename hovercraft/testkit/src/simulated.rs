@@ -33,6 +33,7 @@ use hovercraft_sim_core::knobs::Knobs;
 use hovercraft_sim_core::services::{Model, Services, Simulation, Step};
 use hovercraft_streams::wire::Record;
 use hovercraft_streams::{Feed, Fill, Notification, Subscription};
+use r2p2::refusal::Reason;
 use r2p2::service::{Service, state_hash};
 
 use crate::TestCluster;
@@ -298,6 +299,12 @@ impl Backend for Simulated {
         match client.history.pop().map(|it| (it.outcome, it.index, it.reply)) {
             Some((OperationOutcome::Answered, index, body)) => {
                 Ok(Reply { body, index, is_failed: client.is_last_failed })
+            }
+            Some(_)
+                if let Some(reason @ (Reason::ChangesState | Reason::TooLarge)) =
+                    client.last_refusal =>
+            {
+                Err(Error::NotExecuted(reason_text(reason).to_owned()))
             }
             Some((OperationOutcome::Unknown, ..)) => {
                 let cause = client.last_refusal.map_or("it got no reply in time", reason_text);

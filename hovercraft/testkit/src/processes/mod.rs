@@ -162,6 +162,13 @@ impl Backend for Processes {
         let is_running =
             lock(&self.nodes).get_mut(&node).is_some_and(|it| !it.process.has_exited());
         assert!(!is_running, "node {node} is already running. Kill it first");
+        // A test may have replaced the file.
+        let lacks_it = |file: Cluster| {
+            file.groups.iter().flat_map(|it| &it.members).all(|it| it.id.number() != node)
+        };
+        if Cluster::load(&self.directory.path().join(CONFIG)).is_ok_and(lacks_it) {
+            self.check_ids(&[node]);
+        }
         self.adopt(node, self.spawn_node(node, ""));
     }
 

@@ -159,7 +159,7 @@ pub(crate) fn build(
     seed: u64,
 ) -> Built {
     snapshot::build(service, &mut SnapshotBytes::new(bytes.to_vec()), limits, seed)
-        .unwrap_or_else(|error| panic!("a snapshot that cannot be built: {error}"))
+        .unwrap_or_else(|error| panic!("the service cannot restore its own snapshot: {error}. Check that `restore` reads exactly the bytes of `snapshot`"))
 }
 
 /// All bytes of a snapshot.

@@ -30,8 +30,8 @@ use crate::run::last_panic;
 /// A node's state is sampled after this many calls, after a restore, and at the end.
 const SAMPLE_EVERY: usize = 32;
 
-const CAUSES: &str =
-    "The service is not deterministic, a read changes its state, or its snapshot omits state";
+const CAUSES: &str = "The service is not deterministic, a read changes its state, or its snapshot omits state. \
+    `Harness` compares after every request, and names the first that differs";
 
 /// A member, or `None` for the observer.
 type Who = Option<NodeId>;
@@ -109,7 +109,13 @@ impl Ledger {
         application: &Application<Recorder>,
     ) -> Found {
         holds("panic", !application.is_stopped(), || {
-            format!("the service has stopped at index {}: {}", application.started(), last_panic())
+            // Outside a search, the panic was printed as usual.
+            let cause = Some(last_panic()).filter(|text| !text.is_empty());
+            let (index, cause) = (application.started().to_wire(), cause.as_deref());
+            format!(
+                "the service has stopped at index {index}: {}",
+                cause.unwrap_or("see its panic")
+            )
         })?;
         let (service, applied) = (application.service(), application.applied().to_wire());
         let (calls, before) = (service.calls.take(), service.position.get());
