@@ -38,9 +38,10 @@ pub enum ConnectError {
     Backend(#[from] BackendError),
     /// No node replied to the request for a session before the timeout.
     #[error(
-        "no node opened a session within {0:?}. Check that a majority of the cluster is running, that cluster.ron \
-         lists a current member, and that packets from this host reach it. Nodes also ignore a wrong or removed \
-         client key, so check that the cluster knows this one (`hovercraft-ctl clients list`)"
+        "no node opened a session within {0:?}. Check that a majority of the cluster is running and well \
+         (`hovercraft-ctl health`), that cluster.ron lists a current member, and that packets from this host reach it. \
+         Nodes also ignore a wrong or removed client key, so check that the cluster knows this one (`hovercraft-ctl \
+         clients list`)"
     )]
     NoAnswer(Duration),
     /// The cluster replied, but refused to open a session until the timeout.
@@ -237,7 +238,9 @@ pub fn reason_text(reason: Reason) -> &'static str {
         Reason::TooLarge => "the request is longer than the cluster accepts",
         Reason::NoLeader => "the node knows no leader",
         Reason::NotKept => "executed, reply lost",
-        Reason::Failed => "the service failed or stopped, or the cluster requires encryption",
+        Reason::Failed => {
+            "the service failed or stopped (see `hovercraft-ctl health`), or the cluster requires encryption"
+        }
         Reason::DiskFull => {
             "the cluster's disks are full. It resumes automatically when space is freed"
         }

@@ -121,7 +121,9 @@ pub enum PlanError {
         name: String,
     },
     /// This program does not include the configured service.
-    #[error("{file}: group {group}: service = {service}: this program has {known}")]
+    #[error(
+        "{file}: group {group}: service = {service}: this program has {known}. Correct the name, or use the program that has this service"
+    )]
     Service {
         /// The file.
         file: String,

@@ -165,7 +165,7 @@ impl Losses {
                 bytes = longest,
                 reply_max,
                 "a reply of the service exceeds `limits.reply_max`. The client received an error instead. Make the \
-                 service reply in parts, or bootstrap a new cluster with a higher limit"
+                 service reply in parts. A limit below the default can be raised by bootstrapping a new cluster"
             );
         }
     }

@@ -33,12 +33,17 @@ fn step(text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 
 pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], service: &str) -> Vec<Step> {
     let (mut steps, program): (_, fn(&str) -> String) = match setup {
-        Setup::Local => (vec![local(directory, hosts)], beside_this_program),
+        Setup::Local => (vec![local(directory, hosts, service)], beside_this_program),
         _ => (units(setup, hosts), |name| format!("sudo {name}")),
     };
     if !BUNDLED.contains(&service) {
-        let text =
-            format!("hovercraft-node has no service {service}. Run your own program in its place.");
+        let remedy = match setup {
+            Setup::Local => "Replace YOUR_PROGRAM with the program that has it",
+            _ => {
+                "Name your own program in ExecStart, with `systemctl edit --full hovercraft-node@`"
+            }
+        };
+        let text = format!("hovercraft-node has no service {service}. {remedy}.");
         steps.insert(0, step(text, []));
     }
     let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
@@ -49,11 +54,13 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], service: &st
     steps
 }
 
-fn local(directory: &Path, hosts: &[Host]) -> Step {
+fn local(directory: &Path, hosts: &[Host], service: &str) -> Step {
+    let is_bundled = BUNDLED.contains(&service);
+    let program = if is_bundled { &beside_this_program("hovercraft-node") } else { "YOUR_PROGRAM" };
     let export = format!("export {CLUSTER_FILE_VARIABLE}={}", quoted(&directory.join(CONFIG)));
     let start = |id| {
         let log = quoted(&directory.join(format!("node{id}.log")));
-        format!("{} --udp -- --id {id} 2>>{log} &", beside_this_program("hovercraft-node"))
+        format!("{program} --udp -- --id {id} 2>>{log} &")
     };
     step("Start the nodes:", [export].into_iter().chain((1..=hosts.len()).map(start)))
 }
