@@ -12,18 +12,31 @@
 
 use alloc::boxed::Box;
 use core::arch::x86_64::{
-    __m128i, __m256i, __m512i, _mm_aesenc_si128, _mm_aesenclast_si128, _mm_and_si128,
-    _mm_clmulepi64_si128, _mm_set_epi64x, _mm_set1_epi32, _mm_setzero_si128, _mm_shuffle_epi8,
-    _mm_shuffle_epi32, _mm_slli_si128, _mm_xor_si128, _mm256_castsi256_si128,
+    __cpuid_count, __m128i, __m256i, __m512i, _mm_aesenc_si128, _mm_aesenclast_si128,
+    _mm_and_si128, _mm_clmulepi64_si128, _mm_set_epi64x, _mm_set1_epi32, _mm_setzero_si128,
+    _mm_shuffle_epi8, _mm_shuffle_epi32, _mm_slli_si128, _mm_xor_si128, _mm256_castsi256_si128,
     _mm256_clmulepi64_epi128, _mm256_extracti128_si256, _mm256_setzero_si256, _mm256_xor_si256,
     _mm512_castsi512_si256, _mm512_clmulepi64_epi128, _mm512_extracti64x4_epi64,
     _mm512_setzero_si512, _mm512_xor_si512,
 };
 use core::mem::transmute;
+use core::sync::atomic::AtomicU8;
+use core::sync::atomic::Ordering::Relaxed;
 
 cpufeatures::new!(has_128, "aes", "avx", "pclmulqdq");
-cpufeatures::new!(has_256, "aes", "avx", "pclmulqdq", "avx2", "vpclmulqdq");
+cpufeatures::new!(has_avx2, "aes", "avx", "pclmulqdq", "avx2");
 cpufeatures::new!(has_512, "aes", "avx", "pclmulqdq", "avx2", "vpclmulqdq", "avx512f");
+
+/// The crate `cpufeatures` reports VPCLMULQDQ only with AVX-512, which Zen 3 and Intel's desktop CPUs lack.
+fn has_256() -> bool {
+    /// 0 until the first call. CPUID is slow in a virtual machine.
+    static KNOWN: AtomicU8 = AtomicU8::new(0);
+    if KNOWN.load(Relaxed) == 0 {
+        let has_it = has_avx2::get() && __cpuid_count(7, 0).ecx & 1 << 10 != 0;
+        KNOWN.store(1 + u8::from(has_it), Relaxed);
+    }
+    KNOWN.load(Relaxed) == 2
+}
 
 /// The size of a vector.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +88,7 @@ impl Powers {
     pub(crate) fn new(keys: [Block; 2], width: Width) -> Option<Box<Self>> {
         let is_supported = match width {
             Width::Bits512 => has_512::get(),
-            Width::Bits256 => has_256::get(),
+            Width::Bits256 => has_256(),
             Width::Bits128 => has_128::get(),
         };
         // SAFETY: every width includes AES, AVX and PCLMULQDQ.

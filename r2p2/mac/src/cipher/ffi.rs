@@ -1,7 +1,7 @@
 //! AES-NI as the block cipher of the crate `aes-gcm-siv`, which still implements the mode.
 //!
 //! GCM-SIV expands a key and encrypts five single blocks for each packet. The crate `aes` selects its code for every
-//! block, and on a CPU with vector AES it widens all round keys first. That takes most of a short packet's time.
+//! block, and cannot be inlined. That takes a third of a short packet's time.
 //!
 //! An [`AesNi`] is created only below the methods of [`Native`], which exists only on a CPU with these instructions.
 
@@ -69,7 +69,7 @@ fn with_aes<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// The round keys of AES-128. With a type for each direction, the library's functions have one caller each, and are
-/// inlined. That halves a short packet's time.
+/// inlined.
 struct AesNi<const DECRYPTS: bool>([[u8; 16]; 11]);
 
 impl<const DECRYPTS: bool> AesNi<DECRYPTS> {
