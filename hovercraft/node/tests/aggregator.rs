@@ -79,16 +79,12 @@ fn an_aggregator_that_never_worked_is_reported() {
 fn a_switch_with_a_wrong_key_says_so() {
     let cluster = aggregated().config(SWITCHES).steady().start();
     let (leader, mut client) = (cluster.leader(), cluster.client());
-    write_keys(&cluster, &[9]);
+    write_keys(&cluster, &[0x5A]);
     let wrong = switch(&cluster, "--config cluster.ron");
-    // An idle leader does not look for its switch.
-    wait_until("the warning", || {
-        increment(&mut client, b"n", 1);
-        cluster.log("switch").contains("with a wrong key")
-    });
+    cluster.wait_for_log("switch", "with a wrong key");
 
     drop(wrong);
-    write_keys(&cluster, &[0x5A]);
+    write_keys(&cluster, &[9]);
     let _right = switch(&cluster, "--config cluster.ron");
     wait_until("the switch in use", || {
         increment(&mut client, b"n", 1);
