@@ -148,6 +148,7 @@ pub type ServiceCheck = fn(&[Verdict], bool, Duration) -> ServiceHealth;
 
 /// The result of a [`ServiceCheck`].
 #[derive(Debug, Default)]
+#[non_exhaustive]
 pub struct ServiceHealth {
     /// Why the service is unavailable. The report lists it before the findings about the switch.
     pub outage: Option<Finding>,

@@ -117,6 +117,7 @@ impl SlowEntry {
 
 /// The metrics of the service `redis` that `health` uses, in bytes.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct MemoryReport {
     /// 0 is no limit.
     pub limit: u64,
@@ -126,6 +127,7 @@ pub struct MemoryReport {
 
 /// The real memory of a node's Redis server, and the state of an import.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct RedisReport {
     pub resident_bytes: u64,
     pub has_import_failed: bool,
@@ -135,6 +137,7 @@ pub struct RedisReport {
 
 /// The metrics of the service `server` that `health` uses.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct ServerReport {
     pub is_listening: bool,
     pub starts: u64,

@@ -8,11 +8,11 @@ use hovercraft_engine::service::profile::Counts;
 const WARNING: u64 = 80;
 
 pub(super) fn report(count: Counts<'_>) -> Option<MemoryReport> {
-    Some(MemoryReport {
-        limit: count("redis_maxmemory_bytes")?,
-        used: count("redis_used_memory_bytes")?,
-        evictable: count("redis_evictable_bytes")?,
-    })
+    let mut report = MemoryReport::default();
+    report.limit = count("redis_maxmemory_bytes")?;
+    report.used = count("redis_used_memory_bytes")?;
+    report.evictable = count("redis_evictable_bytes")?;
+    Some(report)
 }
 
 pub(super) fn finding(members: &[Verdict]) -> Option<Finding> {
@@ -22,7 +22,7 @@ pub(super) fn finding(members: &[Verdict]) -> Option<Finding> {
 }
 
 /// A cache is meant to be full, so only the data that the policy cannot evict counts.
-fn judge(MemoryReport { limit, used, evictable }: MemoryReport) -> Option<Finding> {
+fn judge(MemoryReport { limit, used, evictable, .. }: MemoryReport) -> Option<Finding> {
     let kept = used.saturating_sub(evictable);
     let percent = kept.saturating_mul(100).checked_div(limit).filter(|&it| it >= WARNING)?;
     let when = if kept > limit { "now" } else { "above 100 %" };
@@ -44,7 +44,9 @@ mod tests {
     #[test]
     fn only_data_that_cannot_be_evicted_is_a_finding() {
         let trouble = |limit, used, evictable| {
-            judge(MemoryReport { limit, used, evictable }).map(|finding| finding.trouble)
+            let mut report = MemoryReport::default();
+            (report.limit, report.used, report.evictable) = (limit, used, evictable);
+            judge(report).map(|finding| finding.trouble)
         };
         assert_eq!(
             [trouble(0, 900, 0), trouble(1_000, 799, 0), trouble(1_000, 1_000, 900)],

@@ -16,21 +16,20 @@ const OVERHEAD_BYTES: u64 = 32 << 20;
 const IDLE_SECONDS_MAX: u64 = 15;
 
 pub(super) fn report(count: Counts<'_>) -> Option<RedisReport> {
-    Some(RedisReport {
-        resident_bytes: count("redis_resident_bytes")?,
-        has_import_failed: count("redis_import_failed")? != 0,
-        import_idle_seconds: count("redis_import_idle_seconds")?,
-    })
+    let mut report = RedisReport::default();
+    report.resident_bytes = count("redis_resident_bytes")?;
+    report.has_import_failed = count("redis_import_failed")? != 0;
+    report.import_idle_seconds = count("redis_import_idle_seconds")?;
+    Some(report)
 }
 
 pub(super) fn health(members: &[Verdict], serves: bool, timeout: Duration) -> ServiceHealth {
     let metrics = if serves { metrics(members, timeout) } else { String::new() };
     let of_servers = memory::finding(members).into_iter().chain(findings(members, serves));
-    ServiceHealth {
-        outage: None,
-        findings: of_servers.chain(refusing_proxies(&metrics)).collect(),
-        notes: Vec::from_iter(old_limit(&metrics)),
-    }
+    let mut health = ServiceHealth::default();
+    health.findings = of_servers.chain(refusing_proxies(&metrics)).collect();
+    health.notes = Vec::from_iter(old_limit(&metrics));
+    health
 }
 
 fn findings(members: &[Verdict], serves: bool) -> Vec<Finding> {
@@ -127,7 +126,8 @@ mod tests {
     #[test]
     fn a_server_far_above_its_limit_and_its_data_is_a_finding() {
         let is_found = |[limit, used, bytes]: [u64; 3]| {
-            let memory = MemoryReport { limit: limit << 20, used: used << 20, evictable: 0 };
+            let mut memory = MemoryReport::default();
+            (memory.limit, memory.used) = (limit << 20, used << 20);
             resident(1, memory, bytes << 20).is_some()
         };
         let cases = [[100, 50, 183], [100, 50, 182], [100, 200, 300], [0, 0, 900]];
@@ -150,7 +150,9 @@ mod tests {
     #[test]
     fn a_failed_or_abandoned_import_is_a_finding() {
         let trouble = |has_import_failed, import_idle_seconds| {
-            let report = RedisReport { has_import_failed, import_idle_seconds, resident_bytes: 0 };
+            let mut report = RedisReport::default();
+            report.has_import_failed = has_import_failed;
+            report.import_idle_seconds = import_idle_seconds;
             import(report).map(|finding| finding.trouble)
         };
         assert_eq!(trouble(false, 15), None);

@@ -7,21 +7,20 @@ use hovercraft_engine::admin_client::responses::ServerReport;
 use hovercraft_engine::service::profile::Counts;
 
 pub(super) fn report(count: Counts<'_>) -> Option<ServerReport> {
-    Some(ServerReport {
-        is_listening: count("server_listening")? != 0,
-        starts: count("server_starts")?,
-        crashes: count("server_crashes")?,
-        aborts: count("server_aborts")?,
-    })
+    let mut report = ServerReport::default();
+    report.is_listening = count("server_listening")? != 0;
+    report.starts = count("server_starts")?;
+    report.crashes = count("server_crashes")?;
+    report.aborts = count("server_aborts")?;
+    Some(report)
 }
 
 pub(super) fn health(members: &[Verdict], serves: bool, _timeout: Duration) -> ServiceHealth {
-    ServiceHealth {
-        // Without a majority the server cannot make progress, and other findings say why.
-        outage: finding(members).filter(|_| serves),
-        findings: Vec::new(),
-        notes: Vec::from_iter(note(members)),
-    }
+    let mut health = ServiceHealth::default();
+    // Without a majority the server cannot make progress, and other findings say why.
+    health.outage = finding(members).filter(|_| serves);
+    health.notes = Vec::from_iter(note(members));
+    health
 }
 
 /// The report of the member that has applied the most.
