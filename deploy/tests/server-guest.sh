@@ -13,6 +13,8 @@
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 . "$here/../packages.sh"
+. "$here/../debian.sh"
+. "$here/../guest/image.sh"
 help_for "${1:--h}"
 programs=$(realpath -e "$1")
 shift
@@ -21,72 +23,22 @@ for name; do [[ $name =~ ^(refused|equal|units)$ ]] || missing "unknown case $na
 [ "$(id -u)" -eq 0 ] || missing 'the guest needs root'
 command -v memcached >/dev/null || install memcached
 
-. "$here/server-guest/common.sh"
-cd "$work"
-start_guest
-
-# Waits until node 3 has exited because of its CPU.
-node_3_is_refused() {
-    eventually test -s node-3.status
-    [ "$(<node-3.status)" -ne 0 ] || fail 'node 3 exited with status 0'
-    grep "$1.*this machine's CPU (.*) does not match the cluster's.*Run the node on a CPU like" node-3.log ||
-        fail 'node 3 does not name the reason'
-}
-
-# Makes the log longer than the nodes keep it, so that a new node needs a checkpoint.
-outgrow_the_log() {
-    local end
-    end=$(($(committed) + LOG_ENTRIES))
-    until [ "$(committed)" -gt "$end" ]; do load --open 1 --duration 1s; done
-}
-
-case_refused() {
-    configure "$HOST" "$HOST" "$GUEST"
-    start_nodes
-    start_proxy
-    grep 'node 3 differs: its CPU' proxy.log || fail 'the proxy does not warn of node 3'
-    load --rate 100 --duration 3s
-    node_3_is_refused 'cannot run the server of log entry'
-    outgrow_the_log
-    start_guest_node
-    load --rate 100 --duration 3s
-    node_3_is_refused snapshot
-    load --rate 100 --duration 1s
-}
-
-# QEMU cannot intercept `cpuid`, so the nodes demand equal CPU models. Nodes 1 and 2 therefore get the guest's
-# /proc/cpuinfo. Their servers still see the real CPU, so glibc is told to use only instructions that both have.
-case_equal() {
-    local unused=-AVX,-AVX2,-AVX512F,-AVX512VL,-AVX512BW,-AVX_Fast_Unaligned_Load,-FMA,-FMA4,-RTM,-XSAVE,-XSAVEC
-    in_guest 'cat /proc/cpuinfo >cpuinfo'
-    configure "$HOST" "$HOST" "$GUEST" "environment: {\"GLIBC_TUNABLES\": \"glibc.cpu.hwcaps=$unused\"},"
-    # shellcheck disable=SC2016
-    start_nodes unshare --mount sh -c 'mount --bind cpuinfo /proc/cpuinfo && exec "$@"' sh
-    start_proxy
-    load --rate 50 --duration 5s
-    are_equal
-    [ "$(snapshots_installed 3)" -eq 0 ] || fail 'node 3 did not execute the start itself'
-
-    in_guest "kill -9 $(<node-3.pid)"
-    eventually test -s node-3.status
-    outgrow_the_log
-    start_guest_node
-    eventually ctl health
-    eventually ctl transfer --to 3
-    load --rate 50 --duration 5s
-    are_equal
-    [ "$(snapshots_installed 3)" -eq 1 ] || fail "node 3 installed $(snapshots_installed 3) snapshots instead of one"
-}
-
-case_units() {
-    configure "$GUEST" "$GUEST" "$GUEST"
-    in_guest "$(printf '%q ' "$here/server-guest/units.sh" "$programs")"
-}
+# The tests start their guests in a namespace without a route, so the downloads come first.
+export GUEST_KERNEL=${GUEST_KERNEL:-6.1} NAMESPACE=server-guest-$$
+claim_target_directory
+need_guest_tools /lib/systemd/systemd
+unpacked_kernel "$GUEST_KERNEL" "$CARGO_TARGET_DIR/guest" >/dev/null
+ip netns add "$NAMESPACE"
+trap 'ip netns delete "$NAMESPACE"' EXIT
+ip -n "$NAMESPACE" link set lo up
 
 for name; do
     printf '\ncase %s\n' "$name"
-    began=$SECONDS
-    "case_$name"
-    stop_cluster
-    printf 'passed in %d s\n' $((SECONDS - began))
+    if [ "$name" = units ]; then
+        "$here/../guest.sh" --kernel "$GUEST_KERNEL" --systemd --no-iommu --seconds 1800 -- "$here/server-guest/units.sh" "$programs"
+    else
+        tests=$(test_program labs)
+        HOVERCRAFT_PROGRAMS=$programs HOVERCRAFT_SLOWDOWN=5 ip netns exec "$NAMESPACE" \
+            "$tests" --ignored --nocapture "operations::server_guest::$name"
+    fi
 done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs in the guest of ../server-guest.sh: three nodes and a proxy under the package's units, first without the drop-in
-# for the service `server`, and then with it. cluster.ron is in the current directory.
+# for the service `server`, and then with it.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 . "$here/../../testing/checks.sh"
@@ -26,7 +26,17 @@ for program in hovercraft-node hovercraft-proxy; do
 done
 systemd-sysusers "$(realpath "$package/sysusers.conf")"
 install -m 644 "$package"/hovercraft-{node,proxy}@.service /etc/systemd/system/
-install -D -m 644 cluster.ron /etc/hovercraft/cluster.ron
+cat >"$work/cluster.ron" <<END
+(groups: [(
+  service: server, server: (command: ["memcached", "-p", "11211", "-t", "4"], ports: [11211]),
+  members: [$(for id in 3 1 2; do printf '(id: %d, data: "10.1.0.1:800%d", admin: "10.1.0.1:900%d"),' $id $id $id; done)],
+  fan_out: unicast, idle: sleep, stop_wait: "0s", timing: (heartbeat: "200ms", election_min: "3s", election_max: "5s"),
+  resources: (log_entries: 1024, log_reserve: 256, in_system_max: 256, unordered_max: 256),
+  limits: (plain_ids_max: 1024, sessions_max: 64),
+)])
+END
+install -D -m 644 "$work/cluster.ron" /etc/hovercraft/cluster.ron
+succeeds hovercraft-node --udp -- --config /etc/hovercraft/cluster.ron --check-config
 systemctl daemon-reload
 systemctl start "${nodes[@]}"
 eventually ctl health

@@ -10,6 +10,7 @@ mod rdma;
 mod redis_clients;
 mod restart;
 mod rolling;
+mod server_guest;
 mod services;
 mod upgrade;
 
@@ -21,6 +22,7 @@ use std::time::Duration;
 use hovercraft_lab::slowdown;
 use hovercraft_testkit::os::{Signal, meanwhile, run, wait_within};
 use hovercraft_testkit::{Builder, PATIENCE, TestCluster};
+use serde_json::Value;
 
 use crate::support::{Output, Process, program, programs, wait_for, wait_until};
 
@@ -61,6 +63,20 @@ pub(super) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
             None
         })
     });
+}
+
+/// Asserts that the members have the same state without a repair, and returns the comparison. `ctl` runs
+/// `hovercraft-ctl`.
+#[track_caller]
+fn equal_states(ctl: impl Fn(&str) -> Output) -> Value {
+    // A member gives no hash during the leader's own comparison. A difference is final, and is never retried.
+    let has_verdict =
+        |it: &Output| it.is_success() || it.stdout.contains(r#""verdict":"different""#);
+    let verdict = || Some(ctl("compare --json")).filter(has_verdict);
+    let found = wait_within(PATIENCE * slowdown::factor(), "a verdict", verdict).json();
+    let is_unrepaired = found["repaired_at"].as_array().into_iter().flatten().all(|it| it[1] == 0);
+    assert!(found["states"].as_array().unwrap().len() == 1 && is_unrepaired, "{found}");
+    found
 }
 
 /// The number that a command prints.

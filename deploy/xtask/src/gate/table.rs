@@ -139,7 +139,7 @@ pub(super) const STEPS: &[Step] = &[
     guest("nics-clsact", r#"deploy/tests/nics.sh "$RELEASE" clsact"#).after("build build-release"),
     guest("nics-drivers", r#"deploy/tests/nics.sh "$RELEASE" drivers"#).after("build build-release").programs("nft:nftables"),
     long("debian13", "deploy/tests/debian13.sh").only_with(GUEST),
-    guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#),
+    guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#).after("build build-release"),
     guest("rdma-contract", r#"deploy/tests/rdma.sh "$DEBUG" contract"#).after("build"),
     guest("rdma-cluster", r#"deploy/tests/rdma.sh "$RELEASE" cluster"#).after("build build-release"),
     guest("rdma-replace", r#"deploy/tests/rdma.sh "$RELEASE" replace"#),

@@ -152,15 +152,7 @@ impl Site {
 
     /// Asserts that all members have the same state, and returns the comparison.
     pub(super) fn compare(&self) -> Value {
-        // A member gives no hash during the leader's own comparison. A difference is final, and is never retried.
-        let has_verdict =
-            |it: &Output| it.is_success() || it.stdout.contains(r#""verdict":"different""#);
-        let found =
-            wait_for("a verdict", || Some(self.ctl("compare --json")).filter(has_verdict)).json();
-        let is_unrepaired =
-            found["repaired_at"].as_array().into_iter().flatten().all(|it| it[1] == 0);
-        assert!(found["states"].as_array().unwrap().len() == 1 && is_unrepaired, "{found}");
-        found
+        equal_states(|line| self.ctl(line))
     }
 
     pub(super) fn use_clients(&mut self, release: &Path) {
