@@ -47,7 +47,8 @@ for suite; do
     clsact)
         tests=$(test_program backend_contract)
         "$here/../guest.sh" -- "$tests" tc:: copies:: --test-threads 1
-        "$here/../guest.sh" -- "$here/nics/clsact.sh" "$programs"
+        tests=$(test_program labs)
+        "$here/../guest.sh" -- env HOVERCRAFT_PROGRAMS="$programs" "$tests" --ignored --nocapture operations::clsact:: --test-threads 1
         ;;
     drivers)
         tests=$(test_program labs)

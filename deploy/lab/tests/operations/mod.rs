@@ -2,6 +2,7 @@
 //! environment variables. The gate itself runs `drivers`.
 
 mod alerts;
+mod clsact;
 mod drivers;
 mod encryption;
 mod firewall;
