@@ -21,6 +21,9 @@ shift
 # guest DEVICES COMMAND...
 guest() { need_rdma && "$here/../guest.sh" --seconds 3600 -- "$here/../guest/soft-roce.sh" "$@"; }
 
+# cluster_test DEVICES NAME
+cluster_test() { guest "$1" env HOVERCRAFT_PROGRAMS="$programs" "$(test_program labs)" --ignored --nocapture "operations::rdma::$2"; }
+
 # leader WIRE: prints a line for each row, with the leader's instructions outside the driver.
 leader() {
     local rows
@@ -41,8 +44,8 @@ for suite; do
     printf '\nsuite %s\n' "$suite"
     case $suite in
     contract) guest 6 "$(test_program backend_contract)" --ignored real_rdma ;;
-    cluster) guest 4 env HOVERCRAFT_PROGRAMS="$programs" "$(test_program labs)" --ignored operations::rdma:: ;;
-    replace) guest 6 "$here/rdma/replace.sh" "$programs" ;;
+    cluster) cluster_test 4 members_and_links_come_and_go ;;
+    replace) cluster_test 6 the_leader_is_replaced ;;
     chaos-3) guest 5 "$here/rdma/chaos.sh" "$programs" 3 hovercraft ;;
     chaos-5) guest 7 "$here/rdma/chaos.sh" "$programs" 5 raft ;;
     instructions) instructions ;;

@@ -142,7 +142,7 @@ pub(super) const STEPS: &[Step] = &[
     guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#).after("build build-release"),
     guest("rdma-contract", r#"deploy/tests/rdma.sh "$DEBUG" contract"#).after("build"),
     guest("rdma-cluster", r#"deploy/tests/rdma.sh "$RELEASE" cluster"#).after("build build-release"),
-    guest("rdma-replace", r#"deploy/tests/rdma.sh "$RELEASE" replace"#),
+    guest("rdma-replace", r#"deploy/tests/rdma.sh "$RELEASE" replace"#).after("build build-release"),
     guest("rdma-chaos-3", r#"deploy/tests/rdma.sh "$RELEASE" chaos-3"#),
     guest("rdma-chaos-5", r#"deploy/tests/rdma.sh "$RELEASE" chaos-5"#),
 
