@@ -9,13 +9,13 @@ mod pages;
 mod remote;
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use hovercraft_sdk::testing::Harness;
+use hovercraft_testkit::os::reserve_network;
 use tempfile::TempDir;
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
@@ -84,17 +84,6 @@ fn the_manifest_has_the_dependencies_of_this_crate() {
     }
 }
 
-/// A loopback address on which the page's ports are free. The process ID keeps concurrent test runs apart.
-fn free_address() -> Ipv4Addr {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let is_free = |ip: &Ipv4Addr| {
-        (1..=3).all(|id| {
-            UdpSocket::bind((*ip, 8000 + id)).is_ok() && TcpListener::bind((*ip, 9000 + id)).is_ok()
-        })
-    };
-    (200..250).map(|net| Ipv4Addr::new(127, net, high, low)).find(is_free).unwrap()
-}
-
 /// The reader's crate directory. Dropping it kills the processes that the commands left running.
 struct Terminal {
     directory: TempDir,
@@ -114,7 +103,8 @@ impl Terminal {
         fs::create_dir_all(directory.path().join("target")).unwrap();
         symlink(programs, directory.path().join("target/debug")).unwrap();
         symlink(programs, directory.path().join("target/bin")).unwrap();
-        let config = read("cluster.ron").replace("127.0.0.1", &free_address().to_string());
+        let [second, third] = reserve_network();
+        let config = read("cluster.ron").replace("127.0.0.1", &format!("127.{second}.{third}.1"));
         // The page's commands expect no election but the ones that they cause, even if this machine stalls.
         let steady = r#"timing: (election_min: "1500ms", election_max: "2s"), members:"#;
         fs::write(directory.path().join("cluster.ron"), config.replace("members:", steady))

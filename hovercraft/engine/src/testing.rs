@@ -1,6 +1,6 @@
 //! Clusters for this crate's tests: text of a file, nodes in this process.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hovercraft::limits::Limits;
 use hovercraft::snapshot::SnapshotHead;
@@ -9,39 +9,35 @@ use hovercraft_config::Cluster;
 use raft_core::SnapshotPoint;
 use raft_core::entry::Configuration;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
+use tempfile::TempDir;
 
 /// For clients without a session, which repeat a write only within the plain window. Under the default limits, a stall
 /// of the machine can outlast both a request and its retries.
 pub(crate) const PATIENT_LIMITS: &str =
     "limits: (unordered_expiry: \"1s\", answer_ttl: \"1900ms\", plain_window: \"3s\")";
 
-/// A file in a directory of its own, which goes with the value.
+/// A temporary directory, which is removed on drop.
 #[derive(Debug)]
-pub(crate) struct Scratch(pub(crate) PathBuf);
+pub(crate) struct Scratch(TempDir);
 
 impl Scratch {
-    pub(crate) fn new(name: &str) -> Self {
-        let directory = format!("hovercraft-node-{}-{name}", std::process::id());
-        let directory = std::env::temp_dir().join(directory);
-        std::fs::create_dir_all(&directory).unwrap();
-        Self(directory)
+    pub(crate) fn new() -> Self {
+        Self(TempDir::new().unwrap())
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
     }
 
     /// The group fields that put the nodes' data directories here.
     pub(crate) fn disks(&self) -> String {
-        format!("durability: disk, data_dir: {:?}", self.0.join("{id}"))
+        format!("durability: disk, data_dir: {:?}", self.path().join("{id}"))
     }
 
     pub(crate) fn file(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.path().join(name);
         std::fs::write(&path, text).unwrap();
         path
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 

@@ -198,15 +198,14 @@ mod tests {
 
     #[test]
     fn what_is_tried_is_left_as_it_is() {
-        let directory = std::env::temp_dir().join(format!("stdio-{}", std::process::id()));
-        fs::create_dir(&directory).expect("a new directory");
-        let [new, old, nowhere] = ["new", "old", "no/where"].map(|name| directory.join(name));
+        let directory = tempfile::tempdir().expect("a new directory");
+        let [new, old, nowhere] =
+            ["new", "old", "no/where"].map(|name| directory.path().join(name));
         fs::write(&old, "kept").expect("written");
         assert!(can_write([&new, &old]).is_ok() && !new.exists());
         assert_eq!(fs::read(&old).expect("read"), b"kept");
         let refused = can_write([&nowhere]).expect_err("no such directory").to_string();
         assert!(refused.starts_with("cannot write ") && refused.contains("no/where"), "{refused}");
         assert!(can_write([&PathBuf::from("/dev/null")]).is_ok());
-        fs::remove_dir_all(directory).expect("removed");
     }
 }

@@ -182,7 +182,7 @@ fn idle_connections_cannot_crowd_out_probes_or_tools() {
 
 #[test]
 fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
-    let scratch = Scratch::new("admin");
+    let scratch = Scratch::new();
     scratch.file("cluster.key", &"07".repeat(32));
     let keyed =
         text(1, "mode: unreplicated, idle: sleep").replacen('(', "(key_file: \"cluster.key\", ", 1);
@@ -233,7 +233,7 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
 
 #[test]
 fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
-    let scratch = Scratch::new("reload");
+    let scratch = Scratch::new();
     let [old, new] = ["07", "08"].map(|byte| byte.repeat(32));
     scratch.file("cluster.key", &old);
     let keyed =

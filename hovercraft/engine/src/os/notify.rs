@@ -66,13 +66,13 @@ mod tests {
 
     #[test]
     fn a_manager_hears_at_a_path_and_at_an_abstract_address() {
-        let name = format!("hovercraft-notify-{}", std::process::id());
-        let path = std::env::temp_dir().join(&name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
         let at_path = UnixDatagram::bind(&path).unwrap();
         send(path.as_os_str(), "READY=1").unwrap();
         assert_eq!(heard(&at_path), "READY=1");
-        std::fs::remove_file(&path).unwrap();
 
+        let name = format!("hovercraft-notify-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let abstracted = UnixDatagram::bind_addr(&address).unwrap();
         send(&OsString::from(format!("@{name}")), "STOPPING=1\nEXTEND_TIMEOUT_USEC=1").unwrap();

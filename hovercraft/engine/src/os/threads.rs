@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn a_kernel_that_says_nothing_isolates_nothing() {
-        let scratch = Scratch::new("isolated");
+        let scratch = Scratch::new();
         assert_eq!(isolated(&scratch.file("isolated", "1,3\n")), BTreeSet::from([1, 3]));
         assert_eq!(isolated(&scratch.file("isolated", "what\n")), BTreeSet::new());
-        assert_eq!(isolated(&scratch.0.join("none")), BTreeSet::new());
+        assert_eq!(isolated(&scratch.path().join("none")), BTreeSet::new());
     }
 }

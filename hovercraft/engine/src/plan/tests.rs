@@ -73,7 +73,7 @@ fn what_the_layers_below_refuse_is_refused_here() {
 
 #[test]
 fn a_key_is_read_and_its_mode_warned_of() {
-    let scratch = Scratch::new("plan");
+    let scratch = Scratch::new();
     scratch.file("cluster.key", &"07".repeat(32));
     let keyed = text(3, "").replacen('(', "(key_file: \"cluster.key\", ", 1);
     let cluster = Cluster::load(&scratch.file("cluster.ron", &keyed)).unwrap();

@@ -1,6 +1,5 @@
 //! Runs every check on fake machines: a healthy one, ones with one problem, and ones with missing or invalid files.
 
-use core::sync::atomic::{AtomicU32, Ordering};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -88,14 +87,12 @@ const CLUSTER: &str = "(groups: [(mode: hovercraft, multicast: \"239.255.71.7:81
 struct Made(Scratch);
 
 impl Made {
-    fn empty(name: &str) -> Self {
-        static MADE: AtomicU32 = AtomicU32::new(0);
-        let number = MADE.fetch_add(1, Ordering::Relaxed);
-        Self(Scratch::new(&format!("doctor-{name}-{number}")))
+    fn empty() -> Self {
+        Self(Scratch::new())
     }
 
-    fn well(name: &str) -> Self {
-        let made = Self::empty(name);
+    fn well() -> Self {
+        let made = Self::empty();
         WELL.iter().for_each(|(path, text)| made.put(path, text.as_bytes()));
         LINKS.iter().for_each(|(path, target)| made.link(path, target));
         rdma::add_device(&made);
@@ -103,7 +100,7 @@ impl Made {
     }
 
     fn path(&self, path: &str) -> std::path::PathBuf {
-        self.0.0.join(path)
+        self.0.path().join(path)
     }
 
     fn put(&self, path: &str, bytes: &[u8]) {
@@ -128,7 +125,7 @@ impl Made {
     /// Parses an operator's command line for this machine.
     fn asked(&self, cluster: &str, more: &[&str]) -> Options {
         let file = self.0.file("cluster.ron", cluster);
-        let words = ["--config", file.to_str().unwrap(), "--root", self.0.0.to_str().unwrap()];
+        let words = ["--config", file.to_str().unwrap(), "--root", self.0.path().to_str().unwrap()];
         let words = words.into_iter().chain(more.iter().copied());
         args::read("node", words.map(OsString::from)).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -148,7 +145,7 @@ impl Made {
 
 #[test]
 fn nothing_is_said_of_a_machine_where_all_is_well() {
-    let made = Made::well("well");
+    let made = Made::well();
     made.put("cluster.key", &[b'1'; 64]);
     let cluster = CLUSTER.replacen("(groups", "(key_file: \"cluster.key\", groups", 1);
     for finding in examine(&made.asked(&cluster, &["--id", "1"]).machine, None) {
@@ -158,7 +155,7 @@ fn nothing_is_said_of_a_machine_where_all_is_well() {
 
 #[test]
 fn a_missing_key_or_certificate_is_a_failure() {
-    let made = Made::well("keys");
+    let made = Made::well();
     made.put("k", &[b'1'; 64]);
     for (fields, file) in [
         (r#"key_file: "lost.key""#, "lost.key"),
@@ -172,7 +169,7 @@ fn a_missing_key_or_certificate_is_a_failure() {
 
 #[test]
 fn d2_of_an_empty_machine_nothing_is_found_well() {
-    for finding in Made::empty("empty").findings() {
+    for finding in Made::empty().findings() {
         let expected = match finding.name {
             "DPDK" | "devices" => State::Fail,
             // This depends only on the configuration file.
@@ -186,7 +183,7 @@ fn d2_of_an_empty_machine_nothing_is_found_well() {
 /// Fills each file in turn with invalid bytes. No check may pass because of them.
 #[test]
 fn d2_garbage_is_never_a_panic() {
-    let made = Made::well("garbage");
+    let made = Made::well();
     let checks = CHECKS.iter().filter(|check| check.concerns != Concerns::Rdma).count();
     let long = "9".repeat(40);
     let garbage: [&[u8]; 7] = [
@@ -216,7 +213,7 @@ fn d2_garbage_is_never_a_panic() {
 
 #[test]
 fn a_directory_where_a_file_should_be_says_nothing() {
-    let made = Made::well("directory");
+    let made = Made::well();
     made.remove("proc/mounts");
     fs::create_dir(made.path("proc/mounts")).unwrap();
     assert_eq!(made.find("hugetlbfs", "spin", "spin").state, State::NotApplicable);
@@ -224,7 +221,7 @@ fn a_directory_where_a_file_should_be_says_nothing() {
 
 #[test]
 fn failures_count_for_the_back_end_asked_about() {
-    let made = Made::well("counted");
+    let made = Made::well();
     made.remove("usr");
     made.put("sys/class/net/eth1/flags", b"0x1002");
     let findings = made.findings();
@@ -248,7 +245,7 @@ fn failures_count_for_the_back_end_asked_about() {
 
 #[test]
 fn the_command_line_names_the_node() {
-    let made = Made::well("line");
+    let made = Made::well();
     let asked = made.asked(CLUSTER, &["--id", "2", "--cores", "0-1,3", "--for", "dpdk", "--json"]);
     let Subject { member, cores, .. } = asked.machine.subject;
     assert_eq!((member.unwrap().id.number(), cores), (2, vec![0, 1, 3]));

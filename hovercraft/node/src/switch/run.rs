@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn w2_only_a_socket_where_somebody_listens_is_taken() {
-        let path = std::env::temp_dir().join(format!("hc-switch-{}", std::process::id()));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
         let port = format!("net_vhost1,iface={},queues=1", path.display());
         assert_eq!(socket_in_use(&port), None, "no socket");
         let listener = UnixListener::bind(&path).unwrap();
@@ -259,6 +260,5 @@ mod tests {
         assert_eq!(socket_in_use(&port.replace("vhost", "af_packet")), None);
         drop(listener);
         assert_eq!(socket_in_use(&port), None, "left behind by one that ended");
-        std::fs::remove_file(path).unwrap();
     }
 }

@@ -2,35 +2,35 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use p4_control::program;
 use switch_conformance::bmv2::Bmv2;
 use switch_conformance::random::{CLASSES, differ};
 use switch_conformance::run::{Difference, Refused, Software, check};
 use switch_conformance::scenes;
+use tempfile::TempDir;
 
 /// The program compiled, with a part of its text replaced; each test has a switch in a network of its own.
-fn start(test: &str, replaced: Option<(&str, &str, &str)>) -> Bmv2 {
+/// The directory holds the program, which the switch reads at each start.
+fn start(replaced: Option<(&str, &str, &str)>) -> (TempDir, Bmv2) {
     p4_control::bmv2::present().unwrap();
-    let directory = std::env::temp_dir().join(format!("hovercraft-{}-{test}", std::process::id()));
-    let compiled = directory.with_extension("json");
-    program::compile(&directory, &compiled).unwrap();
+    let directory = TempDir::new().unwrap();
+    let compiled = directory.path().join("program.json");
+    program::compile(directory.path(), &compiled).unwrap();
     if let Some((file, from, to)) = replaced {
-        let file: PathBuf = directory.join(file);
+        let file = directory.path().join(file);
         let text = fs::read_to_string(&file).unwrap();
         assert_eq!(text.matches(from).count(), 1, "{from:?} stands in {} once", file.display());
         fs::write(&file, text.replace(from, to)).unwrap();
-        program::compile_file(&directory.join("hovercraft_v1model.p4"), &compiled).unwrap();
+        program::compile_file(&directory.path().join("hovercraft_v1model.p4"), &compiled).unwrap();
     }
-    fs::remove_dir_all(&directory).unwrap();
-    Bmv2::new(Path::new(&compiled)).unwrap()
+    (directory, Bmv2::new(&compiled).unwrap())
 }
 
 #[test]
 #[ignore = "needs p4c-bm2-ss, simple_switch and simple_switch_CLI on PATH, and root"]
 fn bmv2_passes_the_vectors_of_the_software_switch() {
-    let mut switch = start("vectors", None);
+    let (_directory, mut switch) = start(None);
     let mut refused = Vec::new();
     for (name, vector) in scenes::all() {
         match check(&vector, &mut switch) {
@@ -44,7 +44,7 @@ fn bmv2_passes_the_vectors_of_the_software_switch() {
 #[test]
 #[ignore = "needs p4c-bm2-ss, simple_switch and simple_switch_CLI on PATH, and root"]
 fn a_hundred_thousand_random_packets_leave_both_alike() {
-    let mut switch = start("random", None);
+    let (_directory, mut switch) = start(None);
     for seed in 1..=4 {
         let tally = differ(seed, 25_000, &mut Software::default(), &mut switch).unwrap();
         println!("seed {seed}: {tally:?}");
@@ -77,7 +77,7 @@ fn a_planted_difference_is_found() {
         ),
     ];
     for (test, file, from, to) in planted {
-        let mut switch = start(test, Some((file, from, to)));
+        let (_directory, mut switch) = start(Some((file, from, to)));
         let found = differ(1, 20_000, &mut Software::default(), &mut switch).unwrap_err();
         assert!(found.downcast_ref::<Box<Difference>>().is_some(), "{test}: {found:#}");
         println!("{test}: {found:#}");

@@ -92,7 +92,7 @@ fn a_back_end_s_own_gauges_are_shown_where_it_has_them() {
 #[test]
 fn the_page_lists_every_metric() {
     const HEAD: &str = "| metric | kind | |\n|---|---|---|\n";
-    let scratch = crate::testing::Scratch::new("metrics");
+    let scratch = crate::testing::Scratch::new();
     let plan =
         crate::Plan::new(crate::testing::cluster(1, &scratch.disks()), None, Some(1)).unwrap();
     let address = plan.member.admin;

@@ -186,6 +186,6 @@ fn hc12_warm_threads_allocate_nothing_hovercraft() {
 
 #[test]
 fn hc12_warm_threads_allocate_nothing_with_disks() {
-    let scratch = crate::testing::Scratch::new("allocations");
+    let scratch = crate::testing::Scratch::new();
     allocates_nothing(&format!("hovercraft, {}", scratch.disks()), "inline");
 }

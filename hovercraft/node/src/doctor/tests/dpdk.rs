@@ -15,7 +15,7 @@ fn failures(made: &Made, eal: &str) -> Vec<&'static str> {
 #[test]
 fn a_user_on_vfio_needs_files_and_locked_memory_but_no_capability() {
     use std::os::unix::fs::PermissionsExt as _;
-    let made = Made::well("user");
+    let made = Made::well();
     made.put("proc/self/status", NO_CAPABILITIES);
     assert_eq!(failures(&made, ""), ["hugetlbfs", "device access"]);
     assert_eq!(failures(&made, "--in-memory"), ["device access"]);
@@ -30,7 +30,7 @@ fn a_user_on_vfio_needs_files_and_locked_memory_but_no_capability() {
 
 #[test]
 fn other_devices_need_capabilities() {
-    let made = Made::well("capabilities");
+    let made = Made::well();
     made.put("proc/self/status", NO_CAPABILITIES);
     made.put("sys/bus/pci/devices/0000:01:00.0/net/eth2", b"");
     for driver in ["../uio_pci_generic", "../mlx5_core"] {
@@ -45,7 +45,7 @@ fn other_devices_need_capabilities() {
 
 #[test]
 fn a_machine_that_was_not_prepared_fails() {
-    let made = Made::well("unprepared");
+    let made = Made::well();
     assert_eq!(failures(&made, "-a 0000:09:00.0"), ["devices"]);
     assert_eq!(failures(&made, "-l 6-7"), ["cores"]);
     made.put("sys/kernel/iommu_groups/7/devices/0000:02:00.0", b"");
@@ -72,7 +72,7 @@ fn says(text: &str, start: &str, end: &str) {
 #[test]
 fn the_nic_needs_a_driver_for_its_pci_id() {
     const PLUGINS: &str = "usr/lib/x86_64-linux-gnu/dpdk/pmds-23.0";
-    let made = Made::well("drivers");
+    let made = Made::well();
     let library = b"\x7fELF\xff\0PMD_INFO_STRING= {\"name\": \"net_ixgbe\", \"pci_ids\": [[32902, 4347, 65535, 65535]]}\0";
     made.put(&format!("{PLUGINS}/librte_net_ixgbe.so.23"), library);
     made.put("sys/bus/pci/devices/0000:01:00.0/vendor", b"0x8086\n");
@@ -89,7 +89,7 @@ fn the_nic_needs_a_driver_for_its_pci_id() {
 
 #[test]
 fn devices_that_dpdk_would_not_start_fail() {
-    let made = Made::well("unusable");
+    let made = Made::well();
     made.put("proc/self/net/dev", b"  eth1: 0\n");
     let with = |check, eal: &str| found(&made, check, &["--eal", eal]);
     for (device, check, end) in [
@@ -125,7 +125,7 @@ fn devices_that_dpdk_would_not_start_fail() {
 #[test]
 fn the_port_is_chosen_and_judged_as_in_the_node() {
     const CONNECTX: &str = "sys/bus/pci/devices/0000:00:09.0";
-    let made = Made::well("ports");
+    let made = Made::well();
     made.put(&format!("{CONNECTX}/class"), b"0x020000");
     made.put(&format!("{CONNECTX}/net/eth0"), b"");
     made.link(&format!("{CONNECTX}/driver"), "../mlx5_core");

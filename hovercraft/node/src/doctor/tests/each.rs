@@ -19,7 +19,7 @@ fn reports(name: &str, changes: &[Change], state: State, words: &str) {
 
 /// The same, after replacing some text in cluster.ron.
 fn reports_with(name: &str, words: (&str, &str), changes: &[Change], state: State, expected: &str) {
-    let made = Made::well("each");
+    let made = Made::well();
     for change in changes {
         match change {
             Put(path, text) => made.put(path, text.as_bytes()),
@@ -87,7 +87,7 @@ fn memory() {
     reports("hugepages", &[Remove("sys/devices/system/node")], State::Ok, "500 of 512");
     let big = "sys/kernel/mm/hugepages/hugepages-1048576kB/";
     let big = [format!("{big}nr_hugepages"), format!("{big}free_hugepages")];
-    let made = Made::well("big");
+    let made = Made::well();
     big.iter().for_each(|path| made.put(path, b"4"));
     let found = made.find("hugepages", "spin", "spin").found;
     assert!(found.contains("1G: 4 of 4 free") && found.contains("2M: 500"), "{found}");
@@ -212,7 +212,7 @@ fn d4_a_nic_in_use_is_never_suggested_for_dpdk() {
     }
     // A container does not see the interface, but its host still uses it.
     reports("devices", &[Link(NIC, "../virtio-pci")], State::Fail, share);
-    let made = Made::well("one-card");
+    let made = Made::well();
     made.link(NIC, "../virtio-pci");
     made.put(VIRTIO, b"1500");
     made.put("sys/class/net/eth0/flags", b"0x1003");
@@ -262,7 +262,7 @@ fn cores() {
     );
     reports("siblings", &[siblings("2,7")], State::Ok, "");
     let topologies = ["cpu2/topology", "cpu3/topology"].map(|one| format!("{CPU}/{one}"));
-    let made = Made::well("topology");
+    let made = Made::well();
     topologies.iter().for_each(|path| made.remove(path));
     assert_eq!(made.find("siblings", "spin", "spin").state, State::NotApplicable);
     let governor = |text| Put("sys/devices/system/cpu/cpu3/cpufreq/scaling_governor", text);
@@ -282,8 +282,8 @@ fn cores() {
     reports_with("idle policy", without, &[], State::Warn, "spin on shared cores");
     reports_with("idle policy", ("spin", "sleep"), &[], State::Warn, "idle: spin, or idle: auto");
     reports_with("idle policy", ("spin", "yield"), &[isolated("")], State::Ok, "yield");
-    let made = Made::well("nobody");
-    let words = ["--root", made.0.0.to_str().unwrap()].map(OsString::from);
+    let made = Made::well();
+    let words = ["--root", made.0.path().to_str().unwrap()].map(OsString::from);
     let asked = args::read("node", words).unwrap();
     let findings = examine(&asked.machine, None);
     let idle = findings.iter().find(|one| one.name == "idle policy").unwrap();

@@ -31,13 +31,13 @@ fn advice(made: &Made) -> String {
 
 #[test]
 fn the_roce_v2_gid_of_the_member_is_selected() {
-    let text = report::text("node", &findings(&Made::well("gid")), BackEnd::Rdma);
+    let text = report::text("node", &findings(&Made::well()), BackEnd::Rdma);
     assert!(text.contains("index 3, 10.0.0.1"), "{text}");
 }
 
 #[test]
 fn each_problem_has_its_remedy() {
-    let made = Made::well("remedies");
+    let made = Made::well();
     made.put(&format!("{PORT}/state"), b"1: DOWN\n");
     assert!(advice(&made).contains("set its interface up"));
     made.put(&format!("{PORT}/state"), b"2: INIT\n");
@@ -52,7 +52,7 @@ fn each_problem_has_its_remedy() {
 
 #[test]
 fn efa_is_refused() {
-    let made = Made::well("efa");
+    let made = Made::well();
     made.put("sys/class/infiniband/mlx5_0/node_type", b"7: unspecified\n");
     made.put(&format!("{PORT}/link_layer"), b"Unknown\n");
     assert!(advice(&made).contains("use kernel UDP"));
@@ -60,7 +60,7 @@ fn efa_is_refused() {
 
 #[test]
 fn the_advised_limit_on_locked_memory_is_enough() {
-    let made = Made::well("locked");
+    let made = Made::well();
     made.put("proc/self/status", b"Uid:\t999999\nCapEff:\t0\n");
     let limit = |kib: u64| format!("Max locked memory  {0}  {0}  bytes\n", kib << 10);
     made.put("proc/self/limits", limit(64).as_bytes());

@@ -36,9 +36,9 @@ fn refused(file: &Path) -> String {
 
 #[test]
 fn k2_what_the_new_one_does_not_go_on_from_is_kept_under_a_name_of_its_own() {
-    let scratch = Scratch::new("place-kept");
-    let file = scratch.0.join("hourly");
-    let read = |name: &str| fs::read(scratch.0.join(name)).unwrap();
+    let scratch = Scratch::new();
+    let file = scratch.path().join("hourly");
+    let read = |name: &str| fs::read(scratch.path().join(name)).unwrap();
     assert_eq!(save(&file, &head(1, 5, false)), None);
     assert_eq!(save(&file, &head(1, 5, false)), None);
     assert_eq!(save(&file, &head(1, 9, false)), None);
@@ -53,7 +53,7 @@ fn k2_what_the_new_one_does_not_go_on_from_is_kept_under_a_name_of_its_own() {
     assert_eq!(save(&file, &head(2, 61, true)).as_deref(), Some(before));
     assert_eq!(save(&file, &head(2, 61, true)), None);
     // A kept file is never replaced.
-    fs::copy(scratch.0.join(of_one), &file).unwrap();
+    fs::copy(scratch.path().join(of_one), &file).unwrap();
     assert_eq!(save(&file, &head(2, 80, false)), Some(format!("{of_one}-2")));
     // Corrupt, or written by a later release.
     for front in [&b"HCSNAP01"[..], b"HCSNAP77 and more"] {
@@ -66,11 +66,11 @@ fn k2_what_the_new_one_does_not_go_on_from_is_kept_under_a_name_of_its_own() {
 
 #[test]
 fn k3_somebody_elses_file_stays() {
-    let scratch = Scratch::new("place-other");
+    let scratch = Scratch::new();
     let notes = scratch.file("notes", "buy milk");
     assert!(refused(&notes).contains("not a snapshot"));
     assert_eq!(fs::read(&notes).unwrap(), b"buy milk");
-    assert!(refused(&scratch.0).contains("not a file name"));
+    assert!(refused(scratch.path()).contains("not a file name"));
     assert!(refused(Path::new("/dev/null")).contains("not a regular file"));
     let empty = scratch.file("from-mktemp", "");
     assert_eq!(save(&empty, &head(1, 1, false)), None);
@@ -78,10 +78,10 @@ fn k3_somebody_elses_file_stays() {
 
 #[test]
 fn a_link_stays_a_link() {
-    let scratch = Scratch::new("place-links");
-    let folder = scratch.0.join("disk");
+    let scratch = Scratch::new();
+    let folder = scratch.path().join("disk");
     fs::create_dir(&folder).unwrap();
-    let link = scratch.0.join("hourly");
+    let link = scratch.path().join("hourly");
     symlink("disk/hourly", &link).unwrap();
     assert!(refused(&link).contains("is a disk not mounted?"));
     fs::write(folder.join("hourly"), bytes(&head(1, 1, false))).unwrap();
@@ -93,8 +93,8 @@ fn a_link_stays_a_link() {
 
 #[test]
 fn k4_one_save_at_a_time_and_halves_are_used_again() {
-    let scratch = Scratch::new("place-part");
-    let file = scratch.0.join("hourly");
+    let scratch = Scratch::new();
+    let file = scratch.path().join("hourly");
     let part = scratch.file(
         "hourly.part-of-save",
         "half a snapshot, longer than the whole one will be".repeat(99).as_str(),
