@@ -4,7 +4,6 @@ use core::net::{IpAddr, Ipv4Addr};
 use std::fs::File;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::thread;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use super::hosts_file::{Backend, Entry, HostsFile, Role};
 use super::results::Selected;
 use super::{Options, PAPER_LINK_MBIT, PAPER_SLO_US};
 use crate::network::{self, Namespaces, Network};
+use crate::process::Owned;
 use crate::redis::DOOR;
 use crate::state::{MARK, NODE_PROGRAM};
 
@@ -35,17 +35,8 @@ pub(super) struct Testbed {
     link_mbit: Option<u32>,
     /// Each keeps the directory of one host.
     _keepers: Vec<Process>,
-    _holder: Option<Holder>,
-}
-
-/// The process that keeps the namespaces open. Dropping it kills the process.
-#[derive(Debug)]
-struct Holder(Child);
-
-impl Drop for Holder {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+    /// The process that keeps the namespaces open.
+    _holder: Option<Owned>,
 }
 
 impl Testbed {
@@ -71,7 +62,7 @@ impl Testbed {
         let log = File::from(std::io::stderr().as_fd().try_clone_to_owned()?);
         let mark = (MARK, options.output.as_os_str());
         let (namespaces, holder) = Namespaces::create(&lab, nodes + 1, network, mark, log, true)?;
-        let holder = Holder(holder);
+        let holder = Owned(holder);
         let mut hosts = vec![(Role::Client, network.client(), namespaces.clients()?)];
         hosts.push((Role::Switch, network.data(nodes + 1).ip(), namespaces.node(nodes + 1)?));
         for node in 1..=nodes {
