@@ -1,11 +1,14 @@
 //! Clusters for this crate's tests: text of a file, nodes in this process.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hovercraft::limits::Limits;
 use hovercraft::snapshot::SnapshotHead;
 use hovercraft::wire::{self, GroupConfig, MemberAddress};
 use hovercraft_config::Cluster;
+use kv::Kv;
+use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 use raft_core::SnapshotPoint;
 use raft_core::entry::Configuration;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
@@ -38,6 +41,39 @@ impl Scratch {
         let path = self.path().join(name);
         std::fs::write(&path, text).unwrap();
         path
+    }
+}
+
+/// A store that calls a function before each write.
+pub(crate) struct DelayedKv<F>(Kv, Arc<F>);
+
+/// A factory of stores whose writes wait until `delay` returns.
+pub(crate) fn delayed_kv<F: Fn()>(delay: F) -> impl Fn() -> DelayedKv<F> {
+    let delay = Arc::new(delay);
+    move || DelayedKv(Kv::default(), Arc::clone(&delay))
+}
+
+impl<F: Fn()> Service for DelayedKv<F> {
+    fn execute(&mut self, at: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        self.1();
+        self.0.execute(at, request, reply)
+    }
+
+    fn query(
+        &self,
+        at: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        self.0.query(at, request, reply)
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        self.0.restore(snapshot)
     }
 }
 

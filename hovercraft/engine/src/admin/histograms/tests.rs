@@ -3,45 +3,16 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use hovercraft_client::{Client, Kind, Options};
-use kv::Kv;
-use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 
 use super::super::metrics::tests::samples;
 use super::super::tests::get;
 use super::*;
 use crate::node::Node;
 use crate::plan::Plan;
-use crate::testing::{PATIENT_LIMITS, cluster};
+use crate::testing::{PATIENT_LIMITS, cluster, delayed_kv};
 
 /// A write takes at least this long.
 const SLOW: Duration = Duration::from_millis(4);
-
-#[derive(Debug, Default)]
-struct SlowKv(Kv);
-
-impl Service for SlowKv {
-    fn execute(&mut self, at: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
-        std::thread::sleep(SLOW);
-        self.0.execute(at, request, reply)
-    }
-
-    fn query(
-        &self,
-        at: &Context,
-        request: &[u8],
-        reply: &mut Reply<'_>,
-    ) -> Result<Outcome, ChangesState> {
-        self.0.query(at, request, reply)
-    }
-
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        self.0.snapshot()
-    }
-
-    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        self.0.restore(snapshot)
-    }
-}
 
 /// A histogram parsed from the text format.
 #[derive(Debug, PartialEq)]
@@ -99,7 +70,7 @@ fn a_slow_service_is_seen_in_the_histograms() {
     let cluster = cluster(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
     let address = plan.member.admin;
-    let _node = Node::start(plan, SlowKv::default).unwrap();
+    let _node = Node::start(plan, delayed_kv(|| std::thread::sleep(SLOW))).unwrap();
     let read = |name: &str, label: &str| {
         let samples = samples(&get(address, "/metrics").unwrap());
         read_back(&samples, &format!("hovercraft_{name}_seconds"), label)

@@ -1,12 +1,12 @@
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant as Wall;
 
 use dataplane::udp::Udp;
 use hovercraft_client::{Client, Kind, Options};
+use hovercraft_testkit::os::wait_within;
 use kv::Kv;
-use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
 
 use super::*;
 use crate::admin_client::{self, AdminError};
@@ -14,7 +14,7 @@ use crate::data_path::ends::Ends;
 use crate::node::Node;
 use crate::node::halves::{Halves, halves};
 use crate::plan::Plan;
-use crate::testing::{PATIENT_LIMITS, read, text};
+use crate::testing::{PATIENT_LIMITS, delayed_kv, read, text};
 
 /// How long a stuck thread may go unnoticed on a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(10);
@@ -24,30 +24,7 @@ fn failing(checks: &[Check]) -> Vec<&'static str> {
     failing.map(|check| check.name).collect()
 }
 
-/// Blocks in `execute` until it is released.
-struct Waiting(Mutex<Receiver<()>>);
-
-impl Service for Waiting {
-    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
-        let _ = self.0.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        Outcome::Done
-    }
-
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(SnapshotBytes::new(Vec::new()))
-    }
-
-    fn restore(&mut self, _: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        Ok(())
-    }
-}
-
-/// A factory for a single instance. These tests never install a snapshot.
-fn once(service: Waiting) -> impl Fn() -> Waiting + Send + Sync {
-    let service = Mutex::new(Some(service));
-    move || service.lock().unwrap().take().expect("asked for once")
-}
-
+/// A node whose service blocks in each write until the sender releases it.
 fn waiting(threads: &str) -> (Node, Client, Sender<()>) {
     let fields = format!(
         "mode: unreplicated, idle: sleep, service: waiting, threads: {threads}, {PATIENT_LIMITS}"
@@ -55,7 +32,8 @@ fn waiting(threads: &str) -> (Node, Client, Sender<()>) {
     let cluster = read(&text(1, &fields));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
     let (go_on, waits) = channel();
-    let node = Node::start(plan, once(Waiting(Mutex::new(waits)))).unwrap();
+    let waits = Mutex::new(waits);
+    let node = Node::start(plan, delayed_kv(move || _ = waits.lock().unwrap().recv())).unwrap();
     let options = Options { request_timeout: 3 * NOTICED_WITHIN, ..Options::default() };
     (node, Client::connect(&cluster, &options).unwrap(), go_on)
 }
@@ -86,17 +64,12 @@ fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer()
         let (node, mut client, go_on) = waiting(threads);
         passes(&node, "/livez");
         client.submit(Kind::Write, b"wait", 0).unwrap();
-        let begin = Wall::now();
-        let trouble = loop {
+        let trouble = wait_within(NOTICED_WITHIN, &format!("the stall with {threads}"), || {
             // Sends requests and retries lost ones.
             assert_eq!(client.poll(Duration::from_millis(1)).count(), 0);
-            match ask(&node, "/readyz?verbose") {
-                Err(trouble) if trouble.starts_with(line) && trouble.contains(entry) => {
-                    break trouble;
-                }
-                _ => assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: nobody notices"),
-            }
-        };
+            let trouble = ask(&node, "/readyz?verbose").err();
+            trouble.filter(|trouble| trouble.starts_with(line) && trouble.contains(entry))
+        });
         // The time counts from the thread's last turn, which can be before the request.
         let seconds: f64 = trouble[line.len()..].split(' ').next().unwrap().parse().unwrap();
         assert!(seconds >= STUCK_AFTER.as_secs_f64(), "{threads}: too early: {trouble}");

@@ -7,13 +7,12 @@ use hovercraft::replica::{Counters, Leaving, LostBody, Standing, Status};
 use hovercraft::store::BodyKey;
 use hovercraft_client::{Client, Kind, Options};
 use r2p2::request_id::{ClientAddress, RequestId};
-use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
 use raft_core::ids::{LogIndex, NodeId, Term};
 
 use super::*;
 use crate::plan::Plan;
 use crate::report::Totals;
-use crate::testing::{PATIENT_LIMITS, cluster};
+use crate::testing::{PATIENT_LIMITS, cluster, delayed_kv};
 
 /// The log output during `work`.
 fn logged(work: impl FnOnce()) -> String {
@@ -175,39 +174,20 @@ fn a_change_of_the_members_is_no_loss_and_a_reply_too_long_is_told_once() {
     assert_eq!(logged(|| losses.tell(&totals, 4_096)), "");
 }
 
-/// A service that blocks in a request until it is released.
-#[derive(Clone)]
-struct Stuck {
-    has_begun: Arc<AtomicBool>,
-    may_go: Arc<AtomicBool>,
-}
-
-impl Service for Stuck {
-    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
-        self.has_begun.store(true, Ordering::Relaxed);
-        while !self.may_go.load(Ordering::Relaxed) {
-            thread::sleep(Duration::from_millis(1));
-        }
-        Outcome::Done
-    }
-
-    fn snapshot(&self) -> Box<dyn Snapshot> {
-        Box::new(SnapshotBytes::new(Vec::new()))
-    }
-
-    fn restore(&mut self, _: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        Ok(())
-    }
-}
-
 #[test]
 fn a_service_that_does_not_come_back_keeps_no_process_alive() {
     let cluster = cluster(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let may_go = Arc::new(AtomicBool::new(false));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
     let has_begun = Arc::new(AtomicBool::new(false));
-    let service = Stuck { has_begun: Arc::clone(&has_begun), may_go: Arc::clone(&may_go) };
-    let node = Node::start(plan, move || service.clone()).unwrap();
+    let (begun, released) = (Arc::clone(&has_begun), Arc::clone(&may_go));
+    let stuck = delayed_kv(move || {
+        begun.store(true, Ordering::Relaxed);
+        while !released.load(Ordering::Relaxed) {
+            thread::sleep(Duration::from_millis(1));
+        }
+    });
+    let node = Node::start(plan, stuck).unwrap();
     let mut client = Client::connect(&cluster, &Options::default()).unwrap();
     client.submit(Kind::Write, b"stay", 0).unwrap();
     while !has_begun.load(Ordering::Relaxed) {
