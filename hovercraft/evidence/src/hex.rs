@@ -1,4 +1,4 @@
-//! Bytes and hashes as hexadecimal strings in JSON.
+//! Bytes and hashes as hexadecimal strings, for the evidence and for the admin endpoint.
 
 use std::fmt;
 
@@ -16,8 +16,17 @@ pub(crate) fn push(line: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// The bytes of `text`; `None` when it is not hexadecimal.
-pub(crate) fn parse(text: &str) -> Option<Vec<u8>> {
+/// Two lowercase digits for each byte.
+#[must_use]
+pub fn digits(bytes: &[u8]) -> String {
+    let mut digits = Vec::new();
+    push(&mut digits, bytes);
+    String::from_utf8_lossy(&digits).into_owned()
+}
+
+/// Decodes pairs of hexadecimal digits. Returns `None` for any other input.
+#[must_use]
+pub fn parse(text: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
     if rest.is_empty() { bytes.collect() } else { None }
@@ -37,9 +46,7 @@ pub(crate) mod bytes {
     use super::*;
 
     pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        let mut digits = Vec::new();
-        push(&mut digits, bytes);
-        serializer.serialize_str(&String::from_utf8_lossy(&digits))
+        serializer.serialize_str(&digits(bytes))
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
@@ -98,11 +105,10 @@ mod tests {
 
     #[test]
     fn digits_and_back() {
-        let mut line = Vec::new();
-        push(&mut line, &[0x00, 0x9a, 0xff]);
-        assert_eq!(line, b"009aff");
+        assert_eq!(digits(&[0x00, 0x9a, 0xff]), "009aff");
         assert_eq!(parse("009aFf"), Some(vec![0x00, 0x9a, 0xff]));
-        for bad in ["0", "0g", " 0", "é"] {
+        assert_eq!(parse(""), Some(Vec::new()));
+        for bad in ["0", "0g", " 0", "é", "+1"] {
             assert_eq!(parse(bad), None, "{bad}");
         }
     }

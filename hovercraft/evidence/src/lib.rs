@@ -10,7 +10,8 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
-mod hex;
+#[doc(hidden)]
+pub mod hex;
 pub mod history;
 pub mod lines;
 pub mod state;

@@ -142,5 +142,5 @@ fn password_of(request: &Request<'_>) -> Option<[u8; 16]> {
 }
 
 fn sixteen(digits: &str) -> Option<[u8; 16]> {
-    hex::bytes(digits)?.try_into().ok()
+    hex::parse(digits)?.try_into().ok()
 }

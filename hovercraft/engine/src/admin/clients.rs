@@ -24,7 +24,7 @@ impl Routes {
         let key = self.guard().key_of(request, Right::Operate)?;
         let list = request
             .field("list")
-            .and_then(hex::bytes)
+            .and_then(hex::parse)
             .and_then(|sealed| AccessList::unseal(&sealed, &key));
         let list = list.ok_or_else(|| {
             Answer::text(Status::BadRequest, "list must be sealed with the key of the MAC")

@@ -63,14 +63,14 @@ fn grant<'a>(
     let unavailable = |why: String| Answer::text(Status::ServiceUnavailable, &why);
     let from = request.field("from").map(str::parse).transpose();
     let from = from.map_err(|_| Answer::text(Status::BadRequest, "from must be a log index"))?;
-    if request.field("group").and_then(hex::bytes).is_none_or(|name| name != group.as_bytes()) {
+    if request.field("group").and_then(hex::parse).is_none_or(|name| name != group.as_bytes()) {
         let text = format!("this node is of the group {group}. Check --group and --from");
         return Err(Answer::text(Status::Conflict, &text));
     }
-    if let Some(observer) = request.field("observer").and_then(hex::bytes).and_then(text_of)
+    if let Some(observer) = request.field("observer").and_then(hex::parse).and_then(text_of)
         && let Ok(observer) = observer.parse()
     {
-        let reason = request.field("stale").and_then(hex::bytes).and_then(text_of);
+        let reason = request.field("stale").and_then(hex::parse).and_then(text_of);
         shipping.stale_observers.report(observer, reason);
     }
     let position = shipping.position().map_err(unavailable)?;

@@ -15,7 +15,7 @@ use crate::http::{Answer, Request, Status, json};
 fn decode<T: DeserializeOwned>(request: &Request<'_>, name: &str) -> Result<T, Answer> {
     let value = request
         .field(name)
-        .and_then(hex::bytes)
+        .and_then(hex::parse)
         .and_then(|bytes| serde_json::from_slice(&bytes).ok());
     value.ok_or_else(|| {
         Answer::text(Status::BadRequest, &format!("{name} must be JSON in hexadecimal digits"))

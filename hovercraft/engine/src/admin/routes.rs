@@ -218,7 +218,7 @@ impl Routes {
     fn state(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         let query = request.field("query").map(|digits| {
             let refused = || Answer::text(Status::BadRequest, "query must be hexadecimal digits");
-            hex::bytes(digits).ok_or_else(refused)
+            hex::parse(digits).ok_or_else(refused)
         });
         let query = query.transpose()?;
         let state = self.handle.state(query.clone()).map_err(unavailable)?;

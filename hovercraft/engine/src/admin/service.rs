@@ -89,7 +89,7 @@ fn parse(request: &Request<'_>) -> Result<(u16, Option<String>), Answer> {
     let bad = |text| Answer::text(Status::BadRequest, text);
     let version = request.field("version").map_or(Ok(0), str::parse);
     let settings = request.field("settings").map(|digits| {
-        let text = hex::bytes(digits).and_then(|bytes| String::from_utf8(bytes).ok());
+        let text = hex::parse(digits).and_then(|bytes| String::from_utf8(bytes).ok());
         text.ok_or_else(|| bad("settings must be UTF-8 in hexadecimal digits"))
     });
     Ok((version.map_err(|_| bad("version must be a number up to 65535"))?, settings.transpose()?))

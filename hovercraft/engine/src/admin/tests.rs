@@ -203,7 +203,7 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
         answer.challenge
     };
     let mac = |challenge: &str, key: u8| {
-        let bytes = hex::bytes(challenge).unwrap().try_into().unwrap();
+        let bytes = hex::parse(challenge).unwrap().try_into().unwrap();
         hex::digits(&command_mac(&MacKey::derive(&[key; 32]), &bytes, "/transfer"))
     };
     assert!(order("", "", "/transfer").starts_with("401: this needs the cluster key"));
@@ -245,7 +245,7 @@ fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
     let reload = |key: u8| {
         let answer = get(address, "/challenge").unwrap();
         let given: crate::report::Challenge = serde_json::from_str(&answer).unwrap();
-        let bytes = hex::bytes(&given.challenge).unwrap().try_into().unwrap();
+        let bytes = hex::parse(&given.challenge).unwrap().try_into().unwrap();
         let mac = command_mac(&MacKey::derive(&[key; 32]), &bytes, "/reload");
         let headers = [
             ("Hovercraft-Challenge", given.challenge.as_str()),

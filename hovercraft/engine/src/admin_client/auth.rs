@@ -194,7 +194,7 @@ fn under<T>(
     let answer = exchange((address, Some(key)), "GET", "/challenge", &[], timeout)?;
     let unknown_format = || AdminError::Strange("the challenge has an unknown format");
     let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| unknown_format())?;
-    let bytes = hex::bytes(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());
+    let bytes = hex::parse(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());
     let bytes: [u8; 16] = bytes.ok_or_else(unknown_format)?;
     let mac = hex::digits(&command_mac(key, &bytes, path));
     let headers =

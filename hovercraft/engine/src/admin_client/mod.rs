@@ -8,7 +8,6 @@ pub mod compare;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod health;
-pub mod hex;
 pub(crate) mod keys;
 pub mod limits;
 pub mod progress;
@@ -26,6 +25,7 @@ use core::time::Duration;
 use std::net::SocketAddr;
 use std::thread;
 
+pub use evidence::hex;
 use hovercraft_config::{Group, Member};
 
 pub(crate) use self::auth::get;
