@@ -6,6 +6,7 @@ use std::hash::DefaultHasher;
 
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::NodeId;
+use testing::Random;
 
 use r2p2::request_id::RequestId;
 
@@ -139,62 +140,52 @@ impl Model {
     }
 }
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
+fn random_limits(random: &mut Random) -> Limits {
+    let mut small = |bound| u32::try_from(1 + random.below(bound)).unwrap();
+    Limits {
+        plain_ids_max: small(40),
+        sessions_max: small(6),
+        session_window: small(70),
+        plain_window: Duration::from_micros(small(300).into()),
+        session_expiry: Duration::from_micros(small(900).into()),
+        copies_within: Duration::from_micros(u64::from(small(2)) - 1),
+        ..Limits::default()
     }
+}
 
-    fn limits(&mut self) -> Limits {
-        let mut small = |bound| u32::try_from(1 + self.below(bound)).unwrap();
-        Limits {
-            plain_ids_max: small(40),
-            sessions_max: small(6),
-            session_window: small(70),
-            plain_window: Duration::from_micros(small(300).into()),
-            session_expiry: Duration::from_micros(small(900).into()),
-            copies_within: Duration::from_micros(u64::from(small(2)) - 1),
-            ..Limits::default()
-        }
-    }
-
-    fn request(&mut self, sessions: &[u64], stamp_us: u64) -> Request {
-        let client = ClientAddress { ip: [1; 16], port: u16::try_from(self.below(3)).unwrap() };
-        let kind = match self.below(20) {
-            0 => EntryKind::Open,
-            1 if self.below(4) == 0 => EntryKind::Close,
-            1..5 => EntryKind::Read,
-            _ => EntryKind::Write,
-        };
-        let among = u64::try_from(sessions.len()).unwrap();
-        let session = match (kind, self.below(3)) {
-            (EntryKind::Open, _) | (EntryKind::Write | EntryKind::Read, 0) => 0,
-            _ if among == 0 => 5,
-            _ => sessions[usize::try_from(among - 1 - self.below(among.min(8))).unwrap()],
-        };
-        // Mostly slowly rising numbers, close together; sometimes far away.
-        let number = match self.below(400) {
-            0 => u64::MAX - self.below(4),
-            1 => self.below(10_000),
-            _ => stamp_us / 8 + self.below(40),
-        };
-        let plain = session == 0 && kind == EntryKind::Write && self.below(2) == 0;
-        let above_floor = u16::try_from(self.below(if plain { 12 } else { 50 })).unwrap();
-        Request {
-            id: RequestId::new(client, session, number),
-            client,
-            plain,
-            kind,
-            hash: self.below(2),
-            len: 0,
-            above_floor,
-            stamp_us,
-            replier: NodeId::default(),
-            inline: false,
-        }
+fn random_request(random: &mut Random, sessions: &[u64], stamp_us: u64) -> Request {
+    let client = ClientAddress { ip: [1; 16], port: u16::try_from(random.below(3)).unwrap() };
+    let kind = match random.below(20) {
+        0 => EntryKind::Open,
+        1 if random.below(4) == 0 => EntryKind::Close,
+        1..5 => EntryKind::Read,
+        _ => EntryKind::Write,
+    };
+    let among = sessions.len();
+    let session = match (kind, random.below(3)) {
+        (EntryKind::Open, _) | (EntryKind::Write | EntryKind::Read, 0) => 0,
+        _ if among == 0 => 5,
+        _ => sessions[among - 1 - random.index(among.min(8))],
+    };
+    // Mostly slowly rising numbers, close together; sometimes far away.
+    let number = match random.below(400) {
+        0 => u64::MAX - random.below(4),
+        1 => random.below(10_000),
+        _ => stamp_us / 8 + random.below(40),
+    };
+    let plain = session == 0 && kind == EntryKind::Write && random.below(2) == 0;
+    let above_floor = u16::try_from(random.below(if plain { 12 } else { 50 })).unwrap();
+    Request {
+        id: RequestId::new(client, session, number),
+        client,
+        plain,
+        kind,
+        hash: random.below(2),
+        len: 0,
+        above_floor,
+        stamp_us,
+        replier: NodeId::default(),
+        inline: false,
     }
 }
 
@@ -228,14 +219,14 @@ fn state_hash(table: &Table) -> u64 {
 
 /// One run; returns how often each kind of verdict came.
 fn run(seed: u64) -> BTreeMap<String, u64> {
-    let mut random = Random(seed);
-    let mut limits = random.limits();
+    let mut random = Random::new(seed);
+    let mut limits = random_limits(&mut random);
     let (mut table, mut model) = (Table::new(&limits, seed), Model::default());
     let (mut replies, mut sessions) = (BTreeMap::new(), Vec::new());
     let (mut stamp_us, mut seen) = (0, BTreeMap::new());
     for index in 1..=ENTRIES {
         match random.below(300) {
-            0 => limits = random.limits(),
+            0 => limits = random_limits(&mut random),
             1 => stamp_us += random.below(1_000),
             2 => {
                 let restored = Table::restore(&table.image(), &limits, random.below(9)).unwrap();
@@ -246,9 +237,9 @@ fn run(seed: u64) -> BTreeMap<String, u64> {
         }
         // No leader does this: a stamp before the last one.
         let back = if random.below(50) == 0 { random.below(50) } else { 0 };
-        let request = random.request(&sessions, stamp_us.saturating_sub(back));
+        let request = random_request(&mut random, &sessions, stamp_us.saturating_sub(back));
         let known = table.lookup(&Asked::from(&request), request.stamp_us, &limits);
-        let unapplied = usize::try_from(random.below(40)).unwrap();
+        let unapplied = random.index(40);
         assert_eq!(
             table.is_plain_full(stamp_us, unapplied, &limits),
             model.is_plain_full(stamp_us, unapplied, &limits),
@@ -298,12 +289,16 @@ fn the_table_decides_as_an_obvious_slow_one_does() {
 /// Any bytes, and images with a byte changed, are restored exactly or refused.
 #[test]
 fn a_broken_image_is_refused() {
-    let mut random = Random(7);
-    let limits =
-        Limits { plain_ids_max: 20, sessions_max: 4, session_window: 20, ..random.limits() };
+    let mut random = Random::new(7);
+    let limits = Limits {
+        plain_ids_max: 20,
+        sessions_max: 4,
+        session_window: 20,
+        ..random_limits(&mut random)
+    };
     let (mut table, mut sessions) = (Table::new(&limits, 1), Vec::new());
     for index in 1..500 {
-        let request = random.request(&sessions, index);
+        let request = random_request(&mut random, &sessions, index);
         let decision = table.decide(LogIndex::from_wire(index), &request, &limits, CLUSTER);
         if let Decision::Opened { session, .. } = decision {
             sessions.push(session);
@@ -316,7 +311,7 @@ fn a_broken_image_is_refused() {
     let mut refused = 0;
     for _ in 0..20_000 {
         let mut broken = image.clone();
-        let at = usize::try_from(random.below(u64::try_from(image.len()).unwrap())).unwrap();
+        let at = random.index(image.len());
         broken[at] ^= 1 << random.below(8);
         match Table::restore(&broken, &limits, 1) {
             Ok(restored) => assert_eq!(restored.image(), broken),
