@@ -175,6 +175,11 @@ impl ClientBuilder {
         Self { lazy: true, ..self }
     }
 
+    /// Undoes [`Self::lazy`].
+    pub fn eager(self) -> Self {
+        Self { lazy: false, ..self }
+    }
+
     /// Listeners accept only the cluster with this [ID](Client::cluster_id), and fail with
     /// [`OtherCluster`](crate::ListenError::OtherCluster) in any other. Use it to listen from the index of a reply.
     /// By default a listener stays with the cluster that it reaches first.
@@ -238,5 +243,32 @@ impl ClientBuilder {
     /// The clock of [`Client::now`] and of completions. By default it starts when the builder is created.
     pub fn clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
+    }
+}
+
+/// The current settings, for code that receives a builder.
+impl ClientBuilder {
+    /// The cluster, with the selected [key](Self::key).
+    #[must_use]
+    pub fn get_cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// The index of the [group](Self::group). The cluster may have no such group.
+    #[must_use]
+    pub fn get_group(&self) -> usize {
+        self.group
+    }
+
+    /// See [`Self::connect_timeout`].
+    #[must_use]
+    pub fn get_connect_timeout(&self) -> Duration {
+        self.connect_timeout
+    }
+
+    /// See [`Self::request_timeout`].
+    #[must_use]
+    pub fn get_request_timeout(&self) -> Duration {
+        self.request_timeout
     }
 }

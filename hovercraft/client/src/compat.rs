@@ -253,19 +253,27 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_server::TestServer;
+
+    fn cluster() -> Cluster {
+        TestServer::start(hovercraft_config::Mode::Raft, Box::new(kv::Kv::default()), 8)
+            .cluster(&[])
+    }
 
     #[test]
     fn only_the_default_retry_time_selects_adaptive_retries() {
-        let server = crate::test_server::TestServer::start(
-            hovercraft_config::Mode::Raft,
-            Box::new(kv::Kv::default()),
-            8,
-        );
-        let retry = |retry_after| {
-            Options { retry_after, ..Options::default() }.builder(&server.cluster(&[])).retry
-        };
+        let cluster = cluster();
+        let retry =
+            |retry_after| Options { retry_after, ..Options::default() }.builder(&cluster).retry;
         assert_eq!(retry(Options::default().retry_after), Retry::Adaptive);
         let fallback = Retry::Adaptive.timer();
         assert_eq!(retry(fallback), Retry::Fixed(fallback));
+    }
+
+    #[test]
+    fn the_default_options_are_those_of_the_builder() {
+        let (cluster, options) = (cluster(), Options::default());
+        let builder = Client::builder(&cluster).clock(options.clock);
+        assert_eq!(format!("{:?}", options.builder(&cluster)), format!("{builder:?}"));
     }
 }
