@@ -7,7 +7,7 @@
 //! use kvctl::client::{Connection, Lease, Lock};
 //!
 //! let cluster = hovercraft_config::Cluster::load("cluster.ron".as_ref())?;
-//! let mut connection = Connection::connect(&cluster, &hovercraft_client::Options::default())?;
+//! let mut connection = Connection::open(&hovercraft_client::Client::builder(&cluster))?;
 //! let lease = Lease::grant(&mut connection, Duration::from_secs(10))?;
 //! let mut lock = Lock::new(&connection, &lease, b"jobs")?;
 //! if let Some(token) = lock.acquire(&mut connection, Duration::from_secs(60))? {
@@ -24,13 +24,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hovercraft_client::{
-    Answer, CallError, Client, ClientBuilder, ConnectError, Kind, ListenError, Options, Reason,
+    Answer, CallError, Client, ClientBuilder, ConnectError, Kind, ListenError, Reason,
 };
-use hovercraft_config::Cluster;
 use kv::{Command, CommandFailure, CommandResponse, LeaseStatus, ResponseError, Txn, TxnResponse};
 use thiserror::Error;
 
 mod asynchronous;
+mod compat;
 mod lease;
 mod lock;
 mod renewer;
@@ -114,8 +114,8 @@ impl From<ResponseError> for Error {
 #[derive(Debug)]
 pub struct Connection {
     client: Client,
-    cluster: Cluster,
-    options: Options,
+    /// The settings of the renewer and of listeners, which are never lazy.
+    builder: ClientBuilder,
     request: Vec<u8>,
     answer: Option<Answer>,
     /// It lasts as long as any of the connection's leases.
@@ -125,37 +125,26 @@ pub struct Connection {
 impl Connection {
     /// Opens a session.
     ///
+    /// With a [lazy](ClientBuilder::lazy) builder it does so only when a command needs it, so that [`Self::read_stale`]
+    /// works without a majority. If the first command is then [`Lease::grant`], the connection shares the session of
+    /// the renewals while it has leases.
+    ///
     /// # Errors
     ///
     /// [`Error::Connect`].
-    pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
-        Ok(Self::new(Client::connect(cluster, options)?, cluster, options))
-    }
-
-    /// Opens the session only when a command needs it, so that [`Self::read_stale`] works without a majority.
-    ///
-    /// If its first command is [`Lease::grant`], the connection shares the session of the renewals while it has leases.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Connect`]. Success does not prove that a node is reachable.
-    pub fn connect_lazily(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
-        Ok(Self::new(Client::connect_lazily(cluster, options)?, cluster, options))
-    }
-
-    fn new(client: Client, cluster: &Cluster, options: &Options) -> Self {
-        let (cluster, options) = (cluster.clone(), *options);
-        Self { client, cluster, options, request: Vec::new(), answer: None, renewer: Weak::new() }
+    pub fn open(builder: &ClientBuilder) -> Result<Self, Error> {
+        let (client, builder) = (builder.connect()?, builder.clone().eager());
+        Ok(Self { client, builder, request: Vec::new(), answer: None, renewer: Weak::new() })
     }
 
     /// How long the cluster keeps an idle session, according to cluster.ron.
     pub(crate) fn session_expiry(&self) -> Duration {
-        self.cluster.groups[self.options.group].limits.session_expiry
+        self.builder.get_cluster().groups[self.builder.get_group()].limits.session_expiry
     }
 
     /// The settings for a listener that must be in the cluster with this ID.
     fn builder_in(&self, cluster_id: Option<u64>) -> ClientBuilder {
-        self.options.builder(&self.cluster).listen_in(cluster_id)
+        self.builder.clone().listen_in(cluster_id)
     }
 
     /// The cluster that has answered the last command.

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::process::ExitCode;
 
-use hovercraft_client::Options;
+use hovercraft_client::Client;
 use hovercraft_config::{Cluster, cluster_file};
 
 use super::output::{failure, print};
@@ -43,17 +43,15 @@ pub(super) fn run(invocation: &Invocation) -> ExitCode {
         return finish(other_service(&cluster, group));
     }
     let timeout = invocation.timeout;
-    let options =
-        Options { group, connect_timeout: timeout, request_timeout: timeout, ..Options::default() };
-    let connect = match &invocation.action {
-        Action::Get { options, .. } if options.consistency == Consistency::Stale => {
-            Connection::connect_lazily
-        }
+    let builder =
+        Client::builder(&cluster).group(group).connect_timeout(timeout).request_timeout(timeout);
+    let builder = match &invocation.action {
+        Action::Get { options, .. } if options.consistency == Consistency::Stale => builder.lazy(),
         // It needs only the session of its lease.
-        Action::New(NewCommand::Lock(options)) if !options.holder => Connection::connect_lazily,
-        _ => Connection::connect,
+        Action::New(NewCommand::Lock(options)) if !options.holder => builder.lazy(),
+        _ => builder,
     };
-    let mut connection = match connect(&cluster, &options) {
+    let mut connection = match Connection::open(&builder) {
         Ok(connection) => connection,
         Err(error) => return finish(failure(&error)),
     };

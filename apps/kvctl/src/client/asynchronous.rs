@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use hovercraft_client::{
-    Answer, AsyncClient, AsyncListener, CallError, Kind, Listen, Options, Reason, Sources,
+    Answer, AsyncClient, AsyncListener, CallError, ClientBuilder, Kind, Listen, Reason, Sources,
 };
-use hovercraft_config::Cluster;
 use kv::{Command, CommandResponse, Txn, TxnResponse, WatchEvent};
 
 use super::lease::Validity;
@@ -25,7 +24,8 @@ const POLL: Duration = Duration::from_millis(10);
 /// # async fn example(cluster: hovercraft_config::Cluster) -> Result<(), kvctl::client::Error> {
 /// use kv::{Op, Txn};
 ///
-/// let store = kvctl::client::AsyncConnection::connect(&cluster, &Default::default()).await?;
+/// let builder = hovercraft_client::Client::builder(&cluster);
+/// let store = kvctl::client::AsyncConnection::open(&builder).await?;
 /// let lock = store.lock(b"jobs", std::time::Duration::from_secs(10)).await?;
 /// let put = [Op::Put { key: b"jobs/owner", value: b"me", lease: lock.id() }];
 /// println!("revision {}", store.txn(Txn::new(&[], &put, &[])).await?.txn()?.revision);
@@ -35,7 +35,8 @@ const POLL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 pub struct AsyncConnection {
     client: AsyncClient,
-    settings: Arc<(Cluster, Options)>,
+    /// It is never lazy.
+    builder: Arc<ClientBuilder>,
 }
 
 /// The reply to a command that has succeeded.
@@ -65,9 +66,9 @@ impl AsyncConnection {
     /// # Errors
     ///
     /// [`Error::Connect`].
-    pub async fn connect(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
-        let client = options.builder(cluster).connect_async().await?;
-        Ok(Self { client, settings: Arc::new((cluster.clone(), *options)) })
+    pub async fn open(builder: &ClientBuilder) -> Result<Self, Error> {
+        let client = builder.connect_async().await?;
+        Ok(Self { client, builder: Arc::new(builder.clone().eager()) })
     }
 
     /// The underlying client, which also sends a [`kv::Request`] or a stale read.
@@ -136,7 +137,7 @@ impl AsyncConnection {
             }
         };
         let position = Position::new(read.txn()?.revision, read.0.index, from)?;
-        let builder = self.settings.1.builder(&self.settings.0).listen_in(cluster_id);
+        let builder = ClientBuilder::clone(&self.builder).listen_in(cluster_id);
         let listener =
             builder.listen_async(listen.start(position.start()), &Sources::default()).await?;
         Ok(AsyncWatch { listener, position })
@@ -162,8 +163,8 @@ impl AsyncConnection {
     }
 
     async fn start_lease(&self, ttl: Duration, lock: Option<Vec<u8>>) -> Result<AsyncLease, Error> {
-        let (settings, (started, lease)) = (Arc::clone(&self.settings), oneshot::channel());
-        let body = move || match grant(&settings, ttl) {
+        let (builder, (started, lease)) = (Arc::clone(&self.builder), oneshot::channel());
+        let body = move || match grant(&builder, ttl) {
             Ok((connection, lease)) => keep(connection, lease, lock.as_deref(), started),
             Err(error) => drop(started.send(Err(error))),
         };
@@ -250,11 +251,8 @@ impl AsyncLease {
     }
 }
 
-fn grant(
-    (cluster, options): &(Cluster, Options),
-    ttl: Duration,
-) -> Result<(Connection, Lease), Error> {
-    let mut connection = Connection::connect_lazily(cluster, options)?;
+fn grant(builder: &ClientBuilder, ttl: Duration) -> Result<(Connection, Lease), Error> {
+    let mut connection = Connection::open(&builder.clone().lazy())?;
     Lease::grant(&mut connection, ttl).map(|lease| (connection, lease))
 }
 

@@ -59,13 +59,13 @@ struct Call {
 impl Renewer {
     /// Opens the session now, because the cluster may have no room for it when the first renewal is due.
     pub(super) fn start(connection: &Connection) -> Result<Self, Error> {
-        let client = Client::connect(&connection.cluster, &connection.options)?;
+        let client = connection.builder.connect()?;
         let (cluster_id, is_current) = (client.cluster_id(), Arc::new(AtomicBool::new(true)));
         let schedule = Schedule {
             cluster_id,
             is_current: Arc::clone(&is_current),
             session_expiry: connection.session_expiry(),
-            request_timeout: connection.options.request_timeout,
+            request_timeout: connection.builder.get_request_timeout(),
             call: None,
             due: BTreeMap::new(),
             in_flight: BTreeMap::new(),

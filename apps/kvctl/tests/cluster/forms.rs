@@ -3,7 +3,7 @@
 use std::task::{Context, Waker};
 
 use futures_executor::block_on;
-use hovercraft_client::{ListenError, Options};
+use hovercraft_client::{Client, ListenError};
 use kv::{Command, CommandResponse, Op, Txn, WatchEvent};
 use kvctl::client::{AsyncConnection, Connection, Error, Lease, Lock, Watch};
 use serde_json::Value;
@@ -78,15 +78,13 @@ fn watches_and_locks_refuse_the_admin_port_of_another_cluster() {
     drop((connect(&own), connect(&other)));
     let mut mixed = own.config();
     mixed.groups[0].members[0].admin = other.admin(1);
-    let options = Options { connect_timeout: PATIENCE, ..Options::default() };
-    let mut connection = Connection::connect(&mixed, &options).unwrap();
+    let builder = Client::builder(&mixed).connect_timeout(PATIENCE);
+    let mut connection = Connection::open(&builder).unwrap();
     let watch = Watch::key(&mut connection, b"k", None);
     assert!(matches!(watch, Err(Error::Listen(ListenError::OtherCluster))), "{watch:?}");
     let lease = Lease::grant(&mut connection, PATIENCE).unwrap();
     assert!(matches!(Lock::new(&connection, &lease, b"lock"), Err(Error::LeaseLost { .. })));
-    let watch = block_on(async {
-        AsyncConnection::connect(&mixed, &options).await?.watch(b"k", None).await
-    });
+    let watch = block_on(async { AsyncConnection::open(&builder).await?.watch(b"k", None).await });
     assert!(matches!(watch, Err(Error::Listen(ListenError::OtherCluster))), "{watch:?}");
 }
 
@@ -94,9 +92,9 @@ fn watches_and_locks_refuse_the_admin_port_of_another_cluster() {
 fn the_asynchronous_client_locks_writes_and_watches() {
     let site = nodes(1).start();
     let mut connection = connect(&site);
-    let options =
-        Options { connect_timeout: PATIENCE, request_timeout: PATIENCE / 3, ..Options::default() };
-    let store = block_on(AsyncConnection::connect(&site.config(), &options)).unwrap();
+    let builder =
+        Client::builder(&site.config()).connect_timeout(PATIENCE).request_timeout(PATIENCE / 3);
+    let store = block_on(AsyncConnection::open(&builder)).unwrap();
     let mut watch = block_on(store.watch_prefix(b"k", None)).unwrap();
     let mut first = block_on(store.lock(b"lock", PATIENCE)).unwrap();
     let ops = [Op::Put { key: b"key", value: b"v", lease: first.id() }];
