@@ -15,6 +15,10 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use socket2::{SockRef, TcpKeepalive};
 
+/// The longest time between two attempts of a proxy's request. Few requests are in flight and many clients wait for
+/// each, so frequent retries are affordable.
+pub const RETRY_MAX: Duration = Duration::from_millis(100);
+
 /// Makes the closing of this socket a reset.
 pub fn reset(socket: &TcpStream) {
     // It fails only for a connection that is already gone.

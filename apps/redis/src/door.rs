@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use app_common::proxy::ClusterSocket;
-use hovercraft_client::Options;
-use hovercraft_config::{Cluster, Durability};
+use hovercraft_client::ClientBuilder;
+use hovercraft_config::Durability;
 use redis_machine::rules;
 use redis_machine::users::DENIED;
 use redis_machine::wire::Ask;
@@ -54,32 +53,6 @@ const BEAT: Duration = Duration::from_secs(1);
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 const END_MAX: Duration = Duration::from_secs(2);
 
-/// The settings of a [`Door`]. See [`Arguments`](crate::arguments::Arguments).
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Options of the proxy's cluster client.
-    pub options: Options,
-    /// The password for `AUTH`.
-    pub password: Option<Vec<u8>>,
-    /// How long commands wait for the cluster.
-    pub timeout: Duration,
-    /// Maximum interval between polls for published messages and replies to blocked clients.
-    pub poll: Duration,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        // Few requests are in flight and many clients wait for each, so frequent retries are affordable.
-        let options = Options { retry_max: Duration::from_millis(100), ..Options::default() };
-        Self {
-            options,
-            password: None,
-            timeout: Duration::from_secs(10),
-            poll: Duration::from_millis(10),
-        }
-    }
-}
-
 /// The proxy that serves Redis clients.
 #[derive(Debug)]
 pub struct Door {
@@ -122,38 +95,28 @@ pub struct Door {
 impl std::panic::UnwindSafe for Door {}
 
 impl Door {
-    /// Connects to the cluster.
+    /// Connects to the cluster. `password` is for `AUTH`. [`Arguments`](crate::arguments::Arguments) describes
+    /// `timeout` and `poll`.
     ///
     /// # Errors
     ///
     /// The cluster does not respond, or runs a different service.
-    pub fn open(
-        listener: TcpListener,
-        cluster: &Cluster,
-        settings: Settings,
-    ) -> anyhow::Result<Self> {
-        Self::open_with(listener.into(), cluster, settings, &ProxyOptions::default())
-    }
-
-    /// Like [`Self::open`], with any listeners and all options.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Self::open`].
-    pub fn open_with(
+    pub fn connect(
         listener: Listeners,
-        cluster: &Cluster,
-        settings: Settings,
+        builder: &ClientBuilder,
+        password: Option<Vec<u8>>,
+        timeout: Duration,
+        poll: Duration,
         options: &ProxyOptions,
     ) -> anyhow::Result<Self> {
         let (epoll, now) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Instant::now());
-        let (link, commands) = Link::open(cluster, &settings)?;
-        let group = cluster.group(settings.options.group);
-        let is_durable = group.is_some_and(|group| group.durability == Durability::Disk);
+        let (link, commands) = Link::open(builder, timeout)?;
+        let (cluster, group) = (builder.get_cluster(), builder.get_group());
+        let is_durable = cluster.group(group).is_some_and(|it| it.durability == Durability::Disk);
         let mut proxy = Self {
             house: House {
                 commands,
-                password: settings.password,
+                password,
                 nodes: link.client.servers().len(),
                 job_bytes: JOB_BYTES.min(link.steps_max / 2),
                 memory: Default::default(),
@@ -169,10 +132,10 @@ impl Door {
             control: Control::new(),
             second_at: now,
             registered: None,
-            wakeups: Wakeups::new(cluster, settings.options, now),
+            wakeups: Wakeups::new(builder, now),
             heartbeat: Heartbeat::default(),
             questions: Questions::default(),
-            poll: settings.poll,
+            poll,
             connections: Connections::default(),
             closing: Closing::default(),
             ids: LISTENER,
@@ -185,9 +148,9 @@ impl Door {
             is_crowded: false,
             is_cut_off: false,
             is_downgraded: false,
-            exports: Exports::new(cluster, settings.options.group),
+            exports: Exports::new(cluster, group),
         };
-        proxy.start_users(&options.users, settings.timeout)?;
+        proxy.start_users(&options.users, timeout)?;
         proxy.listener.register(&proxy.epoll, LISTENER)?;
         Ok(proxy)
     }

@@ -16,6 +16,7 @@
 
 pub mod arguments;
 mod clients;
+mod compat;
 mod connection;
 mod control;
 mod conversation;
@@ -35,4 +36,5 @@ pub mod users;
 mod wakeups;
 mod words;
 
-pub use door::{Door, Settings};
+pub use compat::Settings;
+pub use door::Door;

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
 use app_common::pacing::Pacing;
-use hovercraft_client::{CallError, Client, Kind, Options};
-use hovercraft_config::Cluster;
+use hovercraft_client::{CallError, Client, ClientBuilder, Kind};
 use r2p2::refusal::Reason;
 use redis_machine::codec::Coded;
 use redis_machine::commands::Commands;
@@ -14,7 +13,7 @@ use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
 use redis_machine::statistics::TRAILER_MAX;
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
-use crate::{Settings, statistics};
+use crate::statistics;
 
 /// Delay before retrying a request that the cluster deferred or refused.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -93,17 +92,20 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn open(cluster: &Cluster, settings: &Settings) -> anyhow::Result<(Self, Commands)> {
-        let limits = cluster.group(settings.options.group).context("no such group")?.limits;
+    pub(crate) fn open(
+        builder: &ClientBuilder,
+        timeout: Duration,
+    ) -> anyhow::Result<(Self, Commands)> {
+        let limits =
+            builder.get_cluster().group(builder.get_group()).context("no such group")?.limits;
         let (request_max, reply_max) = (limits.request_max as usize, limits.reply_max as usize);
         ensure!(
             request_max >= 1 << 10 && reply_max >= REPLY_MIN,
             "redis needs limits.request_max of 1KiB and limits.reply_max of 64KiB at least"
         );
-        let request_timeout = settings.timeout.min(limits.session_expiry / 2);
-        let options =
-            Options { connect_timeout: settings.timeout, request_timeout, ..settings.options };
-        let mut client = Client::connect(cluster, &options)?;
+        let request_timeout = timeout.min(limits.session_expiry / 2);
+        let mut client =
+            builder.clone().connect_timeout(timeout).request_timeout(request_timeout).connect()?;
         let (head, mut request) = (
             Head {
                 door: rand::random(),
@@ -126,7 +128,7 @@ impl Link {
             is_known: false,
             rules: reply.first().copied(),
             before: 0,
-            timeout: settings.timeout,
+            timeout,
             flights: BTreeMap::new(),
             long_reads: VecDeque::new(),
             released: Vec::new(),

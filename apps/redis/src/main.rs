@@ -6,13 +6,14 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::thread;
 
-use app_common::proxy::{find_group, read_password, stop_flag};
+use app_common::proxy::{RETRY_MAX, find_group, read_password, stop_flag};
 use clap::Parser;
+use hovercraft_client::{Client, ClientBuilder};
 use hovercraft_config::{Cluster, cluster_file};
+use hovercraft_redis::Door;
 use hovercraft_redis::arguments::{Arguments, CommandLine};
 use hovercraft_redis::listener::{Listeners, raise_open_files_limit};
 use hovercraft_redis::tls::Tls;
-use hovercraft_redis::{Door, Settings};
 use signal_hook::consts::SIGHUP;
 use stdio::eprintln;
 
@@ -43,33 +44,31 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     if let Some(result) = options.migration.run_alone() {
         return result.map_err(|error| (error, FAILED));
     }
-    let (cluster, settings) = read(arguments).map_err(|error| (error, WRONG))?;
-    if let Some(result) = options.migration.run(&cluster, settings.options.group, settings.timeout)
+    let (builder, password) = read(arguments).map_err(|error| (error, WRONG))?;
+    if let Some(result) =
+        options.migration.run(builder.get_cluster(), builder.get_group(), arguments.timeout)
     {
         return result.map_err(|error| (error, FAILED));
     }
     options.sentinel.check().map_err(|error| (error, WRONG))?;
     let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
     let tls = tls.transpose().map_err(|error| (error, WRONG))?;
-    serve(line, &cluster, settings, tls.as_ref()).map_err(|error| (error, FAILED))
+    serve(line, &builder, password, tls.as_ref()).map_err(|error| (error, FAILED))
 }
 
-fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
+/// Returns the settings of the cluster's clients, and the password for `AUTH`.
+fn read(arguments: &Arguments) -> anyhow::Result<(ClientBuilder, Option<Vec<u8>>)> {
     let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
     let group = find_group(&cluster, "redis", arguments.group.as_deref())?;
-    let mut settings =
-        Settings { timeout: arguments.timeout, poll: arguments.poll, ..Settings::default() };
-    settings.options.group = group;
-    if let Some(file) = &arguments.password_file {
-        settings.password = Some(read_password("--password-file", file)?);
-    }
-    Ok((cluster, settings))
+    let password =
+        arguments.password_file.as_ref().map(|file| read_password("--password-file", file));
+    Ok((Client::builder(&cluster).group(group).retry_max(RETRY_MAX), password.transpose()?))
 }
 
 fn serve(
     line: &CommandLine,
-    cluster: &Cluster,
-    settings: Settings,
+    builder: &ClientBuilder,
+    password: Option<Vec<u8>>,
     tls: Option<&Tls>,
 ) -> anyhow::Result<()> {
     if let Err(error) = raise_open_files_limit() {
@@ -85,9 +84,10 @@ fn serve(
     let sentinel = sentinel.map(|address| listeners.add_sentinel(address, tls)).transpose()?;
     let (plain, secure) = (listeners.plain_address(), listeners.tls_address());
     let unchecked = [plain, secure.filter(|_| !tls.is_some_and(Tls::authenticates_clients))];
-    let is_open = unchecked.iter().flatten().any(|address| !address.ip().is_loopback())
-        && settings.password.is_none();
-    let door = Door::open_with(listeners, cluster, settings, &line.options)?;
+    let is_open =
+        unchecked.iter().flatten().any(|address| !address.ip().is_loopback()) && password.is_none();
+    let Arguments { timeout, poll, .. } = line.arguments;
+    let door = Door::connect(listeners, builder, password, timeout, poll, &line.options)?;
     let stop = stop_flag()?;
     let addresses = [
         plain.map(|address| address.to_string()),

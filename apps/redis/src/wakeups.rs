@@ -6,8 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Listen, ListenError, Listener, Notification, Options, Sources};
-use hovercraft_config::Cluster;
+use hovercraft_client::{ClientBuilder, Listen, ListenError, Listener, Notification, Sources};
 use redis_machine::actions::{STREAM, WRITE};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use stdio::eprintln;
@@ -20,8 +19,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Wakeups {
-    cluster: Cluster,
-    options: Options,
+    builder: ClientBuilder,
     /// The listener, and the proxy name whose events it gets.
     listener: Option<(Listener, u64)>,
     /// The listener has a position in the stream.
@@ -34,10 +32,9 @@ pub(crate) struct Wakeups {
 }
 
 impl Wakeups {
-    pub(crate) fn new(cluster: &Cluster, options: Options, now: Instant) -> Self {
+    pub(crate) fn new(builder: &ClientBuilder, now: Instant) -> Self {
         Self {
-            cluster: cluster.clone(),
-            options,
+            builder: builder.clone().lazy(),
             listener: None,
             has_started: false,
             has_warned: false,
@@ -84,8 +81,7 @@ impl Wakeups {
     fn open(&self, name: u64, epoll: &OwnedFd, token: u64) -> io::Result<Listener> {
         let listen = Listen::stream(STREAM).key(name.to_be_bytes());
         let listener =
-            Listener::connect_lazily(&self.cluster, &self.options, listen, &Sources::default())
-                .map_err(io::Error::other)?;
+            self.builder.listen(listen, &Sources::default()).map_err(io::Error::other)?;
         epoll::add(epoll, &listener, EventData::new_u64(token), EventFlags::IN)?;
         Ok(listener)
     }

@@ -4,7 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
-use hovercraft_client::{CallError, Client, Kind, Options};
+use app_common::proxy::RETRY_MAX;
+use hovercraft_client::{CallError, Client, Kind};
 use hovercraft_config::Cluster;
 use r2p2::refusal::Reason;
 use redis_machine::codec::Coded;
@@ -71,15 +72,13 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn open(cluster: &Cluster, group: usize, timeout: Duration) -> Result<Self> {
         let limits = cluster.group(group).context("no such group")?.limits;
-        let options = Options {
-            group,
-            connect_timeout: timeout,
-            request_timeout: timeout.min(limits.session_expiry / 2),
-            retry_max: Duration::from_millis(100),
-            ..Options::default()
-        };
+        let builder = Client::builder(cluster)
+            .group(group)
+            .connect_timeout(timeout)
+            .request_timeout(timeout.min(limits.session_expiry / 2))
+            .retry_max(RETRY_MAX);
         let mut session = Self {
-            client: Client::connect(cluster, &options)?,
+            client: builder.connect()?,
             head: Head { reply_max: limits.reply_max as usize, ..Head::default() },
             steps_max: (limits.request_max as usize).clamp(2 * OVERHEAD, 256 << 10) - OVERHEAD,
             timeout,

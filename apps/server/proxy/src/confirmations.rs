@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use anyhow::ensure;
-use hovercraft_client::{Options, Reader, Sources};
-use hovercraft_config::Cluster;
+use hovercraft_client::{ClientBuilder, Sources};
 use server_service::host_reads::{ASKED_MAX, Stamp, confirms, question};
 use server_service::members::Members;
 
@@ -48,8 +47,7 @@ struct Round {
 
 #[derive(Debug)]
 pub(crate) struct Confirmations {
-    cluster: Cluster,
-    options: Options,
+    builder: ClientBuilder,
     /// How long a round may take.
     patience: Duration,
     /// The thread of each voter.
@@ -62,8 +60,8 @@ pub(crate) struct Confirmations {
 }
 
 /// Asks one member the newest question until it answers. Returns after the sender is dropped.
-fn ask(cluster: &Cluster, options: &Options, admin: SocketAddr, questions: &Receiver<Question>) {
-    let connect = || Reader::new(cluster, options, &Sources::only(vec![admin])).ok();
+fn ask(builder: &ClientBuilder, admin: SocketAddr, questions: &Receiver<Question>) {
+    let connect = || builder.reader(&Sources::only(vec![admin])).ok();
     let (mut reader, mut next) = (None, questions.recv().ok());
     while let Some(oldest) = next {
         let asked = questions.try_iter().last().unwrap_or(oldest);
@@ -87,14 +85,12 @@ fn ask(cluster: &Cluster, options: &Options, admin: SocketAddr, questions: &Rece
 
 impl Confirmations {
     pub(crate) fn open(
-        cluster: &Cluster,
-        options: &Options,
+        builder: &ClientBuilder,
         patience: Duration,
         members: &Members,
     ) -> io::Result<Self> {
         let mut confirmations = Self {
-            cluster: cluster.clone(),
-            options: *options,
+            builder: builder.clone(),
             patience,
             members: Vec::new(),
             agreed: None,
@@ -108,9 +104,9 @@ impl Confirmations {
     pub(crate) fn set_members(&mut self, members: &Members) -> io::Result<()> {
         (self.members, self.round) = (Vec::new(), None);
         for &admin in members.voters() {
-            let (cluster, options) = (self.cluster.clone(), self.options);
+            let builder = self.builder.clone();
             let (sender, questions) = mpsc::channel();
-            let run = move || ask(&cluster, &options, admin, &questions);
+            let run = move || ask(&builder, admin, &questions);
             thread::Builder::new().name("confirmations".to_owned()).spawn(run)?;
             self.members.push(sender);
         }

@@ -5,8 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
-use hovercraft_client::{Listen, ListenError, Listener, Notification, Options, Sources, Start};
-use hovercraft_config::{Cluster, Group};
+use hovercraft_client::{
+    ClientBuilder, Listen, ListenError, Listener, Notification, Sources, Start,
+};
+use hovercraft_config::Group;
 use server_service::members::Members;
 use server_service::wire::Attached;
 
@@ -33,17 +35,15 @@ struct Source {
 pub(crate) struct Events {
     sources: Vec<Source>,
     votes: Option<Votes>,
-    cluster: Cluster,
-    options: Options,
+    builder: ClientBuilder,
     stream: u64,
 }
 
 impl Events {
     /// Waits until one node serves the stream, or a majority with `check: before`.
     pub(crate) fn open(
-        cluster: &Cluster,
+        builder: &ClientBuilder,
         group: &Group,
-        options: &Options,
         attached: &Attached,
         members: &Members,
     ) -> anyhow::Result<Self> {
@@ -51,8 +51,7 @@ impl Events {
         let mut events = Self {
             sources: Vec::new(),
             votes: None,
-            cluster: cluster.clone(),
-            options: *options,
+            builder: builder.clone().lazy(),
             stream: attached.stream,
         };
         if attached.checks_before {
@@ -65,7 +64,7 @@ impl Events {
         while events.sources.iter().filter(|it| it.listener.node().is_some()).count()
             <= events.sources.len() / 2
         {
-            let is_late = began.elapsed() > options.connect_timeout;
+            let is_late = began.elapsed() > builder.get_connect_timeout();
             if let Some(why) =
                 events.sources.iter().find_map(|it| it.trouble.as_ref()).filter(|_| is_late)
             {
@@ -83,7 +82,7 @@ impl Events {
 
     fn source(&self, node: Option<String>, sources: &Sources) -> anyhow::Result<Source> {
         let listen = Listen::stream(self.stream).start(Start::Oldest);
-        let listener = Listener::connect_lazily(&self.cluster, &self.options, listen, sources)?;
+        let listener = self.builder.listen(listen, sources)?;
         Ok(Source { listener, node, due: Instant::now(), trouble: None, reported_at: None })
     }
 

@@ -23,10 +23,12 @@ macro_rules! log {
 pub mod arguments;
 mod backlog;
 mod clients;
+mod compat;
 mod confirmations;
 mod events;
 mod link;
 mod proxy;
 mod votes;
 
-pub use proxy::{Proxy, Settings};
+pub use compat::Settings;
+pub use proxy::Proxy;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use app_common::pacing::Pacing;
-use hovercraft_client::{CallError, Client, Kind, Options, Reason, SessionOptions, SubmitError};
-use hovercraft_config::{Cluster, Group};
+use hovercraft_client::{CallError, Client, ClientBuilder, Kind, Reason, SubmitError};
+use hovercraft_config::Group;
 use server_service::wire::{
     self, Attach, Attached, BATCH_OVERHEAD, BATCHES_MAX, Batch, Code, Record,
 };
@@ -113,15 +113,10 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn open(
-        cluster: &Cluster,
-        group: &Group,
-        options: &Options,
-    ) -> anyhow::Result<(Self, Attached)> {
+    pub(crate) fn open(builder: &ClientBuilder, group: &Group) -> anyhow::Result<(Self, Attached)> {
         let limits = group.limits;
-        let options = Options { request_timeout: limits.session_expiry / 4, ..*options };
-        let mut client =
-            Client::connect_with(cluster, &options, SessionOptions::ORDERED.kept_alive())?;
+        let builder = builder.clone().request_timeout(limits.session_expiry / 4);
+        let mut client = builder.ordered().keep_alive().connect()?;
         let attach = Attach::new(rand::random(), wire::date_us(), limits.reply_max - 1);
         let answer = client.call(Kind::Write, &attach.to_request())?;
         let attached = match Code::split(&answer.body) {

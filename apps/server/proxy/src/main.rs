@@ -3,11 +3,12 @@
 
 use std::process::ExitCode;
 
-use app_common::proxy::{find_group, listen, stop_flag};
+use app_common::proxy::{RETRY_MAX, find_group, listen, stop_flag};
 use clap::Parser;
+use hovercraft_client::{Client, ClientBuilder};
 use hovercraft_config::{Cluster, cluster_file};
+use hovercraft_proxy::Proxy;
 use hovercraft_proxy::arguments::Arguments;
-use hovercraft_proxy::{Proxy, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use stdio::eprintln;
 
@@ -16,33 +17,32 @@ const WRONG: u8 = 2;
 
 fn main() -> ExitCode {
     stdio::run(Arguments::try_parse(), WRONG, |arguments| {
-        let ended =
-            read(&arguments).map_err(|error| (error, WRONG)).and_then(|(cluster, settings)| {
-                serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
-            });
+        let ended = read(&arguments)
+            .map_err(|error| (error, WRONG))
+            .and_then(|builder| serve(&arguments, builder).map_err(|error| (error, FAILED)));
         let Err((error, status)) = ended else { return ExitCode::SUCCESS };
         eprintln!("hovercraft-proxy: {error:#}");
         ExitCode::from(status)
     })
 }
 
-fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
+fn read(arguments: &Arguments) -> anyhow::Result<ClientBuilder> {
     let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
-    let mut settings = Settings::default();
-    settings.options.group =
-        find_group(&cluster, server_service::NAME, arguments.group.as_deref())?;
-    (settings.options.connect_timeout, settings.port) = (arguments.timeout, arguments.port);
-    Ok((cluster, settings))
+    let group = find_group(&cluster, server_service::NAME, arguments.group.as_deref())?;
+    Ok(Client::builder(&cluster)
+        .group(group)
+        .connect_timeout(arguments.timeout)
+        .retry_max(RETRY_MAX))
 }
 
-fn serve(address: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
+fn serve(arguments: &Arguments, builder: ClientBuilder) -> anyhow::Result<()> {
     // Each client takes a descriptor. If the limit stays low, the proxy says so when it is reached.
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     // Listen first, so that early clients wait instead of being refused.
-    let listener = listen(address)?;
+    let listener = listen(&arguments.listen)?;
     let address = listener.local_addr()?;
-    let proxy = Proxy::open(listener, cluster, settings)?;
+    let proxy = Proxy::connect(listener, builder, arguments.port)?;
     let stop = stop_flag()?;
     eprintln!("hovercraft-proxy: listening at {address}");
     Ok(proxy.run(&stop)?)

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use app_common::proxy::ClusterSocket;
 use app_common::proxy::{accept_all, prepare_listener};
-use hovercraft_client::Options;
-use hovercraft_config::Cluster;
+use hovercraft_client::ClientBuilder;
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
@@ -37,47 +36,32 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 /// The interval at which the cluster is asked for its members.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 
-/// The settings of a [`Proxy`]. See [`Arguments`](crate::arguments::Arguments).
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Settings {
-    /// Options of the proxy's cluster clients.
-    pub options: Options,
-    /// The server's port. The default is the listener's port if the server has it, and otherwise its first one.
-    pub port: Option<u16>,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        // Few requests are in flight and many clients wait for each, so frequent retries are affordable.
-        let options = Options { retry_max: Duration::from_millis(100), ..Options::default() };
-        Self { options, port: None }
-    }
-}
-
 /// The proxy.
 #[derive(Debug)]
 pub struct Proxy {
     listener: TcpListener,
-    cluster: Cluster,
-    settings: Settings,
+    builder: ClientBuilder,
+    port: Option<u16>,
     session: Option<Session>,
 }
 
 impl Proxy {
     /// Connects to the cluster, and starts the server if it has never run.
     ///
+    /// `port` is the server's port. The default is the listener's port if the server has it, and otherwise its
+    /// first one.
+    ///
     /// # Errors
     ///
     /// The cluster does not respond or runs another service, the server cannot start, or it lacks the port.
-    pub fn open(
+    pub fn connect(
         listener: TcpListener,
-        cluster: &Cluster,
-        settings: Settings,
+        builder: ClientBuilder,
+        port: Option<u16>,
     ) -> anyhow::Result<Self> {
         prepare_listener(&listener)?;
-        let session = Some(Session::open(&listener, cluster, &settings)?);
-        Ok(Self { listener, cluster: cluster.clone(), settings, session })
+        let session = Some(Session::open(&listener, &builder, port)?);
+        Ok(Self { listener, builder, port, session })
     }
 
     /// Serves clients until `stop` is set, and then resets their connections.
@@ -87,8 +71,8 @@ impl Proxy {
     /// Polling the sockets fails.
     pub fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
         // Clients wait in the backlog during an attempt, so it must be short.
-        let patience = &mut self.settings.options.connect_timeout;
-        *patience = Duration::min(*patience, Duration::from_secs(2));
+        let patience = self.builder.get_connect_timeout().min(Duration::from_secs(2));
+        let builder = self.builder.connect_timeout(patience);
         let (mut ready, mut last_error) = (Vec::with_capacity(1_024), String::new());
         while !stop.load(Relaxed) {
             if let Some(session) = &mut self.session {
@@ -99,7 +83,7 @@ impl Proxy {
                 }
                 continue;
             }
-            match Session::open(&self.listener, &self.cluster, &self.settings) {
+            match Session::open(&self.listener, &builder, self.port) {
                 Ok(session) => {
                     log!("connected to the cluster again");
                     (self.session, last_error) = (Some(session), String::new());
@@ -142,51 +126,50 @@ struct Session {
 impl Session {
     fn open(
         listener: &TcpListener,
-        cluster: &Cluster,
-        settings: &Settings,
+        builder: &ClientBuilder,
+        port: Option<u16>,
     ) -> anyhow::Result<Self> {
-        Self::attach(listener, cluster, settings).map_err(|error| {
-            let cause = Cause::find(Members::new(cluster, &settings.options).voters());
+        Self::attach(listener, builder, port).map_err(|error| {
+            let cause = Cause::find(Members::of(builder).voters());
             cause.map_or(error, |cause| anyhow!("the cluster does not answer, because {cause}"))
         })
     }
 
     fn attach(
         listener: &TcpListener,
-        cluster: &Cluster,
-        settings: &Settings,
+        builder: &ClientBuilder,
+        port: Option<u16>,
     ) -> anyhow::Result<Self> {
-        let options =
-            Options { request_timeout: settings.options.connect_timeout, ..settings.options };
-        let mut control = Control::new(cluster, &options)?;
+        let builder = &builder.clone().request_timeout(builder.get_connect_timeout());
+        let mut control = Control::of(builder)?;
         // The first start cannot be undone.
-        if let Some(port) = settings.port {
+        if let Some(port) = port {
             check_port(port, &control.status()?.ports)?;
         }
         for warning in control.start()? {
             log!("warning: {warning}");
         }
         drop(control);
-        let group = cluster.group(options.group).context("no such group")?;
-        let (link, attached) = Link::open(cluster, group, &options)?;
+        let group = builder.get_cluster().group(builder.get_group()).context("no such group")?;
+        let (link, attached) = Link::open(builder, group)?;
         let own = listener.local_addr()?.port();
         let prepare = || {
             let default =
                 attached.ports.iter().find(|&&port| port == own).or(attached.ports.first());
-            let port = settings.port.or(default.copied()).context("the server has no port")?;
+            let port = port.or(default.copied()).context("the server has no port")?;
             check_port(port, &attached.ports)?;
-            let mut members = Members::new(cluster, &options);
+            let mut members = Members::of(builder);
             // A removed node that is cut off still lists itself, but has not reached this index.
             members.refresh(link.attached_at);
             let events = loop {
-                match Events::open(cluster, group, &options, &attached, &members) {
+                match Events::open(builder, group, &attached, &members) {
                     // A node's list of members can be a few seconds old.
                     Err(_) if members.refresh(0) => {}
                     opened => break opened?,
                 }
             };
             let patience = group.limits.session_expiry;
-            let confirm = || Confirmations::open(cluster, &options, patience, &members);
+            let confirm = || Confirmations::open(builder, patience, &members);
             let confirmations = (!attached.checks_before).then(confirm).transpose()?;
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             epoll::add(

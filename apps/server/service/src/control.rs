@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
-use hovercraft_config::Cluster;
+use hovercraft_client::{Client, ClientBuilder, Kind, ListenError, Sources};
 use server_host::Exit;
 
 use crate::members::Members;
@@ -96,8 +95,7 @@ type Described = Result<Result<(Description, Vec<String>), ControlError>, Listen
 /// A client of a group with the service `server`.
 #[derive(Debug)]
 pub struct Control {
-    cluster: Cluster,
-    options: Options,
+    builder: ClientBuilder,
     members: Members,
     client: Option<Client>,
     /// What the last trial has added to the timeouts of `client`.
@@ -105,22 +103,22 @@ pub struct Control {
 }
 
 impl Control {
-    /// Creates a client of the group [`Options::group`]. It sends nothing yet.
+    /// Creates a client of the builder's group. It sends nothing yet.
     ///
     /// # Errors
     ///
     /// The group runs another service.
-    pub fn new(cluster: &Cluster, options: &Options) -> Result<Self, ControlError> {
-        cluster.group(options.group).filter(|group| group.service == NAME).ok_or_else(|| {
+    pub fn of(builder: &ClientBuilder) -> Result<Self, ControlError> {
+        let cluster = builder.get_cluster();
+        cluster.group(builder.get_group()).filter(|group| group.service == NAME).ok_or_else(|| {
             let file = cluster.file.display();
             failed(format!(
                 "{file}: the group does not have `service: {NAME}`. Select another one with --group"
             ))
         })?;
         Ok(Self {
-            cluster: cluster.clone(),
-            options: *options,
-            members: Members::new(cluster, options),
+            builder: builder.clone(),
+            members: Members::of(builder),
             client: None,
             slack: Duration::ZERO,
         })
@@ -163,7 +161,7 @@ impl Control {
         admin: SocketAddr,
         request: &[u8],
     ) -> Result<hovercraft_client::Answer, ControlError> {
-        let reader = Reader::new(&self.cluster, &self.options, &Sources::only(vec![admin]));
+        let reader = self.builder.reader(&Sources::only(vec![admin]));
         reader.and_then(|mut it| it.read_at_least(0, request)).map_err(failed)
     }
 
@@ -281,10 +279,12 @@ impl Control {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
-                let mut options = self.options;
-                options.connect_timeout = options.connect_timeout.saturating_add(self.slack);
-                options.request_timeout = options.request_timeout.saturating_add(self.slack);
-                self.client.insert(Client::connect(&self.cluster, &options).map_err(failed)?)
+                let builder = self
+                    .builder
+                    .clone()
+                    .connect_timeout(self.builder.get_connect_timeout().saturating_add(self.slack))
+                    .request_timeout(self.builder.get_request_timeout().saturating_add(self.slack));
+                self.client.insert(builder.connect().map_err(failed)?)
             }
         };
         client.call(kind, request).map_err(|error| {
@@ -295,12 +295,13 @@ impl Control {
 
     fn close(&mut self) {
         if let Some(client) = self.client.take() {
-            client.close(self.options.request_timeout / 5);
+            client.close(self.builder.get_request_timeout() / 5);
         }
     }
 
     fn request_max(&self) -> usize {
-        self.cluster.group(self.options.group).map_or(0, |it| it.limits.request_max as usize)
+        let group = self.builder.get_cluster().group(self.builder.get_group());
+        group.map_or(0, |it| it.limits.request_max as usize)
     }
 
     fn indexed_status(&mut self) -> Result<(u64, Status), ControlError> {
@@ -334,15 +335,13 @@ impl Control {
         let (members, began) = (self.members.addresses(), Instant::now());
         let (majority, done) = (members.len() / 2 + 1, AtomicUsize::new(0));
         let answers: Vec<OnceLock<Described>> = members.iter().map(|_| OnceLock::new()).collect();
-        let (cluster, options) = (&self.cluster, self.options);
-        let request = &Request::describe(token, intent);
+        let (builder, request) = (&self.builder, &Request::describe(token, intent));
         thread::scope(|scope| {
             for (&admin, answer) in members.iter().zip(&answers) {
                 let done = &done;
                 scope.spawn(move || {
-                    let described = describe(cluster, &options, admin, index, request, || {
-                        done.load(Relaxed) >= majority
-                    });
+                    let described =
+                        describe(builder, admin, index, request, || done.load(Relaxed) >= majority);
                     done.fetch_add(described.is_ok().into(), Relaxed);
                     let _ = answer.set(described);
                 });
@@ -431,16 +430,15 @@ fn parse_described(mut body: &[u8]) -> Result<(Description, Vec<String>), Contro
 
 /// Asks one member until its trial start has ended. An unreachable one is given up once `has_majority` holds.
 fn describe(
-    cluster: &Cluster,
-    options: &Options,
+    builder: &ClientBuilder,
     admin: SocketAddr,
     index: u64,
     request: &[u8],
     has_majority: impl Fn() -> bool,
 ) -> Described {
-    let began = Instant::now();
-    let impatient = Options { request_timeout: options.request_timeout / 5, ..*options };
-    let mut reader = Reader::new(cluster, &impatient, &Sources::only(vec![admin]))?;
+    let (began, timeout) = (Instant::now(), builder.get_request_timeout());
+    let impatient = builder.clone().request_timeout(timeout / 5);
+    let mut reader = impatient.reader(&Sources::only(vec![admin]))?;
     let mut heard_at = began;
     while began.elapsed() < TRIAL_MAX {
         match reader.read_at_least(index, request) {
@@ -448,8 +446,8 @@ fn describe(
                 Some(body) => return Ok(body.and_then(parse_described)),
                 None => heard_at = Instant::now(),
             },
-            Err(ListenError::Unavailable(_))
-                if !has_majority() && heard_at.elapsed() < options.request_timeout => {}
+            Err(ListenError::Unavailable(_)) if !has_majority() && heard_at.elapsed() < timeout => {
+            }
             Err(error) => return Err(error),
         }
         thread::sleep(POLL);

@@ -13,6 +13,7 @@
 #![cfg_attr(not(feature = "client"), allow(dead_code, reason = "`wire` has both directions"))]
 
 #[cfg(feature = "client")]
+mod compat;
 pub mod control;
 pub mod export;
 pub mod host_reads;

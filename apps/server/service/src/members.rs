@@ -2,16 +2,14 @@
 
 use std::net::SocketAddr;
 
-use hovercraft_client::{Options, Reader, Sources};
-use hovercraft_config::Cluster;
+use hovercraft_client::{ClientBuilder, Sources};
 
 use crate::wire::STATUS;
 
 /// The admin addresses of a group's members.
 #[derive(Clone, Debug)]
 pub struct Members {
-    cluster: Cluster,
-    options: Options,
+    builder: ClientBuilder,
     /// They are sorted.
     addresses: Vec<SocketAddr>,
     /// The addresses without those of learners.
@@ -21,13 +19,13 @@ pub struct Members {
 }
 
 impl Members {
-    /// The members in cluster.ron of the group [`Options::group`].
+    /// The members in cluster.ron of the builder's group.
     #[must_use]
-    pub fn new(cluster: &Cluster, options: &Options) -> Self {
-        let group = cluster.group(options.group).into_iter();
+    pub fn of(builder: &ClientBuilder) -> Self {
+        let group = builder.get_cluster().group(builder.get_group()).into_iter();
         let addresses = sorted(group.flat_map(|it| &it.members).map(|it| it.admin).collect());
         let voters = addresses.clone();
-        Self { cluster: cluster.clone(), options: *options, addresses, voters, index: 0 }
+        Self { builder: builder.clone(), addresses, voters, index: 0 }
     }
 
     /// The addresses, in ascending order.
@@ -46,7 +44,7 @@ impl Members {
     /// "node 2" for a member that cluster.ron lists, and otherwise its address.
     #[must_use]
     pub fn name(&self, admin: SocketAddr) -> String {
-        match self.cluster.member_at(admin) {
+        match self.builder.get_cluster().member_at(admin) {
             Some((_, member)) => format!("node {}", member.id.number()),
             None => format!("the node at {admin}"),
         }
@@ -58,8 +56,7 @@ impl Members {
     pub fn refresh(&mut self, index: u64) -> bool {
         let mut sources = self.addresses.clone();
         sources.rotate_left(rand::random_range(0..self.addresses.len().max(1)));
-        let Ok(mut reader) = Reader::new(&self.cluster, &self.options, &Sources::only(sources))
-        else {
+        let Ok(mut reader) = self.builder.reader(&Sources::only(sources)) else {
             return false;
         };
         let Ok(answer) = reader.read_at_least(index.max(self.index), STATUS) else { return false };
@@ -70,7 +67,7 @@ impl Members {
         }
         // Only the node that has just answered is known not to be cut off.
         let same_node = Sources::only(vec![answer.from]);
-        let asked = Reader::new(&self.cluster, &self.options, &same_node);
+        let asked = self.builder.reader(&same_node);
         let voters = match asked.and_then(|mut reader| reader.voters()) {
             Ok(voters) if !voters.is_empty() => sorted(voters),
             _ if addresses == self.addresses => return false,
