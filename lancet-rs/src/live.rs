@@ -42,6 +42,8 @@ const COUNTS: usize = 7;
 #[repr(align(128))]
 pub struct Gauge {
     counts: [AtomicU64; COUNTS],
+    /// The answered requests whose reply reports an error.
+    errors: AtomicU64,
     open: AtomicU64,
     latencies: Box<[AtomicU64]>,
 }
@@ -50,6 +52,7 @@ pub struct Gauge {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     counts: [u64; COUNTS],
+    errors: u64,
     open: u64,
     latencies: Vec<u64>,
 }
@@ -58,6 +61,9 @@ pub struct Snapshot {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Sample {
     counts: [u64; COUNTS],
+    /// An agent of 0.2.0 does not send it.
+    #[serde(default)]
+    errors: u64,
     open: u64,
     latencies: Vec<(usize, u64)>,
 }
@@ -68,6 +74,7 @@ impl Gauge {
     pub fn new() -> Self {
         Self {
             counts: core::array::from_fn(|_| AtomicU64::new(0)),
+            errors: AtomicU64::new(0),
             open: AtomicU64::new(0),
             latencies: (0..BUCKETS).map(|_| AtomicU64::new(0)).collect(),
         }
@@ -76,6 +83,12 @@ impl Gauge {
     /// Adds to a counter. Only the owning thread may call this, because two writers would lose counts.
     pub fn add(&self, count: Count, more: u64) {
         raise(&self.counts[count as usize], more);
+    }
+
+    /// Counts an error reply, which is also [`Count::Answered`]. Only the owning thread may call this.
+    pub(crate) fn add_error(&self) {
+        self.add(Count::Answered, 1);
+        raise(&self.errors, 1);
     }
 
     /// Sets the number of requests in flight. Only the owning thread may call this.
@@ -91,6 +104,7 @@ impl Gauge {
     /// Takes over an agent's counters, with or without its latencies.
     pub(crate) fn store(&self, sample: &Sample, has_latencies: bool) {
         self.counts.iter().zip(sample.counts).for_each(|(ours, count)| ours.store(count, Relaxed));
+        self.errors.store(sample.errors, Relaxed);
         self.open.store(sample.open, Relaxed);
         for &(bucket, count) in sample.latencies.iter().filter(|_| has_latencies) {
             self.latencies[bucket.min(BUCKETS - 1)].store(count, Relaxed);
@@ -111,8 +125,9 @@ impl Default for Gauge {
 impl Snapshot {
     /// Reads and adds up the counters of all threads.
     pub fn of<'a>(gauges: impl IntoIterator<Item = &'a Gauge>) -> Self {
-        let mut sum = Self { counts: [0; COUNTS], open: 0, latencies: vec![0; BUCKETS] };
+        let mut sum = Self { counts: [0; COUNTS], errors: 0, open: 0, latencies: vec![0; BUCKETS] };
         for gauge in gauges {
+            sum.errors += gauge.errors.load(Relaxed);
             sum.open += gauge.open.load(Relaxed);
             let counts = sum.counts.iter_mut().zip(&gauge.counts);
             let latencies = sum.latencies.iter_mut().zip(&gauge.latencies);
@@ -123,17 +138,27 @@ impl Snapshot {
 
     pub(crate) fn into_sample(self) -> Sample {
         let latencies = self.latencies.into_iter().enumerate().filter(|&(_, count)| count > 0);
-        Sample { counts: self.counts, open: self.open, latencies: latencies.collect() }
+        Sample {
+            counts: self.counts,
+            errors: self.errors,
+            open: self.open,
+            latencies: latencies.collect(),
+        }
     }
 
     /// What was added since `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
-        let mut difference = self.clone();
+        let mut difference = Self { errors: self.errors_since(earlier), ..self.clone() };
         let counts = difference.counts.iter_mut().zip(&earlier.counts);
         let latencies = difference.latencies.iter_mut().zip(&earlier.latencies);
         counts.chain(latencies).for_each(|(now, then)| *now = now.saturating_sub(*then));
         difference
+    }
+
+    /// The error replies since `earlier`.
+    pub(crate) fn errors_since(&self, earlier: &Self) -> u64 {
+        self.errors.saturating_sub(earlier.errors)
     }
 
     /// A counter.

@@ -107,6 +107,14 @@ impl Tick {
         )
     }
 
+    /// Like [`Self::text`], with the number of error replies in that second if there are any.
+    pub(crate) fn text_with_errors(&self, errors: u64) -> String {
+        match errors {
+            0 => self.text(),
+            _ => format!("{}, {errors} error replies", self.text()),
+        }
+    }
+
     /// The tick as a line of JSON.
     ///
     /// # Errors
@@ -142,6 +150,22 @@ mod tests {
         assert!(tick.text().starts_with("   2.0 s  before  1000/s sent, 990/s answered, p50 1.0"));
         let json: serde_json::Value = serde_json::from_str(&tick.json().unwrap()).unwrap();
         assert_eq!((&json["event"], &json["open"]), (&"progress".into(), &100.into()));
+    }
+
+    #[test]
+    fn the_line_counts_the_error_replies_of_the_last_second() {
+        let (own, agent, second) = (Gauge::new(), Gauge::new(), Duration::from_secs(1));
+        let line = |earlier: &Snapshot, now: &Snapshot| {
+            Tick::new(second, second, "run", earlier, now)
+                .text_with_errors(now.errors_since(earlier))
+        };
+        own.add_error();
+        let earlier = Snapshot::of([&own]);
+        assert!(line(&earlier, &earlier).ends_with(" 0 unknown"));
+        (0..2).for_each(|_| own.add_error());
+        agent.store(&Snapshot::of([&own]).into_sample(), true);
+        let text = line(&earlier, &Snapshot::of([&own, &agent]));
+        assert!(text.contains(" 5/s answered") && text.ends_with(", 5 error replies"), "{text}");
     }
 
     #[test]

@@ -167,7 +167,7 @@ impl<'a> Watch<'a> {
         let phase = self.phase_at(job, at.saturating_sub(length / 2));
         let tick = Tick::new(at, length, phase, &self.seen.0, &now);
         if self.progress != Progress::None {
-            eprintln!("{}", tick.text());
+            eprintln!("{}", tick.text_with_errors(now.errors_since(&self.seen.0)));
         }
         if self.progress == Progress::Json {
             print_json(&tick);

@@ -66,7 +66,7 @@ pub(super) fn count_error(
     phase.counts.failed += 1;
     phase.counts.writes += u64::from(request.kind == Kind::Write);
     phases[request.phase].unanswered(request.scheduled, 1);
-    gauge.add(Count::Answered, 1);
+    gauge.add_error();
     gauge.record(nanoseconds(timeout));
     measures.answered_until = measures.answered_until.max(at);
 }
