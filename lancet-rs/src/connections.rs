@@ -17,8 +17,8 @@ use std::sync::Once;
 use std::thread;
 
 use dataplane::backend::{Instant, Queue};
-use hovercraft_client::{Client, Completion, ConnectError, Options, SubmitError};
-use hovercraft_config::{Cluster, FanOut, Group, Mode};
+use hovercraft_client::{Client, ClientBuilder, Completion, ConnectError, SubmitError};
+use hovercraft_config::{FanOut, Group, Mode};
 use r2p2::drops::DropReason;
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
@@ -113,16 +113,17 @@ pub struct Packets {
 fn connect(
     watch: &OwnedFd,
     place: u32,
-    cluster: &Cluster,
-    options: &Options,
+    builder: &ClientBuilder,
     stop: &Stop,
 ) -> Result<AnyClient, ConnectionsError> {
     let refused = |source| ConnectionsError::Connect { place, source };
-    let socket = Client::socket(cluster, options).map_err(refused)?;
+    let socket = builder.socket().map_err(refused)?;
     let wants_tc = |group: &Group| {
         (group.fan_out, group.mode, group.multicast) == (FanOut::Tc, Mode::Hovercraft, None)
     };
-    if !socket.copies_by_tc() && cluster.group(options.group).is_some_and(wants_tc) {
+    if !socket.copies_by_tc()
+        && builder.get_cluster().group(builder.get_group()).is_some_and(wants_tc)
+    {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
             stdio::eprintln!(
@@ -133,40 +134,20 @@ fn connect(
     }
     epoll::add(watch, &socket, EventData::new_u64(place.into()), EventFlags::IN)?;
     let (address, stopped) = (socket.own(), || stop.asked().is_some());
-    let client = Client::on_unless(Box::new(socket) as _, address, cluster, options, &stopped);
-    client.map_err(refused)
+    builder.connect_on_unless(Box::new(socket) as _, address, &stopped).map_err(refused)
 }
 
-/// The options of one connection. Each gets its own random stream.
-fn options_at(options: &Options, (seed, thread): (u64, u32), place: u32) -> Options {
+/// The settings of one connection. Each gets its own random stream.
+fn builder_at(builder: &ClientBuilder, (seed, thread): (u64, u32), place: u32) -> ClientBuilder {
     let seed = stream_seed(seed ^ u64::from(place) << 32, thread, Purpose::Endpoint);
-    Options { seed: Some(seed), ..*options }
+    builder.clone().seed(seed)
 }
 
 impl Connections {
-    /// Connects `count` clients for `thread`. `tick` bounds the wait in each poll.
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectionsError`] for the first connection that fails. Earlier connections are closed.
-    pub fn open(
-        cluster: &Cluster,
-        options: &Options,
-        place: (u64, u32),
-        count: u32,
-        tick: Duration,
-    ) -> Result<Self, ConnectionsError> {
-        Self::open_unless(cluster, options, place, count, tick, &Stop::new())
-    }
-
-    /// [`Self::open`] that gives up when asked to `stop`.
-    ///
-    /// # Errors
-    ///
-    /// As `open`.
-    pub fn open_unless(
-        cluster: &Cluster,
-        options: &Options,
+    /// Connects `count` clients for `thread`, each on a socket of its own. `tick` bounds the wait in each poll. If one
+    /// fails or it is asked to `stop`, it closes the earlier ones.
+    pub(crate) fn on_sockets(
+        builder: &ClientBuilder,
         (seed, thread): (u64, u32),
         count: u32,
         tick: Duration,
@@ -175,8 +156,7 @@ impl Connections {
         let watch = epoll::create(CreateFlags::CLOEXEC)?;
         let mut clients = Vec::new();
         for place in 0..count {
-            let options = options_at(options, (seed, thread), place);
-            match connect(&watch, place, cluster, &options, stop) {
+            match connect(&watch, place, &builder_at(builder, (seed, thread), place), stop) {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     Self::of(clients, Watch::Sockets(watch), tick).close(CLOSE_TIMEOUT);
@@ -187,20 +167,19 @@ impl Connections {
         Ok(Self::of(clients, Watch::Sockets(watch), tick))
     }
 
-    /// Opens the single connection of a single-threaded run, on a queue that sends from `address`. `tick` is as in
-    /// [`Self::open`].
+    /// Opens the single connection of a single-threaded run, on a queue that sends from `address`. `tick` bounds the
+    /// wait in each poll.
     ///
     /// # Errors
     ///
     /// [`ConnectionsError`] if no node responds.
-    pub fn on(
+    pub fn on_queue(
         queue: Box<dyn Queue>,
         address: SocketAddr,
-        cluster: &Cluster,
-        options: &Options,
+        builder: &ClientBuilder,
         tick: Duration,
     ) -> Result<Self, ConnectionsError> {
-        let client = Client::on(queue, address, cluster, options);
+        let client = builder.connect_on(queue, address);
         let client = client.map_err(|source| ConnectionsError::Connect { place: 0, source })?;
         Ok(Self::of(vec![client], Watch::Single, tick))
     }

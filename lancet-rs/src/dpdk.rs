@@ -17,7 +17,7 @@ pub(crate) fn connect(
     use dataplane::dpdk::port::PortOptions;
     use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, Eal, choose_port_for};
 
-    let Opening { plan, options, .. } = opening;
+    let plan = opening.plan;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Dpdk(error.to_string());
     let eal = Eal::start(&wanted.eal).map_err(|error| told(&error))?;
     let device = choose_port_for(&eal, &wanted.port, Some(wanted.from.ip()))
@@ -29,7 +29,7 @@ pub(crate) fn connect(
         vlan: network.vlan,
         datagram_max: group.datagram_max(),
         hold_for: group.limits.packet_life / 2,
-        clock: options.clock,
+        clock: opening.clock(),
         ..DpdkConfig::new(wanted.from, network.prefix, device)
     };
     config.port.mtu = network.mtu;

@@ -9,7 +9,6 @@ use std::time::Instant;
 
 use dataplane::backend::Queue as _;
 use dataplane::rdma::{Connector, Device, Offer, Rdma, State};
-use hovercraft_client::Client;
 use hovercraft_config::{Family, FanOut, Member};
 use hovercraft_http::Request;
 use hovercraft_types::keys::MacKey;
@@ -32,22 +31,22 @@ pub(crate) fn connect(
     opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
     let Some(device) = device else { return run::connect(opening) };
-    let Opening { plan, options, tick, .. } = opening;
-    let mut cluster = plan.cluster.clone();
+    let mut plan = opening.plan.clone();
+    plan.cluster.groups[plan.group].fan_out = FanOut::Unicast;
+    let (cluster, builder) = (&plan.cluster, Opening { plan: &plan, ..opening }.builder());
     let failed = |error: &dyn core::fmt::Display| {
         let cause = io::Error::other(format!("--rdma: {error}"));
-        let to = plan.cluster.groups[plan.group].members[0].data;
+        let to = cluster.groups[plan.group].members[0].data;
         ConnectionsError::Connect {
             place: 0,
             source: hovercraft_client::ConnectError::NoRoute { to, cause },
         }
     };
-    cluster.groups[plan.group].fan_out = FanOut::Unicast;
     let key = cluster
         .load_keys()
         .map_err(|error| failed(&error))?
         .map(|(file, _)| file.keys().first_mac());
-    let socket = Client::socket(&cluster, &options).map_err(|error| failed(&error))?;
+    let socket = builder.socket().map_err(|error| failed(&error))?;
     let (own, group) = (socket.own(), &cluster.groups[plan.group]);
     let members =
         group.in_family(Family::of(own.ip())).map(|group| group.members).unwrap_or_default();
@@ -72,7 +71,7 @@ pub(crate) fn connect(
         eprintln!("lancet: node {} is reached by UDP instead of RDMA", member.id.number());
     }
     thread::Builder::new().spawn(move || dialer.run()).map_err(|error| failed(&error))?;
-    Connections::on(Box::new(queue), own, &cluster, &options, tick)
+    Connections::on_queue(Box::new(queue), own, &builder, opening.tick)
 }
 
 struct Dialer {

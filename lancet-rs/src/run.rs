@@ -5,13 +5,13 @@ use std::io;
 use std::path::Path;
 
 use dataplane::clock::Clock;
-use hovercraft_client::Options;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use stdio::println;
 use thiserror::Error;
 
 use crate::cli::Plan;
+pub use crate::compat::Opening;
 use crate::connections::{Connections, ConnectionsError};
 use crate::job::Setup;
 use crate::measure::Measures;
@@ -58,21 +58,6 @@ pub enum RunError {
     Stopped,
 }
 
-/// The parameters for opening a thread's connections.
-#[derive(Clone, Copy, Debug)]
-pub struct Opening<'a> {
-    /// The plan of the run.
-    pub plan: &'a Plan,
-    /// The index of the calling thread, which later sends the load.
-    pub thread: u32,
-    /// The client options, including the run's clock.
-    pub options: Options,
-    /// Maximum delay of a retry.
-    pub tick: Duration,
-    /// Whether to end early.
-    pub stop: &'a Stop,
-}
-
 /// Makes a thread's connections.
 pub type Connect<'a> = dyn Fn(Opening<'_>) -> Result<Connections, ConnectionsError> + Sync + 'a;
 
@@ -101,38 +86,21 @@ pub(crate) fn lead(phases: &Phases) -> Duration {
     LEAD + phases.list().iter().map(|_| LEAD_PER_PHASE).sum::<Duration>()
 }
 
-impl<'a> Opening<'a> {
-    pub(crate) fn new(plan: &'a Plan, clock: Clock, thread: u32, stop: &'a Stop) -> Self {
-        let options = Options {
-            group: plan.group,
-            plain: plan.plain,
-            connect_timeout: CONNECT_TIMEOUT,
-            request_timeout: plan.timeout,
-            retry_after: plan.retry_after,
-            open_max: usize::try_from(plan.open_per_session()).unwrap_or(0),
-            from: plan.from,
-            clock,
-            ..Options::default()
-        };
-        Self { plan, thread, options, tick: TICK, stop }
-    }
-}
-
 /// Connects over kernel sockets, `AF_XDP` or DPDK, according to the plan.
 ///
 /// # Errors
 ///
 /// [`ConnectionsError`] if the back end fails or no node responds.
 pub fn connect(opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
-    let Opening { plan, thread, options, tick, stop } = opening;
+    let Opening { plan, thread, tick, stop, .. } = opening;
     if let Some(wanted) = &plan.dpdk {
         return crate::dpdk::connect(wanted, opening);
     }
     if let Some(card) = &plan.xdp {
-        return crate::xdp::connect(plan, card, &options, tick);
+        return crate::xdp::connect(card, opening);
     }
     let place = (plan.seed, thread);
-    Connections::open_unless(&plan.cluster, &options, place, plan.sessions_per_thread, tick, stop)
+    Connections::on_sockets(&opening.builder(), place, plan.sessions_per_thread, tick, stop)
 }
 
 /// A clock, and its epoch in nanoseconds of `CLOCK_MONOTONIC`, which all processes of a machine share.

@@ -1,26 +1,20 @@
 //! Sends the load through `AF_XDP`.
 
 use core::net::SocketAddr;
-use core::time::Duration;
 
 use dataplane::udp::{UdpConfig, interface_of};
 use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
-use hovercraft_client::Options;
 
-use crate::cli::Plan;
 use crate::connections::{Connections, ConnectionsError};
+use crate::run::Opening;
 
 /// Opens the single connection of a single-threaded run. An empty name selects the NIC that routes to the cluster.
 ///
 /// # Errors
 ///
 /// [`ConnectionsError`] if the kernel refuses, with a remedy, or if no node responds.
-pub(crate) fn connect(
-    plan: &Plan,
-    card: &str,
-    options: &Options,
-    tick: Duration,
-) -> Result<Connections, ConnectionsError> {
+pub(crate) fn connect(card: &str, opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
+    let Opening { plan, tick, .. } = opening;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Xdp(error.to_string());
     let group = &plan.cluster.groups[plan.group];
     let from = match plan.from {
@@ -31,12 +25,12 @@ pub(crate) fn connect(
         if card.is_empty() { interface_of(from).unwrap_or_default() } else { card.to_owned() };
     let sockets = UdpConfig {
         datagram_max: group.datagram_max(),
-        clock: options.clock,
+        clock: opening.clock(),
         ..UdpConfig::new(SocketAddr::new(from, 0))
     };
-    let options_of_nic = XdpOptions::new(group.node.nic.zero_copy);
-    let queue = Xdp::open_with(XdpConfig::new(&card, sockets), options_of_nic)
-        .map_err(|error| told(&error))?;
+    let options = XdpOptions::new(group.node.nic.zero_copy);
+    let queue =
+        Xdp::open_with(XdpConfig::new(&card, sockets), options).map_err(|error| told(&error))?;
     let own = queue.own();
-    Connections::on(Box::new(queue), own, &plan.cluster, options, tick)
+    Connections::on_queue(Box::new(queue), own, &opening.builder(), tick)
 }

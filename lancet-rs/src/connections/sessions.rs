@@ -12,9 +12,10 @@ use hovercraft_config::Mode;
 use r2p2::refusal::Reason;
 
 use super::shared::Hub;
-use super::{AnyClient, Connections, ConnectionsError, Watch, options_at};
+use super::{AnyClient, Connections, ConnectionsError, Watch, builder_at};
 use crate::load::CLOSE_TIMEOUT;
 use crate::run::Opening;
+use crate::stop::Stop;
 
 const BATCH: u32 = 32;
 
@@ -30,11 +31,11 @@ impl Connections {
         address: SocketAddr,
         opening: Opening<'_>,
     ) -> Result<Self, ConnectionsError> {
-        let Opening { plan, options, tick, .. } = opening;
+        let (Opening { plan, tick, .. }, builder) = (opening, opening.builder());
         if plan.sessions_per_thread == 1 {
-            return Self::on(queue, address, &plan.cluster, &options, tick);
+            return Self::on_queue(queue, address, &builder, tick);
         }
-        let hub = Hub::new(queue, options.request_timeout.max(options.connect_timeout));
+        let hub = Hub::new(queue, builder.get_request_timeout().max(builder.get_connect_timeout()));
         let count = plan.sessions_per_thread as usize;
         let mut connections = Self::for_clients(count, Watch::Shared(hub.clone()), tick);
         if let Err(error) = connections.open_sessions(&hub, address, opening) {
@@ -55,15 +56,16 @@ impl Connections {
         address: SocketAddr,
         opening: Opening<'_>,
     ) -> Result<(), ConnectionsError> {
-        let Opening { plan, thread, options, stop, .. } = opening;
+        let (Opening { plan, thread, stop, .. }, common) = (opening, opening.builder());
+        let timeout = common.get_connect_timeout();
         let (count, stopped) = (plan.sessions_per_thread, || stop.asked().is_some());
         let has_sessions = !plan.plain && plan.mode() != Mode::Unreplicated;
         let failed = |place, source| ConnectionsError::Connect { place, source };
         for place in 0..count {
-            let builder = options_at(&options, (plan.seed, thread), place).builder(&plan.cluster);
+            let builder = builder_at(&common, (plan.seed, thread), place);
             let is_lazy = has_sessions && !ends_batch(place, count);
             let builder = if is_lazy { builder.lazy() } else { builder };
-            let lane = Box::new(hub.add_lane(options.clock));
+            let lane = Box::new(hub.add_lane(opening.clock()));
             let client = builder.connect_on_unless(lane as _, address, &stopped);
             let mut client = client.map_err(|source| failed(place, source))?;
             client.set_batching(false); // H2
@@ -79,7 +81,8 @@ impl Connections {
                 // This also runs the timers of earlier clients, which would otherwise all be due when the load starts.
                 self.turn(Duration::ZERO, |_, _| {});
                 for place in place - place % BATCH..=place {
-                    self.await_session(place, opening).map_err(|source| failed(place, source))?;
+                    self.await_session(place, timeout, stop)
+                        .map_err(|source| failed(place, source))?;
                 }
             }
         }
@@ -87,13 +90,18 @@ impl Connections {
     }
 
     /// Waits for a session of a batch whose last session is open.
-    fn await_session(&mut self, place: u32, opening: Opening<'_>) -> Result<(), ConnectError> {
-        let (place, timeout) = (place as usize, opening.options.connect_timeout);
+    fn await_session(
+        &mut self,
+        place: u32,
+        timeout: Duration,
+        stop: &Stop,
+    ) -> Result<(), ConnectError> {
+        let place = place as usize;
         let until = self.clients[place].now() + timeout;
         while let client = &self.clients[place]
             && client.session() == 0
         {
-            if client.now() >= until || opening.stop.asked().is_some() {
+            if client.now() >= until || stop.asked().is_some() {
                 // The cluster opens sessions, so only its limit explains a lasting refusal.
                 return Err(match client.counters().backed_off {
                     0 => ConnectError::NoAnswer(timeout),
