@@ -31,16 +31,16 @@ pub(super) fn connect(
     shelf: &Shelf,
     opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
-    let Opening { plan, options, tick, .. } = opening;
+    let Opening { plan, tick, .. } = opening;
     let open = || {
         let from = plan.from.context("the load has no source address")?;
         let own = SocketAddr::new(from, PORT);
         let mut world = shelf.borrow()?;
-        let port = world.client(own, options.clock)?;
+        let port = world.client(own, opening.clock())?;
         anyhow::Ok((own, Stepping { port, world }))
     };
     let (own, queue) = open().map_err(|error| ConnectionsError::Dpdk(format!("{error:#}")))?;
-    Connections::on(Box::new(queue), own, &plan.cluster, &options, tick)
+    Connections::on_queue(Box::new(queue), own, &opening.builder(), tick)
 }
 
 impl Queue for Stepping {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context as _, anyhow};
-use hovercraft_client::{Client, Options};
+use hovercraft_client::Client;
 use serde_json::Value;
 
 use super::{Chaos, POLL_INTERVAL};
@@ -154,10 +154,8 @@ impl Chaos<'_> {
                 .iter()
                 .try_for_each(|it| ffi::enter_network(it.as_fd()))
                 .context("cannot enter the clients' network")?;
-            let options = Options { connect_timeout: stretched(PATIENCE), ..Options::default() };
-            Ok(Client::connect(&view.cluster, &options)
-                .map(drop)
-                .map_err(|error| error.to_string()))
+            let builder = Client::builder(&view.cluster).connect_timeout(stretched(PATIENCE));
+            Ok(builder.connect().map(drop).map_err(|error| error.to_string()))
         };
         thread::scope(|scope| scope.spawn(open).join())
             .map_err(|_| anyhow!("the client panicked"))?

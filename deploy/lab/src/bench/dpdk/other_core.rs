@@ -162,7 +162,7 @@ fn lancet(words: Vec<String>, network: &Arc<Mutex<Network>>) -> anyhow::Result<(
     let arguments = Arguments::of(words.iter().map(Into::into))?;
     let plan = cli::Plan::new(&arguments)?;
     let end = load(&arguments, &plan, words.into_iter(), &Stop::new(), &|opening| {
-        let client = Client::new(network, opening.options.clock);
+        let client = Client::new(network, opening.clock());
         Connections::sharing(Box::new(client), CLIENT, opening)
     });
     ensure!(end? == End::Good, "a reply did not match its request");

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use hovercraft_client::{Client, Kind, Listen, Listener, Notification, Options, Sources, Start};
+use hovercraft_client::{Client, Kind, Listen, Listener, Notification, Sources, Start};
 use hovercraft_config::Mode;
 use kv::{Request, WATCH_STREAM};
 use serde_json::Value;
@@ -97,8 +97,8 @@ fn with_client(
         let (roles, lab) = (Roles::of(lab)?, &*lab);
         let inside = || {
             ffi::enter_network(namespaces(lab)?.clients()?.as_fd())?;
-            let options = Options { request_timeout: stretched(LIMIT), ..Options::default() };
-            measure(lab, roles, &mut Client::connect(&lab.view.cluster, &options)?)
+            let builder = Client::builder(&lab.view.cluster).request_timeout(stretched(LIMIT));
+            measure(lab, roles, &mut builder.connect()?)
         };
         let time = thread::scope(|scope| scope.spawn(inside).join());
         time.map_err(|_| anyhow!("the client panicked"))?.map(millis)
@@ -160,7 +160,7 @@ fn longest_delay(lab: &Lab, roles: Roles, client: &mut Client) -> anyhow::Result
     let admins = [first, second, leader].map(|node| lab.view.state.network.admin(node));
     let listen = Listen::stream(WATCH_STREAM).key(KEY).start(Start::AfterIndex(put(client, 1)?));
     let sources = Sources::only(admins.into());
-    let mut listener = Listener::connect(&lab.view.cluster, &Options::default(), listen, &sources)?;
+    let mut listener = Client::builder(&lab.view.cluster).listen(listen, &sources)?;
     let mut delay = |listener: &mut Listener| {
         put(client, 1)?;
         let began = Instant::now();

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use anyhow::{Context as _, bail, ensure};
-use hovercraft_client::{Kind, Listen, Listener, Notification, Options, Sources, Start};
-use hovercraft_config::Cluster;
+use hovercraft_client::{
+    Client, ClientBuilder, Kind, Listen, Listener, Notification, Sources, Start,
+};
 use kv::{Request, Txn, WATCH_STREAM};
 use kvctl::client::{Connection, Lease, Lock};
 use rustix::buffer::spare_capacity;
@@ -16,7 +17,7 @@ use super::{Locker, PATIENCE, Put, Store, WATCH_WAIT, WATCHED, Watchers};
 use crate::cluster::View;
 
 pub(super) struct Kv {
-    cluster: Cluster,
+    builder: ClientBuilder,
     /// The admin addresses, the leader's first.
     members: Vec<SocketAddr>,
     /// Reads the revision at which a watch starts.
@@ -27,17 +28,18 @@ impl Kv {
     pub(super) fn new(view: &View) -> anyhow::Result<Self> {
         let (leader, mut members) = (view.latest_leader(), view.group().members.clone());
         members.sort_by_key(|member| Some(member.id.number()) != leader);
+        let builder = Client::builder(&view.cluster);
         Ok(Self {
-            cluster: view.cluster.clone(),
             members: members.iter().map(|member| member.admin).collect(),
-            connection: Connection::connect(&view.cluster, &Options::default())?.into(),
+            connection: Connection::open(&builder)?.into(),
+            builder,
         })
     }
 }
 
 impl Store for Kv {
     fn writer(&self) -> anyhow::Result<Put> {
-        let mut connection = Connection::connect(&self.cluster, &Options::default())?;
+        let mut connection = Connection::open(&self.builder)?;
         let mut request = Vec::new();
         Ok(Box::new(move |key| {
             Request::Put { key, value: b"value" }.encode(&mut request)?;
@@ -53,7 +55,7 @@ impl Store for Kv {
             let listen =
                 Listen::stream(WATCH_STREAM).key(WATCHED).start(Start::AfterIndex(revision));
             let sources = Sources::only(vec![self.members[member % self.members.len()]]);
-            let listener = Listener::connect(&self.cluster, &Options::default(), listen, &sources)?;
+            let listener = self.builder.listen(listen, &sources)?;
             epoll::add(&set, &listener, EventData::new_u64(place), EventFlags::IN)?;
             listeners.push(listener);
         }
@@ -65,7 +67,7 @@ impl Store for Kv {
     }
 
     fn locker(&self) -> anyhow::Result<Locker> {
-        let mut connection = Connection::connect(&self.cluster, &Options::default())?;
+        let mut connection = Connection::open(&self.builder)?;
         let lease = Lease::grant(&mut connection, PATIENCE)?;
         let mut lock = Lock::new(&connection, &lease, b"lock")?;
         Ok(Box::new(move |held| {
