@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use hovercraft_node::Services;
 use hovercraft_testkit::os::{Process, Signal, run, wait_for, wait_until};
-use hovercraft_testkit::processes::{patient_options, run_as_node};
+use hovercraft_testkit::processes::{patient, run_as_node};
 use hovercraft_testkit::{Builder, PATIENCE, Program, TestCluster};
 use kv::{Op, Txn, WatchEvent};
 use kvctl::client::{Connection, Error, Lease, Lock, Watch};
@@ -35,7 +35,7 @@ fn nodes(count: u8) -> Builder {
 }
 
 fn connect(site: &TestCluster) -> Connection {
-    Connection::connect(&site.config(), &patient_options()).unwrap()
+    Connection::open(&patient(&site.config())).unwrap()
 }
 
 /// `kvctl` with this command line.

@@ -4,10 +4,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Kind, Listen, Listener, Notification, SessionOptions, Sources, Start};
+use hovercraft_client::{Kind, Listen, Listener, Notification, Sources, Start};
 use hovercraft_sdk::client::Cluster;
 use hovercraft_testkit::TestCluster;
-use hovercraft_testkit::processes::{LossySocket, patient_options};
+use hovercraft_testkit::processes::{LossySocket, patient};
 use order_book::{Notice, Order, Request, Response, Side};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,8 +34,8 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
         .service(&example.groups[0].service);
     let settings = example.groups[0].settings.as_ref().unwrap();
     let nodes = nodes.mode("raft").settings(settings).config("timing: ()").without_key().start();
-    let (cluster, options) = (nodes.config(), patient_options());
-    let mut client = LossySocket::connect(&cluster, SessionOptions::ORDERED, 99);
+    let builder = patient(&nodes.config());
+    let mut client = LossySocket::connect(builder.clone().ordered(), 99);
     let sell = |id| Order::new(1, id, Side::Sell, 10, 50);
     let bytes = |request| serde_json::to_vec::<Request>(&request).unwrap();
     let odd_lot = bytes(Request::Place(Order::new(1, 0, Side::Sell, 15, 50)));
@@ -44,7 +44,7 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     // The listener must lose its node too.
     let leader = nodes.leader();
     let listen = || Listen::stream(1).start(Start::Oldest);
-    let connect = |_| Listener::connect(&cluster, &options, listen(), &Sources::default()).unwrap();
+    let connect = |_| builder.listen(listen(), &Sources::default()).unwrap();
     let is_on_leader = |listener: &Listener| listener.node() == Some(nodes.admin(leader));
     let mut listener = (0..100).map(connect).find(is_on_leader).unwrap();
     let notices =

@@ -67,7 +67,7 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
     });
     // Each request was executed once, even if it was sent to a node that was leaving.
     let now = cluster.variant("now.ron", &[(&cluster.entries(&ALL), &cluster.entries(&[4, 5, 6]))]);
-    let mut reader = Client::connect(&Cluster::load(&now).unwrap(), &patient_options()).unwrap();
+    let mut reader = patient(&Cluster::load(&now).unwrap()).connect().unwrap();
     assert_eq!(increment_once(&mut reader, b"n"), i64::try_from(written).unwrap() + 1);
 }
 

@@ -34,7 +34,7 @@ fn the_printed_commands_start_an_encrypted_cluster() {
 
     let mut config = Cluster::load(&directory.join("cluster.ron")).unwrap();
     config.own_key = Some("app".to_owned());
-    let mut client = Client::connect(&config, &patient_options()).unwrap();
+    let mut client = patient(&config).connect().unwrap();
     put(&mut client, b"greeting", b"hello");
     assert_value(&mut client, b"greeting", b"hello");
     assert!(directory.join("data/3").is_dir());

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hovercraft_client::{Listen, Listener, Reader, Sources, Start};
+use hovercraft_client::{Listen, Sources, Start};
 use hovercraft_node::ctl::{AdminError, post};
 use hovercraft_testkit::processes::OBSERVER;
 
@@ -258,11 +258,11 @@ fn an_observer_serves_events_and_reads_across_a_snapshot() {
         TestCluster::processes(feed).nodes(1).service("journal").on_disk().observers(1).start();
     let write = |request: &str| cluster.write(request).unwrap().index;
     write("open 1 100000");
-    let options = Options { request_timeout: PATIENCE, ..patient_options() };
-    let (config, sources) = (&cluster.config(), &Sources::only(vec![cluster.admin(OBSERVER)]));
+    let builder = patient(&cluster.config()).request_timeout(PATIENCE);
+    let sources = &Sources::only(vec![cluster.admin(OBSERVER)]);
     let listen = Listen::stream(1).start(Start::Oldest);
-    let mut listener = Listener::connect(config, &options, listen, sources).unwrap();
-    let mut reader = Reader::new(config, &options, sources).unwrap();
+    let mut listener = builder.listen(listen, sources).unwrap();
+    let mut reader = builder.reader(sources).unwrap();
     let mut expect = |number: u64, index: u64| {
         let answer = reader.read_at_least(index, b"").unwrap();
         assert!(*answer.body == *number.to_string().as_bytes() && answer.index >= index);

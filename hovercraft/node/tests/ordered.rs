@@ -1,7 +1,6 @@
 //! Ordered sessions on node processes (HC22). A client that loses packets places orders and cancels them at once.
 
-use hovercraft_client::SessionOptions;
-use hovercraft_config::Cluster;
+use hovercraft_client::ClientBuilder;
 use hovercraft_testkit::processes::LossySocket;
 
 use crate::support::*;
@@ -9,8 +8,8 @@ use crate::support::*;
 const PAIRS: u64 = 1_000;
 
 /// A client that loses 2 % of the datagrams in each direction.
-fn connect(config: &Cluster, session: SessionOptions) -> Client<LossySocket> {
-    LossySocket::connect(config, session, 50)
+fn connect(builder: ClientBuilder) -> Client<LossySocket> {
+    LossySocket::connect(builder, 50)
 }
 
 /// Sends [`PAIRS`] orders, each followed by its cancellation, and calls `midway` with requests in flight. Some orders
@@ -49,7 +48,7 @@ fn inversions(client: &mut Client<LossySocket>, midway: impl FnOnce()) -> u64 {
 /// The leader dies under load. It returns, catches up by a snapshot, and leads the same session again.
 fn survives_its_leader(cluster: &TestCluster, key: Option<&str>) {
     cluster.start_all();
-    let mut client = connect(&with_key(cluster, key), SessionOptions::ORDERED);
+    let mut client = connect(patient(&with_key(cluster, key)).ordered());
     let leader = cluster.leader();
     assert_eq!(inversions(&mut client, || cluster.kill(leader)), 0);
     cluster.start(leader);
@@ -73,8 +72,8 @@ fn an_unreplicated_server_keeps_the_order_only_for_an_ordered_session() {
     // A client without a session retries only within `plain_window`, and a busy machine can stall for seconds.
     let limits = "limits: (answer_ttl: \"20s\", plain_window: \"30s\", session_expiry: \"5min\")";
     let cluster = nodes(1).mode("unreplicated").config(limits).start();
-    assert_eq!(inversions(&mut connect(&cluster.config(), SessionOptions::ORDERED), || ()), 0);
-    assert!(inversions(&mut connect(&cluster.config(), SessionOptions::default()), || ()) > 0);
+    assert_eq!(inversions(&mut connect(patient(&cluster.config()).ordered()), || ()), 0);
+    assert!(inversions(&mut connect(patient(&cluster.config())), || ()) > 0);
 }
 
 #[test]
@@ -88,14 +87,14 @@ fn a_client_with_a_key_keeps_its_order() {
 #[test]
 fn a_session_stays_ordered_when_all_nodes_restart_from_disk() {
     let cluster = nodes(3).on_disk().start();
-    let mut client = connect(&cluster.config(), SessionOptions::ORDERED);
+    let mut client = connect(patient(&cluster.config()).ordered());
     let restart = || {
         cluster.kill_all();
         cluster.start_all();
     };
     assert_eq!(inversions(&mut client, restart), 0);
     assert_eq!(client.counters().sessions, 1);
-    assert!(inversions(&mut connect(&cluster.config(), SessionOptions::default()), || ()) > 0);
+    assert!(inversions(&mut connect(patient(&cluster.config())), || ()) > 0);
     // A new cluster starts with the rules of its release.
     cluster.ctl("upgrade").succeeds().prints("nothing to do");
     equal_states(&cluster);

@@ -68,7 +68,7 @@ fn serves_all_clients(setup: &str, fault: impl Fn(&Network, u8)) {
     let Some(cluster) = &create(setup) else { return };
     cluster.network().run(Network::CLIENT, "ip address add 10.77.0.44/24 dev eth0");
     start_with_key(cluster);
-    let connect = |key| Client::connect(&with_key(cluster, key), &patient_options()).unwrap();
+    let connect = |key| patient(&with_key(cluster, key)).connect().unwrap();
     let (mut open, mut count) = ([None, Some("key")].map(connect), 0);
     let mut serve = |client: &mut Client| {
         count += 1;
@@ -77,8 +77,7 @@ fn serves_all_clients(setup: &str, fault: impl Fn(&Network, u8)) {
         assert_value(client, b"k", &count.to_be_bytes());
     };
     // A leader that hears no client at all transfers leadership, which would hide the fault.
-    let from = Some(OTHER_CLIENT.into());
-    let mut other = cluster.client_with(&Options { from, ..patient_options() });
+    let mut other = cluster.client_with(|it| it.source_address(OTHER_CLIENT.into()));
     let keep_leader_busy = || {
         put(&mut other, b"other", b"");
         thread::sleep(Duration::from_millis(20));
@@ -128,9 +127,9 @@ fn a_client_that_has_backed_off_still_opens_a_session() {
         let Some(cluster) = &create("") else { return };
         start_with_key(cluster);
         let pause = Duration::from_millis(700);
-        let options = Options { retry_after: pause, retry_max: pause, ..patient_options() };
+        let builder = patient(&with_key(cluster, key)).retry(Retry::Fixed(pause)).retry_max(pause);
         drop_replies(cluster.network(), cluster.leader());
-        put(&mut Client::connect(&with_key(cluster, key), &options).unwrap(), b"k", b"v");
+        put(&mut builder.connect().unwrap(), b"k", b"v");
     });
 }
 

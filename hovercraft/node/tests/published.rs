@@ -212,8 +212,7 @@ fn everybody_is_served_where_there_is_no_multicast() {
     let mut by_group = cluster.config();
     by_group.groups[0].fan_out = FanOut::Auto;
     for config in [cluster.config(), by_group] {
-        let options = Options { request_timeout: PATIENCE, ..patient_options() };
-        let mut client = Client::connect(&config, &options).unwrap();
+        let mut client = patient(&config).request_timeout(PATIENCE).connect().unwrap();
         (0..20).for_each(|_| _ = put(&mut client, b"long", &[7; 9_000]));
     }
     for id in 1..=3 {

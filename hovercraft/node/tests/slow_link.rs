@@ -43,8 +43,8 @@ fn many_clients_with_one_request_each_do_not_fill_the_link_with_duplicates() {
     testing::needs!("tc");
     let Ok(builder) = nodes(3).namespaces().map_err(testing::skip) else { return };
     let cluster = builder.mode("raft").service("synthetic").steady().start();
-    let options = Options { request_timeout: Duration::from_secs(5), ..patient_options() };
-    let clients = Vec::from_iter((0..CLIENTS).map(|_| cluster.client_with(&options)));
+    let clients =
+        Vec::from_iter((0..CLIENTS).map(|_| client_for(&cluster, Duration::from_secs(5))));
     for node in ALL {
         cluster.network().run(node, SHAPE);
     }

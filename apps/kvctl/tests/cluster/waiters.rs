@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use hovercraft_client::Options;
 use hovercraft_testkit::PATIENCE;
-use hovercraft_testkit::processes::patient_options;
+use hovercraft_testkit::processes::patient;
 use kvctl::client::{Connection, Lease, Lock};
 
 #[test]
@@ -12,8 +11,8 @@ fn a_waiter_whose_connections_are_silently_dropped_gets_the_lock() {
     let Ok(builder) = crate::nodes(1).namespaces().map_err(testing::skip) else { return };
     let site = builder.start();
     // A listener reports an outage only after this timeout.
-    let options = Options { request_timeout: 2 * PATIENCE, ..patient_options() };
-    let mut connection = Connection::connect(&site.config(), &options).unwrap();
+    let builder = patient(&site.config()).request_timeout(2 * PATIENCE);
+    let mut connection = Connection::open(&builder).unwrap();
     let leases = [(); 2].map(|()| Lease::grant(&mut connection, Duration::from_secs(9)).unwrap());
     let [mut holder, mut waiter] =
         leases.each_ref().map(|lease| Lock::new(&connection, lease, b"lock").unwrap());

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use hovercraft_client::{Client, Kind, Options};
+use hovercraft_client::Kind;
 use hovercraft_config::Cluster;
 use hovercraft_testkit::os::{Output, built};
-use hovercraft_testkit::processes::patient_options;
+use hovercraft_testkit::processes::patient;
 use server_service::control::Control;
 
 use crate::host_files::{ON_DISK, Shell};
@@ -88,8 +88,8 @@ fn a_restart_is_tried_on_the_data_that_the_old_server_leaves() {
     assert_eq!(shell.run("cat conf; ls"), "very good conf lock");
 
     // Without an access list, a trial needs no permit.
-    let options = Options { request_timeout: PATIENCE, ..patient_options() };
-    let answer = Client::connect(&nodes.config(), &options).unwrap().call(Kind::Read, TRIAL);
+    let builder = patient(&nodes.config()).request_timeout(PATIENCE);
+    let answer = builder.connect().unwrap().call(Kind::Read, TRIAL);
     assert!(!String::from_utf8_lossy(&answer.unwrap().body).contains("no operator"));
 }
 
@@ -146,11 +146,9 @@ fn only_an_operator_restarts_changes_or_exports_the_server() {
         "umask 077; for key in read write operate; do echo $key | sha256sum | cut -c-64 >$key; done",
     );
     nodes.start_all();
-    let mut config = Cluster::load(&nodes.path("cluster.ron")).unwrap();
-    config.own_key = Some("write".to_owned());
-    let mut options = patient_options();
-    options.request_timeout = PATIENCE;
-    let mut writer = Control::new(&config, &options).unwrap();
+    let config = Cluster::load(&nodes.path("cluster.ron")).unwrap();
+    let builder = patient(&config).request_timeout(PATIENCE).key("write");
+    let mut writer = Control::of(&builder).unwrap();
     wait_for("the first start", || writer.start().ok());
     let under = |key, line: &str| {
         let mut command =
@@ -163,11 +161,10 @@ fn only_an_operator_restarts_changes_or_exports_the_server() {
     }
 
     // Tools of release 0.2.0 send a restart without asking first. Its checksum does not matter here.
-    let answer =
-        Client::connect(&config, &options).unwrap().call(Kind::Write, b"SRV\x01\x04").unwrap();
+    let answer = builder.connect().unwrap().call(Kind::Write, b"SRV\x01\x04").unwrap();
     assert!(String::from_utf8_lossy(&answer.body).contains("`may: operate`"));
     // A trial copies the data, although its request is a read.
-    let mut reader = Client::connect(&config, &options).unwrap();
+    let mut reader = builder.connect().unwrap();
     let answer = reader.call(Kind::Read, TRIAL).unwrap();
     assert!(String::from_utf8_lossy(&answer.body).contains("no operator has permitted this trial"));
     assert_eq!(writer.status().unwrap().starts, 1);

@@ -4,10 +4,9 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use hovercraft_client::Options;
 use hovercraft_node::Services;
 pub(crate) use hovercraft_testkit::os::{Process, run, wait_for, wait_until};
-use hovercraft_testkit::processes::{patient_options, run_as_node};
+use hovercraft_testkit::processes::{patient, run_as_node};
 use hovercraft_testkit::{Builder, Program};
 pub(crate) use hovercraft_testkit::{PATIENCE, TestCluster};
 use server_service::control::Control;
@@ -38,8 +37,7 @@ pub(crate) fn wait_for_snapshots(nodes: &TestCluster) {
 }
 
 pub(crate) fn control(nodes: &TestCluster) -> Control {
-    Control::new(&nodes.config(), &Options { request_timeout: PATIENCE / 4, ..patient_options() })
-        .unwrap()
+    Control::of(&patient(&nodes.config()).request_timeout(PATIENCE / 4)).unwrap()
 }
 
 pub(crate) fn spawn_proxy(nodes: &TestCluster, name: &str) -> Process {

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use hovercraft_client::{Listen, Listener, Sources};
+use hovercraft_client::{Listen, Sources};
 use hovercraft_machine::{Env, Machine, Runtime, StreamOptions};
 use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
 
@@ -100,8 +100,7 @@ fn hc26_a_leader_whose_output_differs_repairs_itself_under_load() {
     assert_eq!(site.report(leader).unwrap().incarnation, incarnation);
     // Its event streams are the majority's too.
     let (sources, sum) = (Sources::only(vec![site.admin(leader)]), (added + 1).to_string());
-    let mut listener =
-        Listener::connect(&site.config(), &patient_options(), Listen::stream(1), &sources).unwrap();
+    let mut listener = patient(&site.config()).listen(Listen::stream(1), &sources).unwrap();
     assert_eq!(write(&mut client, "add"), sum);
     assert_eq!(event(&mut listener).body, sum.as_bytes());
 }

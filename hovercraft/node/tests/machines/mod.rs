@@ -1,7 +1,6 @@
 //! Timers, session events, versions and settings on node processes (design HC23), as state-machines.md describes them.
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
-use hovercraft_client::SessionOptions;
 use hovercraft_node::Services;
 use r2p2::service::Service;
 
@@ -164,8 +163,7 @@ fn await_open_sessions(client: &mut Client, sessions: &[u64]) {
 #[test]
 fn ordered_sessions_have_events_without_replication() {
     let site = running(release(1)).nodes(1).mode("unreplicated").config(SHORT_SESSIONS).start();
-    let connect =
-        |()| Client::connect_with(&site.config(), &patient_options(), SessionOptions::ORDERED);
+    let connect = |()| patient(&site.config()).ordered().connect();
     let [mut closing, silent] = [(); 2].map(connect).map(Result::unwrap);
     let [closed, expired] = [closing.session(), silent.session()];
     assert_eq!(write(&mut closing, "hello"), format!("{closed} {}", closing.address()));

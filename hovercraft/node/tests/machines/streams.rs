@@ -16,8 +16,9 @@ fn feed(nodes: u8) -> Builder {
     running(Program::test("machines::feed::node")).nodes(nodes)
 }
 
+/// These tests also cover the released constructors of listeners and readers.
 fn options() -> Options {
-    Options { request_timeout: PATIENCE, ..patient_options() }
+    Options { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..Options::default() }
 }
 
 /// Returns the write's log index.

@@ -10,13 +10,13 @@ pub(crate) use std::{fs, thread};
 
 use evidence::state::NodeState;
 use hovercraft_client::SubmitError;
-pub(crate) use hovercraft_client::{Client, Kind, Options};
+pub(crate) use hovercraft_client::{Client, Kind, Options, Retry};
 use hovercraft_config::{Cluster, ClusterKey};
 use hovercraft_node::{Node, Plan, Services};
 pub(crate) use hovercraft_testkit::os::{
     Output, Process, Signal, meanwhile, run, wait_for, wait_until,
 };
-pub(crate) use hovercraft_testkit::processes::{patient_options, run_as_node};
+pub(crate) use hovercraft_testkit::processes::{patient, run_as_node};
 pub(crate) use hovercraft_testkit::{Builder, PATIENCE, Program, TestCluster};
 pub(crate) use kv::{Kv, Request, Response};
 use r2p2::service::Service;
@@ -174,13 +174,13 @@ pub(crate) fn with_key(cluster: &TestCluster, name: Option<&str>) -> Cluster {
 
 /// A client that waits so long for a reply.
 pub(crate) fn client_for(cluster: &TestCluster, request_timeout: Duration) -> Client {
-    cluster.client_with(&Options { request_timeout, ..patient_options() })
+    cluster.client_with(|it| it.request_timeout(request_timeout))
 }
 
 /// A client that retries only after this long, so that no stall causes a retry.
 pub(crate) fn slow_to_retry(cluster: &TestCluster, retry_after: Duration) -> Client {
-    let patient = Options { request_timeout: PATIENCE, ..patient_options() };
-    cluster.client_with(&Options { retry_after, retry_max: retry_after, ..patient })
+    let retry = Retry::Fixed(retry_after);
+    cluster.client_with(|it| it.request_timeout(PATIENCE).retry(retry).retry_max(retry_after))
 }
 
 /// Runs all cases at the same time. Each new cluster waits for three election timeouts, which is most of a short test.

@@ -1,6 +1,6 @@
 //! Listeners and observers of a node that gets no new entries, and an observer that applies none.
 
-use hovercraft_client::{Listen, Listener, Sources};
+use hovercraft_client::{Listen, Sources};
 use hovercraft_testkit::processes::OBSERVER;
 
 use super::*;
@@ -21,8 +21,7 @@ fn assert_readers_move(cluster: &TestCluster, fault: impl FnOnce(u8, &mut dyn Fn
     let sources = [stuck].into_iter().chain(others(stuck)).map(|id| cluster.admin(id));
     let (listen, sources) = (Listen::stream(kv::WATCH_STREAM), Sources::only(sources.collect()));
     let mut listener = wait_for("a listener on that node", || {
-        let listener =
-            Listener::connect(&cluster.config(), &patient_options(), listen.clone(), &sources);
+        let listener = patient(&cluster.config()).listen(listen.clone(), &sources);
         listener.ok().filter(|it| it.node() == Some(cluster.admin(stuck)))
     });
     assert_eq!(put(&mut client, b"key", b"before"), event(&mut listener).index);

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use dataplane::backend::{Arrival, BackendCounters, Queue};
 use dataplane::udp::Udp;
 use hovercraft::wire::ClusterKeys;
-use hovercraft_client::{Client, ConnectError, Options, SessionOptions};
-use hovercraft_config::Mode;
+use hovercraft_client::{Client, ClientBuilder, ConnectError};
+use hovercraft_config::{Cluster, Mode};
 use hovercraft_engine::admin_client::auth;
 use hovercraft_engine::admin_client::transport::AdminError;
 use hovercraft_engine::report::NodeStatus;
@@ -19,14 +19,9 @@ use crate::{PATIENCE, TestCluster};
 /// A paused node accepts connections and never responds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The options of a test's clients, whose timeouts outlast a stall of the machine.
-#[must_use]
-pub fn patient_options() -> Options {
-    Options {
-        connect_timeout: PATIENCE,
-        request_timeout: Duration::from_secs(20),
-        ..Options::default()
-    }
+/// The settings of a test's clients, whose timeouts outlast a stall of the machine.
+pub fn patient(config: &Cluster) -> ClientBuilder {
+    Client::builder(config).connect_timeout(PATIENCE).request_timeout(Duration::from_secs(20))
 }
 
 impl Processes {
@@ -57,28 +52,31 @@ impl Processes {
         Some(must("parse a member's status", serde_json::from_str(&status)))
     }
 
-    pub(super) fn connect(&self, options: &Options) -> Result<Client, ConnectError> {
+    pub(super) fn connect(
+        &self,
+        adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
+    ) -> Result<Client, ConnectError> {
         let config = lock(&self.config).clone();
         // Without a session, `connect` does not wait for the node, and a request is retried only briefly.
         if config.groups[0].mode == Mode::Unreplicated {
             wait_for("a running node", || self.report(1));
         }
-        Client::connect(&config, options)
+        adjust(patient(&config)).connect()
     }
 }
 
 /// Clients and admin ports.
 impl TestCluster<Processes> {
-    /// Connects a client with its own session and [`patient_options`].
+    /// Connects a client with its own session and [`patient`] settings.
     #[track_caller]
     pub fn client(&self) -> Client {
-        self.client_with(&patient_options())
+        self.client_with(|builder| builder)
     }
 
-    /// Connects a client with these options.
+    /// Like [`Self::client`], with settings that `adjust` changes.
     #[track_caller]
-    pub fn client_with(&self, options: &Options) -> Client {
-        must("connect", self.backend.connect(options))
+    pub fn client_with(&self, adjust: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Client {
+        must("connect", self.backend.connect(adjust))
     }
 
     /// A member's full status, or `None` if it does not respond.
@@ -150,17 +148,13 @@ pub struct LossySocket {
 }
 
 impl LossySocket {
-    /// Connects a client that loses about one in `one_in` datagrams.
+    /// Connects a client that loses about one in `one_in` datagrams. Its requests time out after 25 s.
     #[track_caller]
-    pub fn connect(
-        config: &hovercraft_config::Cluster,
-        session: SessionOptions,
-        one_in: u64,
-    ) -> Client<Self> {
-        let options = Options { request_timeout: Duration::from_secs(25), ..patient_options() };
-        let socket = must("open a socket", Client::socket(config, &options));
+    pub fn connect(builder: ClientBuilder, one_in: u64) -> Client<Self> {
+        let builder = builder.request_timeout(Duration::from_secs(25));
+        let socket = must("open a socket", builder.socket());
         let (address, lossy) = (socket.own(), Self { socket, one_in, random: 1 });
-        must("connect", Client::on_with(lossy, address, config, &options, session))
+        must("connect", builder.connect_on(lossy, address))
     }
 }
 

@@ -32,7 +32,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 pub use self::builder::Builder;
-pub use self::clients::{LossySocket, patient_options};
+pub use self::clients::{LossySocket, patient};
 use self::disks::Disks;
 use self::janitor::Janitor;
 pub use self::network::Network;
@@ -214,7 +214,7 @@ impl Backend for Processes {
         let client = match &mut *session {
             Some(client) => client,
             none => {
-                let client = self.connect(&patient_options());
+                let client = self.connect(|builder| builder);
                 none.insert(client.map_err(|error| Error::NotExecuted(error.to_string()))?)
             }
         };
@@ -229,7 +229,7 @@ impl Backend for Processes {
 
     fn listen(&self, listen: Listen) -> Result<Listener, Error> {
         let config = lock(&self.config).clone();
-        Listener::connect(&config, &patient_options(), listen, &Sources::default()).map_err(stream)
+        patient(&config).listen(listen, &Sources::default()).map_err(stream)
     }
 
     fn poll(&self, listener: &mut Listener) -> Result<Option<Event>, Error> {
