@@ -147,11 +147,8 @@ test_program() {
         --test "$1" --no-run --message-format json) | jq -r --arg name "$1" 'select(.target.name == $name).executable'
 }
 
-# document ARGUMENT...: `cargo doc` on top of what `cargo clippy -- -D warnings` has checked, which halves its time.
-document() {
-    local lint
-    lint=$(rustc --print sysroot)/bin/clippy-driver
-    [ -x "$lint" ] || lint=''
-    # The lint's arguments, as `cargo clippy` passes them on. With other arguments, everything is checked again.
-    CLIPPY_ARGS=$(printf '%s__CLIPPY_HACKERY__' -D warnings) RUSTC_WORKSPACE_WRAPPER=$lint cargo doc --locked --no-deps "$@"
-}
+# linted CARGO_ARGUMENT...: runs Cargo with clippy as the compiler of this workspace's crates.
+linted() { RUSTC_WORKSPACE_WRAPPER=$deploy_directory/testing/lint.sh cargo "$@"; }
+
+# document ARGUMENT...: `cargo doc` on top of what the lints have checked, which halves its time.
+document() { linted doc --locked --no-deps "$@"; }

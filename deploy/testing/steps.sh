@@ -67,7 +67,7 @@ sim() { "$TARGET/proof/hovercraft-sim" "$@"; }
 model() { "$TARGET/proof/hovercraft-model" "$@"; }
 lab() { "$RELEASE/hovercraft-lab" --name "gate-$$" "$@"; }
 chaos() { lab chaos --seed "$SEED" --json "$TARGET/gate/$0.json" "$@"; }
-clippy() { cargo clippy --locked --keep-going "$@" -- -D warnings; }
+clippy() { linted check --locked --keep-going "$@"; }
 
 # The test target and the bindings keep the features of external crates as they are in the step `lint`, whose work is reused.
 lint_without_dpdk() { clippy --workspace --features dpdk-sys/bindings --lib --bins --test links; }
