@@ -73,4 +73,4 @@
 
 pub use hovercraft_machine::harness::{Harness, Session};
 pub use hovercraft_testkit::simulated::{FaultSearch, Random, Request, Simulated};
-pub use hovercraft_testkit::{Backend, Error, Reply, TestCluster};
+pub use hovercraft_testkit::{Error, Reply, TestCluster};
