@@ -14,7 +14,7 @@ mod usage;
 use core::time::Duration;
 
 use clap::Subcommand;
-use hovercraft_client::Options;
+use hovercraft_client::Client;
 use hovercraft_config::{Cluster, Member, Span};
 use hovercraft_engine::admin_client::ask_each;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
@@ -170,18 +170,19 @@ struct Target {
 
 impl Target {
     fn find(cli: &Context<'_>, cluster: &Cluster) -> Result<Self, Failure> {
-        let options = Options::for_group(cluster, &cli.group.name);
-        let options = options.map_err(|error| (WRONG, error.to_string()))?;
-        Control::new(cluster, &options).map_err(|error| (WRONG, error.to_string()))?;
+        let builder = Client::builder(cluster).group_named(&cli.group.name);
+        let builder = builder.map_err(|error| (WRONG, error.to_string()))?;
+        Control::of(&builder).map_err(|error| (WRONG, error.to_string()))?;
+        let group = builder.get_group();
         let (mut cluster, seen) = (cluster.clone(), survey(cli.group, cli.timeout));
-        cluster.groups[options.group] = seen.group(cli.group);
-        Ok(Self { cluster, group: options.group, seen })
+        cluster.groups[group] = seen.group(cli.group);
+        Ok(Self { cluster, group, seen })
     }
 
     fn control(&self, timeout: Duration) -> Result<Control, String> {
-        let (group, connect_timeout, request_timeout) = (self.group, timeout, timeout);
-        let options = Options { group, connect_timeout, request_timeout, ..Options::default() };
-        Control::new(&self.cluster, &options).map_err(|error| error.to_string())
+        let builder = Client::builder(&self.cluster).group(self.group);
+        let builder = builder.connect_timeout(timeout).request_timeout(timeout);
+        Control::of(&builder).map_err(|error| error.to_string())
     }
 
     /// A client for a command that goes through the log.
