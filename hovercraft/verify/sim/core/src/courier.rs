@@ -1,4 +1,6 @@
 //! What a driver does for snapshots: reads those that a node gives, builds those that it gets.
+//!
+//! The fault simulator and the timed cluster of `hovercraft-sim` both use it.
 
 use core::marker::PhantomData;
 use core::time::Duration;
@@ -15,10 +17,11 @@ use crate::beside::Beside;
 use crate::disk::Saved;
 use crate::workload::Workload;
 
-/// One node's.
+/// One node's. Only [`Self::fetch_taken`] and [`Self::carry`] need `W` to be a [`Workload`].
 #[derive(Debug)]
 pub struct Courier<W> {
-    reading: Option<Taken>,
+    /// The snapshot that the node gives, and from when it can be read.
+    reading: Option<(Duration, Taken)>,
     for_disk: Option<Saved>,
     /// The last snapshot that an operator or an observer has asked for.
     pub(crate) for_operator: Option<Saved>,
@@ -37,30 +40,9 @@ impl<W> Default for Courier<W> {
 }
 
 impl<W: Workload> Courier<W> {
-    /// When it next has something to do, in cluster time.
-    #[must_use]
-    pub fn next_event(&self) -> Duration {
-        self.building.as_ref().map_or(Duration::MAX, |(due, ..)| *due)
-    }
-
     /// What the application half has taken is read from now on.
     pub fn fetch_taken(&mut self, application: &mut Application<W::Service>) {
-        let _ = application.take_replaced();
-        match application.take_snapshot() {
-            Some(mut taken) if taken.stream == CHECKPOINT => {
-                self.for_disk = Some((taken.head().into(), whole(&mut taken)));
-            }
-            Some(mut taken) if taken.stream == OPERATORS => {
-                self.for_operator = Some((taken.head().into(), whole(&mut taken)));
-            }
-            Some(taken) => self.reading = Some(taken),
-            None => {}
-        }
-    }
-
-    /// A snapshot that is to come to the disk.
-    pub fn take_for_disk(&mut self) -> Option<Saved> {
-        self.for_disk.take()
+        self.fetch(application, Duration::ZERO);
     }
 
     /// Carries bytes as far as there is room; building takes `pace` for each megabyte. Whether anything moved.
@@ -76,43 +58,88 @@ impl<W: Workload> Courier<W> {
         W: Default,
     {
         let service = || W::default().service(NodeId::new(1).expect("from 1 on"));
-        self.carry_with((now, own), replica, (seed, pace), &service)
+        let given = self.give(now, replica);
+        self.receive((now, own), replica, (seed, pace), &service) || given
+    }
+}
+
+impl<W> Courier<W> {
+    /// When it next has something to do, in cluster time.
+    #[must_use]
+    pub fn next_event(&self) -> Duration {
+        self.building.as_ref().map_or(Duration::MAX, |(due, ..)| *due)
     }
 
-    pub(crate) fn carry_with(
+    /// Collects the snapshot that the last command has taken. One for another node can be read from `readable_at` on.
+    #[doc(hidden)]
+    pub fn fetch<S: Service + 'static>(
         &mut self,
-        (now, own): (Duration, Duration),
-        replica: &mut Beside,
-        (seed, pace): (u64, Duration),
-        service: &dyn Fn() -> W::Service,
-    ) -> bool {
-        let given = self.give(replica);
-        let got = self.get(now, replica, pace);
-        let built = self.build((now, own), replica, seed, service);
-        replica.drop_unwanted();
-        given || got || built
+        application: &mut Application<S>,
+        readable_at: Duration,
+    ) {
+        let _ = application.take_replaced();
+        match application.take_snapshot() {
+            Some(mut taken) if taken.stream == CHECKPOINT => {
+                self.for_disk = Some((taken.head().into(), whole(&mut taken)));
+            }
+            Some(mut taken) if taken.stream == OPERATORS => {
+                self.for_operator = Some((taken.head().into(), whole(&mut taken)));
+            }
+            Some(taken) => self.reading = Some((readable_at, taken)),
+            None => {}
+        }
     }
 
-    fn give(&mut self, replica: &mut Beside) -> bool {
-        let Some((stream, has_room)) = replica.giving() else {
-            self.reading = None;
-            return false;
-        };
-        let Some(taken) = self.reading.as_mut().filter(|taken| taken.stream == stream) else {
-            return false;
-        };
-        if !has_room {
-            return false;
+    /// A snapshot that is to come to the disk.
+    pub fn take_for_disk(&mut self) -> Option<Saved> {
+        self.for_disk.take()
+    }
+
+    /// From when [`Self::give`] has a block that the replica has room for.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_block(&self, replica: &Beside) -> Duration {
+        match &self.reading {
+            Some((readable_at, taken)) if replica.giving() == Some((taken.stream, true)) => {
+                *readable_at
+            }
+            _ => Duration::MAX,
         }
+    }
+
+    /// Passes the next block of the snapshot that the replica gives, if one is due. Returns whether it did.
+    #[doc(hidden)]
+    pub fn give(&mut self, now: Duration, replica: &mut Beside) -> bool {
+        if replica.giving().is_none() {
+            self.reading = None;
+        }
+        let is_due = self.next_block(replica) <= now;
+        let Some((_, taken)) = self.reading.as_mut().filter(|_| is_due) else { return false };
         let mut bytes = vec![0; BLOCK_LEN];
         let len = taken.read(&mut bytes);
         bytes.truncate(len);
         let last = len < BLOCK_LEN;
-        replica.snapshot_block(stream, &bytes, last);
+        replica.snapshot_block(taken.stream, &bytes, last);
         if last {
             self.reading = None;
         }
         true
+    }
+
+    /// Takes the next part of the snapshot that the replica gets, and installs a whole one when it is built. Building
+    /// takes `pace`, and as long again for each megabyte. Returns whether anything moved.
+    #[doc(hidden)]
+    pub fn receive<S: Service + Send + 'static>(
+        &mut self,
+        (now, own): (Duration, Duration),
+        replica: &mut Beside,
+        (seed, pace): (u64, Duration),
+        service: &dyn Fn() -> S,
+    ) -> bool {
+        let got = self.get(now, replica, pace);
+        let built = self.build((now, own), replica, seed, service);
+        replica.drop_unwanted();
+        got || built
     }
 
     fn get(&mut self, now: Duration, replica: &mut Beside, pace: Duration) -> bool {
@@ -132,12 +159,12 @@ impl<W: Workload> Courier<W> {
         true
     }
 
-    fn build(
+    fn build<S: Service + Send + 'static>(
         &mut self,
         (now, own): (Duration, Duration),
         replica: &mut Beside,
         seed: u64,
-        service: &dyn Fn() -> W::Service,
+        service: &dyn Fn() -> S,
     ) -> bool {
         if self.building.as_ref().is_none_or(|(due, ..)| *due > now) {
             return false;

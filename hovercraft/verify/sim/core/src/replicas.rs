@@ -27,9 +27,9 @@ impl<W: Workload> Cluster<W> {
             let now = node.clock.own(self.now);
             let (seed, pace) = (self.knobs.seed, node.application_delay);
             let service = || self.workload.service(node.id);
-            if node.courier.carry_with((self.now, now), &mut node.replica, (seed, pace), &service) {
-                node.touched = true;
-            }
+            node.touched |= node.courier.give(self.now, &mut node.replica);
+            node.touched |=
+                node.courier.receive((self.now, now), &mut node.replica, (seed, pace), &service);
             let due = node.replica.deadline() <= now;
             if due {
                 node.replica.tick(now);

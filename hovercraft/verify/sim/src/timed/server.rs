@@ -10,9 +10,8 @@ use figures::costs::Work;
 use hovercraft::application::{Application, ApplicationSettings};
 use hovercraft::command::Completion;
 use hovercraft::outbox::Output;
-use hovercraft::replica::{Arrival, Mode, Replica, Settings};
-use hovercraft::snapshot::{self, BLOCK_LEN, Taken};
-use r2p2::service::{Snapshot, SnapshotBytes};
+use hovercraft::replica::{Arrival, Mode, Settings};
+use hovercraft_sim_core::courier::Courier;
 use raft_core::election::Role;
 use raft_core::ids::{NodeId, Term};
 
@@ -22,6 +21,7 @@ use super::network::{Network, Packet, is_client};
 use super::port::Port;
 use super::service::{Ballast, Executed};
 use super::worker::{BURST, INLINE_BURST, Worker};
+use crate::beside::Beside;
 use crate::cluster::address;
 use crate::knobs::Knobs;
 use crate::{node, switch};
@@ -30,7 +30,7 @@ pub(super) struct Server {
     pub(super) place: u8,
     pub(super) lives: u64,
     pub(super) is_alive: bool,
-    pub(super) replica: Replica,
+    pub(super) replica: Beside,
     setup: Setup,
     port: Port,
     pub(super) worker: Worker,
@@ -46,14 +46,11 @@ pub(super) struct Server {
     completed: Option<Completion>,
     busy: Duration,
     destinations: Vec<SocketAddr>,
-    /// The snapshot that it gives, and when that can be read.
-    giving: Option<(Duration, Taken)>,
-    /// The stream that it gets, and the bytes so far.
-    getting: (u64, Vec<u8>),
+    courier: Courier<Ballast>,
 }
 
 /// The halves with a node's default settings, but with a smaller log.
-fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Replica, Application<Ballast>) {
+fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Beside, Application<Ballast>) {
     let mut knobs = Knobs::usual(setup.seed, setup.nodes, setup.mode);
     (knobs.replier, knobs.bound, knobs.key) = (setup.replier, setup.bound, false);
     knobs.switch = setup.has_aggregator;
@@ -75,13 +72,13 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Replica, Appl
         raft: raft.try_into().expect("valid Raft settings"),
         ..node::settings(id, &knobs, lives)
     };
-    let mut replica = Replica::new(settings, now);
+    let mut replica = Beside::single(settings, now);
     let settings =
         ApplicationSettings { long_answer_bytes: 64 << 20, ..node::application_settings(&knobs) };
     let mut application = Application::new(Ballast(setup.state_bytes), settings);
     application.set_limits(&knobs.limits);
     if setup.middlebox.is_some() {
-        replica.set_middleboxes(vec![switch::address()], switch::RESYNC);
+        replica.set_middleboxes(&[switch::address()], switch::RESYNC);
         application.set_middleboxes(vec![switch::address()]);
     }
     if setup.kernel.is_some() {
@@ -113,8 +110,7 @@ impl Server {
             completed: None,
             busy: Duration::ZERO,
             destinations: Vec::new(),
-            giving: None,
-            getting: (0, Vec::new()),
+            courier: Courier::default(),
         }
     }
 
@@ -197,7 +193,11 @@ impl Server {
             self.replica.set_short_replies(long_bytes == 0);
             self.replica.set_answers_hold_up(long_bytes > 0 && self.kernel.is_some());
         }
-        let has_carried = self.carry_snapshots(now);
+        // A node's snapshot threads cost no time.
+        self.courier.give(now, &mut self.replica);
+        let (seed, pace) = (self.setup.seed, Duration::ZERO);
+        let has_received =
+            self.courier.receive((now, now), &mut self.replica, (seed, pace), &|| Ballast(0));
         self.replica.end_burst(now);
         if self.replica.deadline() <= now {
             self.replica.tick(now);
@@ -211,8 +211,8 @@ impl Server {
         // Time advances even if the costs are zero.
         self.free_at = self.port.flush(performed, network).max(now + Duration::from_nanos(1));
         self.busy += self.free_at.saturating_sub(now);
-        self.due_at =
-            if has_carried { now } else { self.replica.deadline().min(self.next_block()) };
+        let next_block = self.courier.next_block(&self.replica);
+        self.due_at = if has_received { now } else { self.replica.deadline().min(next_block) };
         if let Some(kernel) = &mut self.kernel {
             kernel.lend(performed, &self.replica);
             kernel.works(now, self.free_at, traffic != self.replica.traffic());
@@ -272,51 +272,10 @@ impl Server {
             self.completed = Some(Completion { commands: earlier + finished.commands, ..finished });
             self.due_at = now;
         }
-        drop(self.worker.application.take_replaced());
-        if let Some(taken) = self.worker.application.take_snapshot() {
-            self.giving = Some((now + self.setup.snapshot_delay, taken));
-        }
+        self.courier.fetch(&mut self.worker.application, now + self.setup.snapshot_delay);
         if let Some(kernel) = &mut self.kernel {
             kernel.works(now, self.worker.free_at, true);
             self.is_workers_turn = self.worker.is_in_turn();
         }
-    }
-
-    /// When the replica can get the next block of the snapshot that it gives.
-    fn next_block(&self) -> Duration {
-        let wants_block = |_: &_| self.replica.giving().is_some_and(|(_, has_room)| has_room);
-        self.giving.as_ref().filter(wants_block).map_or(Duration::MAX, |(ready, _)| *ready)
-    }
-
-    /// Does what a node's snapshot threads do, at no cost; whether anything moved.
-    fn carry_snapshots(&mut self, now: Duration) -> bool {
-        let giving = self.replica.giving();
-        self.giving.take_if(|(_, taken)| giving.is_none_or(|(stream, _)| stream != taken.stream));
-        let has_room = giving.is_some_and(|(_, has_room)| has_room);
-        if let Some((_, taken)) =
-            self.giving.as_mut().filter(|(ready, _)| *ready <= now && has_room)
-        {
-            let mut bytes = vec![0; BLOCK_LEN];
-            let len = taken.read(&mut bytes);
-            bytes.truncate(len);
-            self.replica.snapshot_block(taken.stream, bytes, len < BLOCK_LEN);
-        }
-        let Some(part) = self.replica.take_snapshot_part() else { return false };
-        if self.getting.0 != part.stream {
-            self.getting = (part.stream, Vec::new());
-        }
-        self.getting.1.extend(part.bytes);
-        if part.last {
-            let mut bytes = SnapshotBytes::new(core::mem::take(&mut self.getting.1));
-            let built = snapshot::build(
-                Ballast(0),
-                &mut bytes,
-                &self.replica.snapshot_limits(),
-                self.setup.seed,
-            );
-            self.replica.install(now, part.stream, built.expect("a whole snapshot"));
-            while self.replica.take_unwanted().is_some() {}
-        }
-        true
     }
 }
