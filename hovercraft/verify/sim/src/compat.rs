@@ -45,7 +45,6 @@ pub mod courier {
 /// Both halves of a node.
 pub mod node {
     pub use hovercraft_sim_core::node::{CLUSTER_KEY, ELECTION_TIMEOUT};
-    pub(crate) use hovercraft_sim_core::node::{application_settings, settings};
 
     /// One node.
     pub type Node = hovercraft_sim_core::node::Node<crate::Keys>;

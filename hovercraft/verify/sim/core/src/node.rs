@@ -11,7 +11,7 @@ use hovercraft::command::Command;
 use hovercraft::replica::Settings;
 use hovercraft::store::StoreSettings;
 use hovercraft::wire::{ClusterKeys, GroupConfig, MacKey, MemberAddress, WrappedHashKey};
-
+use r2p2::service::Service;
 use raft_core::ids::{Incarnation, Member, NodeId};
 
 use crate::beside::Beside;
@@ -137,20 +137,8 @@ impl<W: Workload> Node<W> {
     ) -> Self {
         let (id, own) = (settings.me, clock.own(now));
         let mac = settings.keys.as_ref().and_then(ClusterKeys::sending_key);
-        let mut replica = match workload.depth() {
-            Depth::Twin => Beside::new(settings, own),
-            _ => Beside::single(settings, own),
-        };
-        replica.kernel =
-            knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
-        let mut application = Application::new(service, application_settings(knobs));
-        if knobs.closed {
-            replica.both(|replica| replica.set_first_access(crate::access::first_list()));
-        }
-        if knobs.middlebox.is_some() {
-            replica.set_middleboxes(&[switch::address()], switch::RESYNC);
-            application.set_middleboxes(vec![switch::address()]);
-        }
+        let settings = (settings, application_settings(knobs));
+        let (replica, application) = halves(service, settings, knobs, workload.depth(), own);
         Self {
             id,
             endpoint,
@@ -221,6 +209,35 @@ impl<W: Workload> Node<W> {
             disk.end(loses_power);
         }
     }
+}
+
+/// Both halves of a node around any service, before any input. `now` is the node's own time.
+///
+/// [`Node`] adds what the fault simulator needs to them, and the timed cluster of `hovercraft-sim` adds their costs.
+#[doc(hidden)]
+#[must_use]
+pub fn halves<S: Service + 'static>(
+    service: S,
+    (settings, application): (Settings, ApplicationSettings),
+    knobs: &Knobs,
+    depth: Depth,
+    now: Duration,
+) -> (Beside, Application<S>) {
+    let id = settings.me;
+    let mut replica = match depth {
+        Depth::Twin => Beside::new(settings, now),
+        _ => Beside::single(settings, now),
+    };
+    replica.kernel = knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
+    let mut application = Application::new(service, application);
+    if knobs.closed {
+        replica.both(|replica| replica.set_first_access(crate::access::first_list()));
+    }
+    if knobs.middlebox.is_some() {
+        replica.set_middleboxes(&[switch::address()], switch::RESYNC);
+        application.set_middleboxes(vec![switch::address()]);
+    }
+    (replica, application)
 }
 
 /// The settings of an application half.

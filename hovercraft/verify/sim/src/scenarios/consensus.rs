@@ -2,13 +2,13 @@
 
 use hovercraft::members::MemberChange;
 use hovercraft::wire::{NodeMessage, parse};
+use hovercraft_sim_core::node::settings;
 use planted::Plant;
 
 use super::{ASSERTION, LIVENESS, Scenario, UNREACHED, ms};
 use crate::checks::{Found, holds};
 use crate::client::Habits;
 use crate::cluster::{Cluster, Recorded};
-use crate::node::settings;
 
 pub(super) const ALL: &[Scenario] = &[
     Scenario {

@@ -1,6 +1,7 @@
 //! A node: a network half and an application half, each busy for as long as its work costs.
 //!
 //! Each half has its own thread, except on kernel UDP. There one thread alternates between them (`threads: inline`).
+//! The halves and the snapshot transfers come from `hovercraft-sim-core`. This module decides when they run.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -12,6 +13,8 @@ use hovercraft::command::Completion;
 use hovercraft::outbox::Output;
 use hovercraft::replica::{Arrival, Mode, Settings};
 use hovercraft_sim_core::courier::Courier;
+use hovercraft_sim_core::node;
+use hovercraft_sim_core::workload::Depth;
 use raft_core::election::Role;
 use raft_core::ids::{NodeId, Term};
 
@@ -24,7 +27,6 @@ use super::worker::{BURST, INLINE_BURST, Worker};
 use crate::beside::Beside;
 use crate::cluster::address;
 use crate::knobs::Knobs;
-use crate::{node, switch};
 
 pub(super) struct Server {
     pub(super) place: u8,
@@ -53,7 +55,7 @@ pub(super) struct Server {
 fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Beside, Application<Ballast>) {
     let mut knobs = Knobs::usual(setup.seed, setup.nodes, setup.mode);
     (knobs.replier, knobs.bound, knobs.key) = (setup.replier, setup.bound, false);
-    knobs.switch = setup.has_aggregator;
+    (knobs.switch, knobs.middlebox) = (setup.has_aggregator, setup.middlebox);
     let room = &mut knobs.room;
     (room.log_entries, room.unordered_max, room.in_system_max) =
         (setup.log_entries, 16_384, 16_384);
@@ -72,15 +74,12 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Beside, Appli
         raft: raft.try_into().expect("valid Raft settings"),
         ..node::settings(id, &knobs, lives)
     };
-    let mut replica = Beside::single(settings, now);
-    let settings =
+    let application =
         ApplicationSettings { long_answer_bytes: 64 << 20, ..node::application_settings(&knobs) };
-    let mut application = Application::new(Ballast(setup.state_bytes), settings);
+    let service = Ballast(setup.state_bytes);
+    let (mut replica, mut application) =
+        node::halves(service, (settings, application), &knobs, Depth::Service, now);
     application.set_limits(&knobs.limits);
-    if setup.middlebox.is_some() {
-        replica.set_middleboxes(&[switch::address()], switch::RESYNC);
-        application.set_middleboxes(vec![switch::address()]);
-    }
     if setup.kernel.is_some() {
         replica.expect_no_multicast();
     }
