@@ -16,6 +16,7 @@ const STREAM: u64 = 7;
 enum Defect {
     None,
     UsesGlobalState,
+    EmitsGlobalState,
     ForgetsInRestore,
     ReadCounts,
     Panics,
@@ -49,7 +50,11 @@ impl Machine for Sum {
         assert!(self.1 != Defect::Panics || self.0.get() < 9, "the sum is too high");
         let delay = if self.1 == Defect::TimerLoops { 1 } else { 1_000_000 };
         env.set_timer(1, env.log_time_us() + delay).unwrap();
-        env.emit(STREAM, b"", self.0.get().to_string().as_bytes()).unwrap();
+        let event = match self.1 {
+            Defect::EmitsGlobalState => CALLS.fetch_add(1, Ordering::Relaxed),
+            _ => self.0.get(),
+        };
+        env.emit(STREAM, b"", event.to_string().as_bytes()).unwrap();
         reply.write(self.0.get().to_string().as_bytes());
         if request.is_empty() { Outcome::Failed } else { Outcome::Done }
     }
@@ -125,6 +130,14 @@ fn each_defect_is_found_and_can_be_replayed() {
         assert!(search.run(seed..seed + 1).is_err(), "{shown}");
         assert_eq!(shown.matches(text).count(), 1, "{shown}");
     }
+}
+
+#[test]
+fn a_wrong_event_is_reported_with_the_expected_one() {
+    let report =
+        |seed| search(Defect::EmitsGlobalState).run(seed..seed + 1).unwrap_err().to_string();
+    let found = (0..20).map(report).find(|it| it.contains("committed events"));
+    assert!(found.unwrap().contains("Expected Emitted { index: "));
 }
 
 #[test]

@@ -225,7 +225,10 @@ impl Listener {
                 let (start, passed, applied) = (self.start, self.passed, source.mirror.applied());
                 let state = format!("a listener from {start:?} that has passed {passed:?}");
                 let hint = "Check that the service emits the same events on every node";
-                Violation::new(rule, format!("{state} got {record:?} at index {applied}. {hint}"))
+                let expected = emitted_at(&record, source.histories)
+                    .map_or_else(String::new, |it| format!(" Expected {it:?}."));
+                let got = format!("got {record:?} at index {applied}.{expected}");
+                Violation::new(rule, format!("{state} {got} {hint}"))
             })?;
             coverage.add("events_delivered", matches!(record, Record::Event { .. }).into());
             coverage.add("listener_gaps", matches!(record, Record::Gap(..)).into());
@@ -299,6 +302,13 @@ impl Listener {
         self.passed = Some((at, number));
         Ok(())
     }
+}
+
+/// The event that another node has emitted at the position of this record.
+fn emitted_at<'a>(record: &Record<'_>, histories: &'a Histories) -> Option<&'a Emitted> {
+    let Record::Event { position, .. } = record else { return None };
+    let opening = histories.openings.get(as_count(position.generation.checked_sub(1)?))?;
+    opening.events.get(as_count(position.number.checked_sub(1)?))
 }
 
 fn require(holds: bool, rule: &'static str) -> Result<(), &'static str> {
