@@ -138,3 +138,15 @@ fn a_device_is_opened_once() {
     let said = again().unwrap_err().to_string();
     assert!(said.contains("cannot open it twice"), "{said}");
 }
+
+/// Together, these pools exceed the EAL's memory.
+#[test]
+fn a_wire_with_unread_frames_frees_its_pool() {
+    for _ in 0..20 {
+        let pool = pool(16_000);
+        let mut wire = Wire::new(pool.clone());
+        let plug = wire.plug_in(PlugConfig::default()).unwrap();
+        assert!(plug.put(&frame(0, 1, b"unread")));
+        drop((pool, plug, wire));
+    }
+}

@@ -32,10 +32,11 @@ use crate::net::{Bridge, Way};
 /// Connects ports. Frames move only during [`Wire::step`] and [`Wire::settle`].
 #[derive(Debug)]
 pub struct Wire {
-    pool: Pool,
     ends: Vec<End>,
     bridge: Bridge,
     burst: Burst,
+    /// Last, because a pool can be freed only after the frames that are left in the rings.
+    pool: Pool,
 }
 
 /// A port's end of the wire.
