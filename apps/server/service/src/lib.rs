@@ -14,6 +14,7 @@
 
 #[cfg(feature = "client")]
 mod compat;
+#[cfg(feature = "client")]
 pub mod control;
 pub mod export;
 pub mod host_reads;

@@ -43,7 +43,7 @@ pub(super) const STEPS: &[Step] = &[
     lint("lint", r#"clippy --workspace --features "$FEATURES" --all-targets"#),
     lint("api", "deploy/api.sh").only_with(&[DPDK]).programs("jq"),
     lint("lint-without-dpdk", "lint_without_dpdk").only_with(&[DPDK]),
-    lint("lint-lean", r#"for with in "" hovercraft-node/ctl; do clippy -p hovercraft-node -p hovercraft-sdk --no-default-features --features "$with" --lib; done"#),
+    lint("lint-lean", r#"for with in "" hovercraft-node/{ctl,services}; do clippy -p hovercraft-node -p hovercraft-sdk --no-default-features --features "$with" --lib; done"#),
     lint("doc-tests", r#"cargo test --locked "${OTHERS[@]}" --doc"#),
 
     // Tests in virtual time, and other work that does not depend on the clock.
