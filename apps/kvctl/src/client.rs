@@ -114,7 +114,7 @@ impl From<ResponseError> for Error {
 #[derive(Debug)]
 pub struct Connection {
     client: Client,
-    /// The settings of the renewer and of listeners, which are never lazy.
+    /// The settings of the renewer and of listeners, which open their sessions at once, and again after a loss.
     builder: ClientBuilder,
     request: Vec<u8>,
     answer: Option<Answer>,
@@ -133,7 +133,7 @@ impl Connection {
     ///
     /// [`Error::Connect`].
     pub fn open(builder: &ClientBuilder) -> Result<Self, Error> {
-        let (client, builder) = (builder.connect()?, builder.clone().eager());
+        let (client, builder) = (builder.connect()?, builder.clone().default_session());
         Ok(Self { client, builder, request: Vec::new(), answer: None, renewer: Weak::new() })
     }
 

@@ -175,9 +175,10 @@ impl ClientBuilder {
         Self { lazy: true, ..self }
     }
 
-    /// Undoes [`Self::lazy`].
-    pub fn eager(self) -> Self {
-        Self { lazy: false, ..self }
+    /// Undoes [`Self::lazy`], [`Self::ordered`] and [`Self::keep_alive`]. A library uses it for the further clients
+    /// that it opens with its caller's settings.
+    pub fn default_session(self) -> Self {
+        Self { lazy: false, ordered: false, keep_alive: false, ..self }
     }
 
     /// Listeners accept only the cluster with this [ID](Client::cluster_id), and fail with

@@ -68,7 +68,7 @@ impl AsyncConnection {
     /// [`Error::Connect`].
     pub async fn open(builder: &ClientBuilder) -> Result<Self, Error> {
         let client = builder.connect_async().await?;
-        Ok(Self { client, builder: Arc::new(builder.clone().eager()) })
+        Ok(Self { client, builder: Arc::new(builder.clone().default_session()) })
     }
 
     /// The underlying client, which also sends a [`kv::Request`] or a stale read.
