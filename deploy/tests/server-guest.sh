@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Replicates memcached with nodes in a guest of deploy/guest.sh, which has another kernel and CPU model. Needs root.
+# The cases `refused` and `equal` build a test program, with Cargo and DPDK.
 #
 #   deploy/tests/server-guest.sh PROGRAMS [CASE]...
 #
@@ -22,6 +23,7 @@ shift
 for name; do [[ $name =~ ^(refused|equal|units)$ ]] || missing "unknown case $name; see --help"; done
 [ "$(id -u)" -eq 0 ] || missing 'the guest needs root'
 command -v memcached >/dev/null || install memcached
+[ "$*" = units ] || need_dpdk
 
 # The tests start their guests in a namespace without a route, so the downloads come first.
 export GUEST_KERNEL=${GUEST_KERNEL:-6.1} NAMESPACE=server-guest-$$
