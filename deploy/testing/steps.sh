@@ -63,6 +63,9 @@ nextest() {
 # in_full COMMAND...: tests then run all their cases instead of a sample.
 in_full() { HOVERCRAFT_TESTS=long FUZZ_RUNS=1000000 FUZZ_SEED=$SEED "$@"; }
 
+# keeping_memory COMMAND...: glibc keeps freed memory. That halves the time of simulations that copy large replicas.
+keeping_memory() { GLIBC_TUNABLES=glibc.malloc.trim_threshold=1073741824:glibc.malloc.mmap_threshold=33554432 "$@"; }
+
 sim() { "$TARGET/proof/hovercraft-sim" "$@"; }
 model() { "$TARGET/proof/hovercraft-model" "$@"; }
 lab() { "$RELEASE/hovercraft-lab" --name "gate-$$" "$@"; }

@@ -48,7 +48,7 @@ pub(super) const STEPS: &[Step] = &[
 
     // Tests in virtual time, and other work that does not depend on the clock.
     background("build-proofs", r#"build_tests proof --cargo-profile proof "${PROOFS[@]}""#),
-    proof("proof-tests", "nextest proof -P background"),
+    proof("proof-tests", "keeping_memory nextest proof -P background"),
     proof("planted", "sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json"),
     proof("sim", "sim run --seeds 64"),
     proof("sim-store", "sim run --service store --seeds 100 --all-states"),
@@ -76,7 +76,7 @@ pub(super) const STEPS: &[Step] = &[
     long("p4-record", "deploy/p4-record.sh check"),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
 
-    long("search-tests", "in_full nextest proof -P background").after("build-proofs"),
+    long("search-tests", "in_full keeping_memory nextest proof -P background").after("build-proofs"),
     long("search-sim", "sim run --from $SEED --minutes 15").after("build-proofs"),
     long("search-store", "sim run --service store --from $SEED --seeds 10000 --all-states").after("build-proofs"),
     long("search-planted", "sim plant --seeds 3000; sim plant --bug HC7a-first --no-scenarios").after("build-proofs"),
