@@ -23,7 +23,7 @@ pub(crate) struct Submitted {
     pub(crate) index: u64,
 }
 
-/// Whether the run of this seed has ordered sessions. No seed in planted.json does, so those runs stay as they were.
+/// Whether the run of this seed has ordered sessions.
 #[must_use]
 pub fn is_in(seed: u64) -> bool {
     seed >= 100 && seed.is_multiple_of(7)
