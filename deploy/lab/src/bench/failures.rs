@@ -192,9 +192,17 @@ fn with_lab<T>(
     timing: Option<TimingSettings>,
     measure: impl FnOnce(&mut Lab) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    with_lab_on(plan, &Nics::default(), timing, measure)
+}
+
+fn with_lab_on<T>(
+    plan: &Plan,
+    nics: &Nics,
+    timing: Option<TimingSettings>,
+    measure: impl FnOnce(&mut Lab) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     ensure!(!interrupted(), "interrupted");
-    let mut lab =
-        Lab::up_on(plan, &Nics::default(), (timing, None), &mut |line| eprintln!("{line}"))?;
+    let mut lab = Lab::up_on(plan, nics, (timing, None), &mut |line| eprintln!("{line}"))?;
     let measured = lab.wait_for_leader(ELECTION, &interrupted).and_then(|_| measure(&mut lab));
     let measured = measured.map_err(|error| match lab.view.dead().first() {
         Some(&node) => {

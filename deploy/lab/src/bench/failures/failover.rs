@@ -7,11 +7,14 @@ use hovercraft_config::{Mode, Span, TimingSettings};
 
 use super::table::Aim::AtMost;
 use super::table::{Cell, Figure, Row};
-use super::{NO_ANSWERS, Setup, WARM_UP, interrupted, last_phase, namespaces, wait, with_lab};
+use super::{
+    NO_ANSWERS, Setup, WARM_UP, interrupted, last_phase, namespaces, wait, with_lab, with_lab_on,
+};
 use crate::bench::System;
 use crate::bench::beside::Members;
 use crate::bench::etcd_client::write_gap;
 use crate::cluster::Lab;
+use crate::network::Nics;
 use crate::run::ELECTION;
 use crate::slowdown::stretched;
 
@@ -31,6 +34,8 @@ const KILL_HOVERCRAFT: Figure =
     ("hovercraft", "leader killed, hovercraft: longest write gap", "ms", Some(AtMost(5.0)));
 const KILL_RAFT: Figure =
     ("raft", "leader killed, raft: longest write gap", "ms", Some(AtMost(5.0)));
+const KILL_ENCRYPTED: Figure =
+    ("encrypted", "leader killed, hovercraft with encryption", "ms", Some(AtMost(5.0)));
 const SILENT_DEFAULT: Figure =
     ("default", "leader host silent: longest write gap", "ms", Some(AtMost(160.0)));
 const SILENT_PRESET: Figure =
@@ -45,7 +50,16 @@ enum Fault {
 pub(super) fn kill_rows(setup: &Setup<'_>) -> Vec<Row> {
     let etcd = etcd(setup, libc::SIGKILL);
     let row = |(figure, mode)| Row::new(figure, gap(setup, mode, None, Fault::Kill)).beside(&etcd);
-    [(KILL_HOVERCRAFT, Mode::Hovercraft), (KILL_RAFT, Mode::Raft)].map(row).into()
+    let [hovercraft, raft] =
+        [(KILL_HOVERCRAFT, Mode::Hovercraft), (KILL_RAFT, Mode::Raft)].map(row);
+    let encrypted = setup.median(|| {
+        let (plan, nics) = (
+            setup.in_namespaces(Mode::Hovercraft, "kv")?,
+            Nics { encryption: true, ..Nics::default() },
+        );
+        with_lab_on(&plan, &nics, None, |lab| round(setup, lab, Fault::Kill))
+    });
+    vec![hovercraft, raft, Row::new(KILL_ENCRYPTED, encrypted)]
 }
 
 pub(super) fn silent_rows(setup: &Setup<'_>) -> Vec<Row> {
