@@ -181,7 +181,7 @@ fn transactions_are_measured_over_ssh() {
     // The other series needs a kernel with the offloads.
     let mut rows = hosts.scratch.rows("electrode-7", "measured");
     rows.retain(|row| row["series"] == "3 nodes, Linux");
-    assert_eq!(rows.len(), 6, "{text}");
+    assert_eq!(rows.len(), 9, "one row for each power of two from 1 to 256 clients: {text}");
     assert!(rows.iter().all(|row| number(row, "achieved_rps") > 0.0), "{rows:?}");
     hosts.wait_until_clean();
 }
