@@ -32,6 +32,8 @@ pub(crate) struct Kernel {
     kept: usize,
     at_hand: Option<(SocketAddr, Vec<u8>)>,
     ring_max: usize,
+    /// Whether it sometimes stalls on a packet or drops one. It does so in calm weather too.
+    pub(crate) has_faults: bool,
 }
 
 impl Kernel {
@@ -48,6 +50,7 @@ impl Kernel {
             kept: 0,
             at_hand: None,
             ring_max,
+            has_faults: true,
         })
     }
 
@@ -109,13 +112,16 @@ impl<W: Workload> Cluster<W> {
         if !kernel.deputy.look(from, bytes) {
             self.checks.coverage.add("kernel_ring_full", (kernel.kept == kernel.ring_max).into());
             // The socket may drop the very acknowledgement that was to wake the leader.
-            let is_lost = kernel.mandate.leads == 1 && kernel.kept > 0 && kernel.random.chance(1);
+            let is_lost = kernel.has_faults
+                && kernel.mandate.leads == 1
+                && kernel.kept > 0
+                && kernel.random.chance(1);
             self.checks.coverage.add("kernel_lost_behind_kept", is_lost.into());
             return is_lost;
         }
         kernel.at_hand = Some((from, bytes.to_vec()));
         // Else the node's next turn comes between its look and its answer.
-        if kernel.random.chance(95) {
+        if !kernel.has_faults || kernel.random.chance(95) {
             self.kernel_answers(place);
         }
         true

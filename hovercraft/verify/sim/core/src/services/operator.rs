@@ -131,6 +131,10 @@ impl Cluster<Services> {
         if self.workload.ledger.model.is_at_rest().is_none() {
             return Ok(());
         }
+        // A stalled packet would delay a timer until the leader sends it again.
+        for kernel in self.nodes.iter_mut().filter_map(|it| it.replica.kernel.as_mut()) {
+            kernel.has_faults = false;
+        }
         // The leader throttles its log for a while after a node has caught up (HC21c).
         self.run_for(ms(500))?;
         let last_us = self.leader().map_or(0, |leader| self.status(leader).log_time_us);
