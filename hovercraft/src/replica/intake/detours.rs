@@ -424,8 +424,9 @@ impl Replica {
     }
 
     /// The repliers that a detour can use. A voter that does not count would only cost the client another retry.
+    /// One whose service hangs soon has a full queue. It would then never be chosen, and so never be found to fail.
     pub(in crate::replica) fn detour_repliers(&mut self) -> NodeSet {
-        self.eligible().and(self.counted(LogIndex::ZERO))
+        self.eligible().and(self.able_of(self.counted(LogIndex::ZERO)))
     }
 
     /// The nodes whose replies do not reach this client.

@@ -154,8 +154,8 @@ impl Replica {
         (is_left_out && core.is_voter()).then_some(Stall::Uncounted)
     }
 
-    /// P4. Only the leader has the evidence.
-    fn able_of(&self, counted: NodeSet) -> NodeSet {
+    /// Those of `counted` whose services keep up (P4). Only the leader has the evidence.
+    pub(in crate::replica) fn able_of(&self, counted: NodeSet) -> NodeSet {
         if !self.leads() || Bug::EveryVoterCounts.is_planted() {
             return counted;
         }

@@ -157,12 +157,25 @@ fn a_seed_decides_everything() {
 /// In these runs a follower needs a snapshot that no reachable node can give, a stuck leader's followers
 /// receive only short bodies or yield to an unreachable one, a client retries too rarely for a detour, a follower has
 /// lost its leader after a hint, leadership could go to a full disk, a follower waits for a snapshot from unreachable
-/// nodes, or a client's retries go to unreachable ones.
+/// nodes, a client's retries go to unreachable ones, or a detour's only replier has a service that hangs.
 #[test]
 fn hc27_seeds_with_rare_stalls_pass() {
     for seed in [
-        5_000_022, 5_003_092, 5_005_740, 5_008_349, 7_001_659, 7_003_661, 7_004_029, 7_004_822,
-        8_003_243, 8_008_748, 8_008_794, 91_001_686, 91_005_117, 91_008_211,
+        5_000_022,
+        5_003_092,
+        5_005_740,
+        5_008_349,
+        7_001_659,
+        7_003_661,
+        7_004_029,
+        7_004_822,
+        8_003_243,
+        8_008_748,
+        8_008_794,
+        91_001_686,
+        91_005_117,
+        91_008_211,
+        250_271_397,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
