@@ -66,6 +66,7 @@ pub enum OutputCheck {
     Before,
 }
 
+/// The fields that release 0.2.0 lacks are printed only if they are set, because it refuses unknown ones.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields, rename = "Server")]
 pub(crate) struct ServerFile {
@@ -73,9 +74,12 @@ pub(crate) struct ServerFile {
     ports: Vec<u64>,
     data: Option<String>,
     environment: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     abort_after: Option<Span>,
     check: Name,
+    #[serde(skip_serializing_if = "Option::is_none")]
     memory_max: Option<Size>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     disk_max: Option<Size>,
     work_dir: Option<String>,
     secret_file: Option<String>,

@@ -81,7 +81,13 @@ fn ipv6_fields() -> impl Iterator<Item = Field> {
 fn server_fields() -> impl Iterator<Item = Field> {
     let mut file = whole().over(File::default());
     file.groups[0].server = Some(Default::default());
-    fields(&file.to_ron()).into_iter().filter(|field| field.path.starts_with("groups.server."))
+    let unset = ["abort_after", "memory_max", "disk_max"].map(|name| Field {
+        path: format!("groups.server.{name}"),
+        value: "None".to_owned(),
+        line: 0,
+    });
+    let printed = fields(&file.to_ron()).into_iter();
+    printed.filter(|field| field.path.starts_with("groups.server.")).chain(unset)
 }
 
 /// The tightest bound on the side of `value`.

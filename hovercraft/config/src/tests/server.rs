@@ -32,6 +32,14 @@ fn the_replicated_fields_are_the_groups_settings() {
 }
 
 #[test]
+fn unset_fields_that_an_earlier_release_refuses_are_not_printed() {
+    let text = with(r#"service: server, server: (command: ["a"], ports: [1])"#).unwrap().to_ron();
+    for name in ["abort_after", "memory_max", "disk_max"] {
+        assert!(!text.contains(name), "{text}");
+    }
+}
+
+#[test]
 fn a_text_from_the_log_is_validated() {
     assert_eq!(
         Server::from_settings(r#"(command: ["a"])"#).unwrap_err(),
