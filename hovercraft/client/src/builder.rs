@@ -273,3 +273,22 @@ impl ClientBuilder {
         self.request_timeout
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::Client;
+
+    #[test]
+    fn default_session_resets_only_the_options_of_the_session() {
+        let text = r#"(groups: [(mode: "raft", members: [
+            (id: 1, data: "127.0.0.1:8000", admin: "127.0.0.1:9000")])])"#;
+        let cluster = Cluster::from_str_at(Path::new("test.ron"), text).unwrap();
+        let usual = Client::builder(&cluster).read_index().open_max(7);
+        let reset = usual.clone().lazy().ordered().keep_alive().default_session();
+        assert_eq!((reset.lazy, reset.ordered, reset.keep_alive), (false, false, false));
+        assert_eq!((reset.read_index, reset.open_max), (true, 7));
+    }
+}
