@@ -37,6 +37,7 @@ use crate::signed::{KeyId, MAC_LEN};
 use crate::table::Place;
 
 mod answers;
+mod closing;
 mod config;
 mod congestion;
 mod contacts;
@@ -120,6 +121,8 @@ pub struct Client {
     /// When a server last replied to a unicast request.
     heard_at: Instant,
     closing: bool,
+    /// Whether the closing request ended without the cluster's confirmation.
+    is_abandoned: bool,
     /// Whether the fast path is enabled.
     fast_path: bool,
     /// Why the last attempt to open a session was refused. Cleared when a session opens.
@@ -176,6 +179,7 @@ impl Client {
             retries_refused: true,
             heard_at: Instant::ZERO,
             closing: false,
+            is_abandoned: false,
             fast_path: true,
             opening_refusal: None,
             head: Head::new(&Header::single(MessageKind::Request, Policy::Fixed, 0), None),
@@ -321,13 +325,6 @@ impl Client {
         self.events.pop_front()
     }
 
-    /// Stops accepting requests. When those in flight have ended, closes the session and reports [`Event::Closed`].
-    pub fn close(&mut self, now: Instant) {
-        self.set_now(now);
-        self.closing = true;
-        self.close_if_done();
-    }
-
     /// The session ID, once the session is open. `Some(0)` for a client without sessions.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
@@ -407,13 +404,11 @@ impl Client {
 
     /// Ends a request with this event. The closing request produces no such event and ends the session instead.
     fn end(&mut self, place: Place, event: impl FnOnce(u64, u64) -> Event) {
-        let closes = self.requests.get(place).closes;
-        self.end_only(place, event);
-        if closes {
-            self.closed();
-        } else {
-            self.close_if_done();
+        if self.requests.get(place).closes {
+            return self.end_closing(place, event(0, 0));
         }
+        self.end_only(place, event);
+        self.close_if_done();
     }
 
     fn end_only(&mut self, place: Place, event: impl FnOnce(u64, u64) -> Event) {
@@ -472,29 +467,5 @@ impl Client {
         if self.events.len() + self.requests.len() < self.config.open_max + SESSION_EVENTS {
             self.events.push_back(event);
         }
-    }
-
-    fn close_if_done(&mut self) {
-        if !self.closing || self.requests.len() > 0 {
-            return;
-        }
-        match &self.link {
-            Link::Open(_) => {
-                let Some(number) = self.next_number() else { return };
-                self.numbers.take(self.now);
-                let give_up_at = self.now + self.config.give_up_after;
-                let nothing = Body::default();
-                let mut closing = Open::new(number, 0, Policy::Replicated, nothing, give_up_at);
-                closing.closes = true;
-                self.requests.add(number, || closing);
-            }
-            Link::Free | Link::Opening(_) => self.closed(),
-            Link::Closed => {}
-        }
-    }
-
-    fn closed(&mut self) {
-        self.link = Link::Closed;
-        self.events.push_back(Event::Closed);
     }
 }

@@ -134,7 +134,8 @@ hovercraft_taken hovercraft_submit_stale_read(hovercraft_client *client, const v
 
 /*
  * Sends submitted requests, reads replies, and waits up to `timeout_ms` for an outcome. Stores up to `max` outcomes
- * and returns their number. The next call returns any that did not fit.
+ * and returns their number. The next call returns any that did not fit. Without a request in flight, it also returns
+ * when a session opens.
  */
 size_t hovercraft_poll(hovercraft_client *client, uint32_t timeout_ms, hovercraft_outcome *outcomes, size_t max);
 

@@ -32,7 +32,8 @@ impl Retry {
 
 /// The settings of a client, from [`Client::builder`]. The defaults suit applications and tools.
 ///
-/// One builder can open any number of clients, listeners and readers.
+/// One builder can open any number of clients, listeners and readers. A time of more than a year, such as
+/// [`Duration::MAX`], counts as one year.
 ///
 /// ```no_run
 /// # fn example(cluster: hovercraft_config::Cluster) -> Result<(), Box<dyn std::error::Error>> {
@@ -65,6 +66,9 @@ pub struct ClientBuilder {
     pub(crate) socket_buffer: usize,
     pub(crate) clock: Clock,
 }
+
+/// Longer times count as this one, so that no deadline overflows.
+const TIME_MAX: Duration = Duration::from_hours(365 * 24);
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(500);
@@ -115,7 +119,7 @@ impl ClientBuilder {
     }
 
     /// Selects the client key, by its name in `clients.keys` or by the path of its file. The default is
-    /// `HOVERCRAFT_KEY`, or else the readable key with the highest right.
+    /// `HOVERCRAFT_KEY`, or else the readable key with the highest right. An empty text selects the latter.
     pub fn key(mut self, name_or_path: impl Into<String>) -> Self {
         self.cluster.own_key = Some(name_or_path.into());
         self
@@ -183,7 +187,7 @@ impl ClientBuilder {
 
     /// Listeners accept only the cluster with this [ID](Client::cluster_id), and fail with
     /// [`OtherCluster`](crate::ListenError::OtherCluster) in any other. Use it to listen from the index of a reply.
-    /// By default a listener stays with the cluster that it reaches first.
+    /// By default a listener stays with the cluster that it reaches first. A reader always does.
     pub fn listen_in(self, cluster_id: Option<u64>) -> Self {
         Self { listen_in: cluster_id, ..self }
     }
@@ -192,30 +196,35 @@ impl ClientBuilder {
     /// [retry](Self::retry) timer expires, new requests go to another server.
     ///
     /// Such requests can go to a standard R2P2 server. In mode `unreplicated` the service then executes reads like
-    /// writes, because they look the same on the wire.
+    /// writes, because they look the same on the wire. A refusal carries no reason, so every one is reported as
+    /// [`Reason::Overload`](crate::Reason::Overload).
     pub fn plain(self) -> Self {
         Self { plain: true, ..self }
     }
 
     /// The timeout for opening a session, or for a listener to find a node. The default is 5 s.
     pub fn connect_timeout(self, connect_timeout: Duration) -> Self {
-        Self { connect_timeout, ..self }
+        Self { connect_timeout: connect_timeout.min(TIME_MAX), ..self }
     }
 
     /// The timeout of a request. After it, the outcome is unknown. The default is 5 s. Keep it below half of the
     /// cluster's `limits.session_expiry`.
     pub fn request_timeout(self, request_timeout: Duration) -> Self {
-        Self { request_timeout, ..self }
+        Self { request_timeout: request_timeout.min(TIME_MAX), ..self }
     }
 
     /// When to retry a request. The default is [`Retry::Adaptive`].
     pub fn retry(self, retry: Retry) -> Self {
+        let retry = match retry {
+            Retry::Fixed(time) => Retry::Fixed(time.min(TIME_MAX)),
+            Retry::Adaptive => Retry::Adaptive,
+        };
         Self { retry, ..self }
     }
 
-    /// The maximum time between two attempts. The default is 500 ms.
+    /// The maximum time between two attempts. The default is 500 ms. A longer [retry](Self::retry) timer raises it.
     pub fn retry_max(self, retry_max: Duration) -> Self {
-        Self { retry_max, ..self }
+        Self { retry_max: retry_max.min(TIME_MAX), ..self }
     }
 
     /// The maximum number of requests in flight, 1 to 32,768. The default is 4,096. The session's window may allow
@@ -231,6 +240,9 @@ impl ClientBuilder {
     }
 
     /// The local address to send from. By default the route to the cluster decides.
+    ///
+    /// Listeners and readers use it only for an admin port at a member's data address. Any other one may be on another
+    /// network.
     pub fn source_address(self, from: IpAddr) -> Self {
         Self { from: Some(from), ..self }
     }

@@ -295,15 +295,16 @@ impl<Q: Queue> Client<Q> {
     }
 
     /// Waits up to `timeout` for a completion, then returns all that are available. It also returns when a
-    /// kept-alive session [ends](Self::session_end).
+    /// kept-alive session [ends](Self::session_end), and when a session opens while no request is in flight.
     pub fn poll(&mut self, timeout: Duration) -> impl Iterator<Item = Completion> + '_ {
         self.follow_fork();
-        let until = self.queue.now() + timeout;
+        let until = self.queue.now().saturating_add(timeout);
         let end = self.session_end();
+        let awaits_session = self.endpoint.session().is_none() && self.open() == 0;
         self.turn();
         while self.ready.is_empty() && self.session_end() == end {
             let left = until.saturating_sub(self.queue.now());
-            if left.is_zero() {
+            if left.is_zero() || (awaits_session && self.endpoint.session().is_some()) {
                 break;
             }
             self.turn_or_wait(left);
@@ -390,8 +391,8 @@ impl<Q: Queue> Client<Q> {
         self.queue.counters()
     }
 
-    /// Waits for the requests in flight, then closes the session. Returns whether it was closed within `timeout`.
-    /// Otherwise the session expires later.
+    /// Waits for the requests in flight, then closes the session. Returns whether the cluster confirmed that within
+    /// `timeout` and the request timeout. Otherwise the session expires later.
     ///
     /// Dropping a client sends the closing request once, without waiting. That needs a client which has opened its own
     /// socket, and has no request in flight.
@@ -399,13 +400,13 @@ impl<Q: Queue> Client<Q> {
         if self.process.has_forked() {
             return true; // The session is the parent's.
         }
-        let until = self.queue.now() + timeout;
+        let until = self.queue.now().saturating_add(timeout);
         self.endpoint.close(self.queue.now());
         self.turn();
         while !self.closed && self.queue.now() < until {
             self.turn_or_wait(until.saturating_sub(self.queue.now()));
         }
-        self.closed
+        self.closed && !self.endpoint.is_session_abandoned()
     }
 
     /// Submits as soon as the window has space, which happens when other requests end or a new session opens.
@@ -414,7 +415,7 @@ impl<Q: Queue> Client<Q> {
         timeout: Duration,
         submit: impl Fn(&mut Self) -> Result<T, SubmitError>,
     ) -> Result<T, CallError> {
-        let until = self.queue.now() + timeout;
+        let until = self.queue.now().saturating_add(timeout);
         loop {
             match submit(self) {
                 Err(SubmitError::Full) if self.queue.now() < until => self.turn_or_wait(WAIT_MAX),

@@ -55,22 +55,24 @@ impl Options {
 
     /// A builder with these settings.
     pub fn builder(&self, cluster: &Cluster) -> ClientBuilder {
+        let retry = match self.retry_after {
+            Self::RETRY_AUTO => Retry::Adaptive,
+            time => Retry::Fixed(time),
+        };
+        let timed = Client::builder(cluster)
+            .connect_timeout(self.connect_timeout)
+            .request_timeout(self.request_timeout)
+            .retry(retry)
+            .retry_max(self.retry_max);
         ClientBuilder {
             group: self.group,
             plain: self.plain,
-            connect_timeout: self.connect_timeout,
-            request_timeout: self.request_timeout,
-            retry: match self.retry_after {
-                Self::RETRY_AUTO => Retry::Adaptive,
-                time => Retry::Fixed(time),
-            },
-            retry_max: self.retry_max,
             open_max: self.open_max,
             seed: self.seed.unwrap_or(0),
             from: self.from,
             socket_buffer: self.socket_buffer,
             clock: self.clock,
-            ..Client::builder(cluster)
+            ..timed
         }
     }
 }

@@ -169,7 +169,8 @@ pub enum CallError {
     /// The request was not executed and never will be. It never left this host, or an overloaded cluster refused it and
     /// confirmed the refusal.
     #[error(
-        "not sent or not admitted: the cluster is overloaded, or did not open a session in time"
+        "not sent or not admitted: the cluster is overloaded, or did not open a session in time. A wrong client \
+         key or a reached limits.sessions_max also prevents a session"
     )]
     NotSent,
     /// The client did not accept the request.
@@ -181,7 +182,7 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum SubmitError {
     /// The session's window or the client's capacity is exhausted, or no session is open. Poll, then try again.
-    #[error("too many requests are in flight")]
+    #[error("too many requests are in flight, or no session is open yet")]
     Full,
     /// The request exceeds the maximum message size or the cluster's `limits.request_max`.
     #[error("a request of {len} bytes: must be at most {max}")]

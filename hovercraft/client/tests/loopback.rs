@@ -1,6 +1,8 @@
 //! The client against a server on loopback, under network and cluster faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "loopback/builder.rs"]
+mod builder;
 #[path = "loopback/keep_alive.rs"]
 mod keep_alive;
 #[path = "loopback/machines.rs"]

@@ -208,7 +208,8 @@ impl Cluster {
                 let choices = "a name from clients.keys, or the path of a key file";
                 let unknown = Problem::Choice { found: "(not shown)".to_owned(), choices };
                 let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));
-                (KEY_VARIABLE, path.ok_or_else(|| self.error_of(KEY_VARIABLE, unknown))?)
+                let field = if self.own_key.is_some() { "the client's key" } else { KEY_VARIABLE };
+                (field, path.ok_or_else(|| self.error_of(field, unknown))?)
             }
             (None, None) => return Ok(None),
             (None, Some(clients)) => {

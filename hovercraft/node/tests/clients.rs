@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use base64::Engine as _;
-use hovercraft_client::ConnectError;
+use hovercraft_client::{ClientBuilder, ConnectError, ListenError, Sources};
 
 use crate::support::*;
 
@@ -113,6 +113,23 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     cluster.ctl("clients apply").warns("Pass --open");
     cluster.ctl("clients apply --open").succeeds();
     assert_eq!(increment_once(&mut cluster.client(), b"n"), 4);
+}
+
+#[test]
+fn a_reader_is_admitted_by_its_source_address() {
+    let cluster = &with_keys(nodes(1));
+    list_clients(cluster, &RIGHTS, r#"(from: "127.0.0.77/32", may: write)"#);
+    cluster.start_all();
+    let builder =
+        Client::builder(&cluster.config()).connect_timeout(PATIENCE).request_timeout(PATIENCE);
+    let listed = builder.clone().source_address([127, 0, 0, 77].into());
+    assert_eq!(increment_once(&mut listed.connect().unwrap(), b"n"), 1);
+    let voters = |builder: &ClientBuilder| builder.reader(&Sources::default()).unwrap().voters();
+    assert_eq!(voters(&listed).unwrap().len(), 1);
+    assert!(matches!(voters(&builder), Err(ListenError::Forbidden(_))));
+
+    let error = builder.key("unknown").connect().unwrap_err().to_string();
+    assert!(error.contains("the client's key") && !error.contains("HOVERCRAFT_KEY"), "{error}");
 }
 
 #[test]

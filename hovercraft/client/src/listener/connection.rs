@@ -1,7 +1,7 @@
 //! One non-blocking connection to a node's gateway: the HTTP upgrade, and then frames.
 
 use core::mem::MaybeUninit;
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 use std::io::{self, Read as _, Write as _};
 use std::time::Instant;
@@ -48,9 +48,16 @@ fn broken(error: io::Error) -> Failure {
 }
 
 impl Connection {
-    pub(super) fn open(node: SocketAddr, key: Option<MacKey>) -> io::Result<Self> {
+    pub(super) fn open(
+        node: SocketAddr,
+        from: Option<IpAddr>,
+        key: Option<MacKey>,
+    ) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(node), Type::STREAM.nonblocking(), None)?;
         socket.set_tcp_nodelay(true)?;
+        if let Some(from) = from {
+            socket.bind(&SocketAddr::new(from, 0).into())?;
+        }
         match socket.connect(&node.into()) {
             Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
             _ => {}

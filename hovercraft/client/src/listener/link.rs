@@ -3,11 +3,12 @@
 //! One node's refusal may be temporary, for example while it starts. A refusal is therefore reported only after every
 //! node has been tried in vain.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
+use hovercraft_config::Family;
 use hovercraft_streams::wire::{End, Operation, Record, Request};
 use hovercraft_types::keys::MacKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -39,6 +40,8 @@ pub(super) struct Link {
     /// The position in `nodes` of the current or next connection.
     place: usize,
     key: Option<MacKey>,
+    /// The caller's source address, and the members' data addresses in its family, for which it is meant.
+    source: Option<(IpAddr, Vec<IpAddr>)>,
     process: Process,
     /// Holds the connection's socket, so that callers have one descriptor to wait for.
     epoll: OwnedFd,
@@ -90,6 +93,11 @@ impl Link {
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
             key: builder.cluster.load_own_key().map_err(setup)?.map(|file| file.keys().first_mac()),
+            source: builder.from.map(|from| {
+                let members =
+                    group.in_family(Family::of(from)).into_iter().flat_map(|it| it.members);
+                (from, members.map(|member| member.data.ip()).collect())
+            }),
             process: Process::current(),
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC).map_err(setup)?,
             connection: None,
@@ -192,7 +200,9 @@ impl Link {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => {
-                let connection = Connection::open(node, self.key.clone()).map_err(unavailable)?;
+                let source = self.source.as_ref().filter(|(_, hosts)| hosts.contains(&node.ip()));
+                let connection = Connection::open(node, source.map(|it| it.0), self.key.clone())
+                    .map_err(unavailable)?;
                 epoll::add(&self.epoll, &connection.socket, data, EventFlags::IN)
                     .map_err(unavailable)?;
                 self.awaits_room = false;

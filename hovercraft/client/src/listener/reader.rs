@@ -14,7 +14,8 @@ use crate::client::Answer;
 
 /// Sends reads that one member or observer answers from its own state, over TCP. They need no leader and no session.
 ///
-/// Its reads never go back in time, even when it moves to another node.
+/// Its reads never go back in time, even when it moves to another node. If the cluster is bootstrapped again, they
+/// fail with [`ListenError::OtherCluster`]. Create a new reader then.
 #[derive(Debug)]
 pub struct Reader {
     link: Link,
