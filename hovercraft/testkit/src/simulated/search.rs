@@ -100,6 +100,8 @@ impl<S: Service + Send + 'static> FaultSearch<S> {
 
     /// Accepts requests that are refused, and a search in which no request succeeds. A node refuses a request if the
     /// service survives a panic in it, if its reply is too long, or if it is a write that was sent as a read.
+    ///
+    /// Most requests still need a reply, with any outcome. Only that shows that the cluster serves after the faults.
     pub fn allow_refusals(mut self) -> Self {
         self.model.allows_refusals = true;
         self
@@ -163,6 +165,10 @@ fn search(simulation: &Simulation, seeds: Range<u64>) -> Result<(), Failure> {
     Err(Failure { seed, text: report(seed, &violation, &shrunk.outcome.story) })
 }
 
+/// The simulator cannot tell a cluster that does not serve from requests that no cluster would serve.
+const NEEDS_REPLIES: &str = "Only a reply shows that the cluster serves. Check that most requests that you draw are \
+                             neither refused nor too long.";
+
 /// The broken rule, the last events before it, and how to replay the run.
 pub(super) fn report(seed: u64, violation: &str, story: &[String]) -> String {
     let events = Vec::from_iter(story.iter().filter(|line| !line.ends_with(violation)));
@@ -170,6 +176,9 @@ pub(super) fn report(seed: u64, violation: &str, story: &[String]) -> String {
     let mut lines = vec![format!("seed {seed} fails. {violation}")];
     lines.extend((omitted > 0).then(|| format!("  ({omitted} earlier events)")));
     lines.extend(events[omitted..].iter().map(ToString::to_string));
+    if violation.starts_with("liveness") {
+        lines.push(NEEDS_REPLIES.to_owned());
+    }
     lines.push(format!("To replay it, call `run({seed}..{})`.", seed + 1));
     lines.join("\n")
 }

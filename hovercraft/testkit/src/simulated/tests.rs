@@ -160,6 +160,18 @@ fn a_search_without_successful_requests_fails_unless_refusals_are_allowed() {
 }
 
 #[test]
+fn a_search_whose_requests_are_all_too_long_names_that_cause() {
+    let search = FaultSearch::new(sum(Defect::None), |_| Request::write(vec![0; 300_000]));
+    let report = search.run(0..1).unwrap_err().to_string();
+    assert!(report.contains("neither refused nor too long"), "{report}");
+}
+
+#[test]
+fn a_search_ends_at_the_highest_seed() {
+    search(Defect::None).run(u64::MAX - 1..u64::MAX).unwrap();
+}
+
+#[test]
 #[should_panic(expected = "there is no node 0. The IDs are 1 to 3")]
 fn an_unknown_node_is_named() {
     TestCluster::simulated(sum(Defect::None)).start().kill(0);

@@ -68,8 +68,11 @@ pub fn run_seeds(
     thread::scope(|scope| {
         let worker = || {
             while !stop.load(Ordering::Relaxed) {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= end || extent.time_max.is_some_and(|most| began.elapsed() >= most) {
+                let take = |seed| (seed < end).then(|| seed + 1);
+                let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
+                    return;
+                };
+                if extent.time_max.is_some_and(|most| began.elapsed() >= most) {
                     return;
                 }
                 let Some(outcome) = run(seed) else { continue };
