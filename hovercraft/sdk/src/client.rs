@@ -39,7 +39,7 @@
 
 pub use hovercraft_client::{
     Answer, AsyncClient, AsyncListener, CallError, Client, ClientBuilder, Completion, ConnectError,
-    Cursor, Event, Kind, Listen, ListenError, Listener, Notification, Reader, Retry, SessionEnd,
-    Sources, Start, SubmitError, UnknownGroup,
+    Cursor, Event, Kind, Listen, ListenError, Listener, Notification, Reader, Reason, Retry,
+    SessionEnd, Sources, Start, SubmitError, UnknownGroup,
 };
 pub use hovercraft_config::{Cluster, usual_cluster_file};

@@ -71,6 +71,7 @@
 //! # }
 //! ```
 
+pub use hovercraft_config::Encryption;
 pub use hovercraft_machine::harness::{Harness, Session};
-pub use hovercraft_testkit::simulated::{FaultSearch, Random, Request, Simulated};
+pub use hovercraft_testkit::simulated::{Failure, FaultSearch, Random, Request, Simulated};
 pub use hovercraft_testkit::{Error, Reply, TestCluster};

@@ -13,7 +13,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A cluster under test. Dropping it ends its nodes.
 ///
-/// Nodes are named by their member IDs, from 1. A method that waits panics after [`PATIENCE`].
+/// Nodes are named by their member IDs, from 1. A method that waits panics after 90 seconds.
 pub struct TestCluster<B = Processes> {
     pub(crate) backend: B,
 }

@@ -74,7 +74,7 @@ impl Builder {
         Self { nodes, ..self }
     }
 
-    /// Sets the number of observers. Their IDs begin at [`OBSERVER`].
+    /// Sets the number of observers. Their IDs begin at 101.
     pub fn observers(self, observers: u8) -> Self {
         Self { observers, ..self }
     }
