@@ -327,10 +327,15 @@ impl Repliers {
         self.choose(eligible, leader)
     }
 
+    /// Those of `nodes` that can be chosen now (R1).
+    pub(crate) fn with_room(&self, nodes: NodeSet) -> NodeSet {
+        among(nodes, |node| self.has_room(node))
+    }
+
     /// Chooses the replier of a detour among `nodes`, regardless of the policy (HC27c). `None` if none has capacity.
     #[cold]
     pub(crate) fn choose_detour(&mut self, nodes: NodeSet) -> Option<NodeId> {
-        let open = among(nodes, |node| self.has_room(node));
+        let open = self.with_room(nodes);
         let least = open.iter().map(|node| self.queue(node)).min()?;
         let chosen = self.next_of(among(open, |node| self.queue(node) == least))?;
         self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;

@@ -341,7 +341,7 @@ impl Replica {
     pub(super) fn note_lost_reply(&mut self, now: Instant, request: &Incoming, source: Source) {
         let via = if let Source::Follower(node) = source { Some(node) } else { None };
         let (interval, eligible, me) =
-            (self.sample_interval(), self.detour_repliers(), self.settings.me);
+            (self.sample_interval(), self.dependable_repliers(), self.settings.me);
         let is_congested = self.are_links_congested();
         let is_overloaded =
             is_congested || self.intake.overload.is_limiting() || self.is_overloaded();
@@ -424,9 +424,15 @@ impl Replica {
     }
 
     /// The repliers that a detour can use. A voter that does not count would only cost the client another retry.
-    /// One whose service hangs soon has a full queue. It would then never be chosen, and so never be found to fail.
     pub(in crate::replica) fn detour_repliers(&mut self) -> NodeSet {
-        self.eligible().and(self.able_of(self.counted(LogIndex::ZERO)))
+        self.eligible().and(self.counted(LogIndex::ZERO))
+    }
+
+    /// The repliers that a detour may be left with. A node whose service hangs and whose queue is full is never chosen,
+    /// so it would never be found to fail.
+    fn dependable_repliers(&mut self) -> NodeSet {
+        let all = self.detour_repliers();
+        self.able_of(all).or(self.ordering.repliers().with_room(all))
     }
 
     /// The nodes whose replies do not reach this client.
