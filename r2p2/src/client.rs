@@ -121,6 +121,8 @@ pub struct Client {
     /// When a server last replied to a unicast request.
     heard_at: Instant,
     closing: bool,
+    /// The earliest time at which the closing request is given up.
+    closes_by: Instant,
     /// Whether the closing request ended without the cluster's confirmation.
     is_abandoned: bool,
     /// Whether the fast path is enabled.
@@ -179,6 +181,7 @@ impl Client {
             retries_refused: true,
             heard_at: Instant::ZERO,
             closing: false,
+            closes_by: Instant::ZERO,
             is_abandoned: false,
             fast_path: true,
             opening_refusal: None,

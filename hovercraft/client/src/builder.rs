@@ -68,7 +68,7 @@ pub struct ClientBuilder {
 }
 
 /// Longer times count as this one, so that no deadline overflows.
-const TIME_MAX: Duration = Duration::from_hours(365 * 24);
+pub(crate) const TIME_MAX: Duration = Duration::from_hours(365 * 24);
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(500);
@@ -223,6 +223,7 @@ impl ClientBuilder {
     }
 
     /// The maximum time between two attempts. The default is 500 ms. A longer [retry](Self::retry) timer raises it.
+    /// Above five seconds, it is also the interval at which the member list is refreshed.
     pub fn retry_max(self, retry_max: Duration) -> Self {
         Self { retry_max: retry_max.min(TIME_MAX), ..self }
     }
@@ -241,8 +242,8 @@ impl ClientBuilder {
 
     /// The local address to send from. By default the route to the cluster decides.
     ///
-    /// Listeners and readers use it only for an admin port at a member's data address. Any other one may be on another
-    /// network.
+    /// Listeners and readers use it only if each member in cluster.ron has the same IP address for `data` and `admin`.
+    /// Otherwise the admin ports may be on another network.
     pub fn source_address(self, from: IpAddr) -> Self {
         Self { from: Some(from), ..self }
     }

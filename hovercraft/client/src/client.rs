@@ -14,7 +14,7 @@ use r2p2::client::{Mode as Numbering, SubmitError as EndpointFull};
 use r2p2::drops::DropCounters;
 use r2p2::header::Policy;
 
-use crate::builder::{ClientBuilder, Retry};
+use crate::builder::{ClientBuilder, Retry, TIME_MAX};
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::ffi::Process;
 use crate::setup::{check_prefix, check_session, endpoint_config, own_key, seen_from};
@@ -392,7 +392,7 @@ impl<Q: Queue> Client<Q> {
     }
 
     /// Waits for the requests in flight, then closes the session. Returns whether the cluster confirmed that within
-    /// `timeout` and the request timeout. Otherwise the session expires later.
+    /// `timeout`, or no session was open. Otherwise the session expires later.
     ///
     /// Dropping a client sends the closing request once, without waiting. That needs a client which has opened its own
     /// socket, and has no request in flight.
@@ -400,8 +400,8 @@ impl<Q: Queue> Client<Q> {
         if self.process.has_forked() {
             return true; // The session is the parent's.
         }
-        let until = self.queue.now().saturating_add(timeout);
-        self.endpoint.close(self.queue.now());
+        let until = self.queue.now() + timeout.min(TIME_MAX);
+        self.endpoint.close_by(self.queue.now(), until);
         self.turn();
         while !self.closed && self.queue.now() < until {
             self.turn_or_wait(until.saturating_sub(self.queue.now()));

@@ -17,7 +17,13 @@ impl Client {
         self.close_if_done();
     }
 
-    /// Whether the client has closed without the cluster's confirmation. Its session may then remain until it expires.
+    /// Like [`Self::close`], but retries the closing request at least until `deadline`.
+    pub fn close_by(&mut self, now: Instant, deadline: Instant) {
+        self.closes_by = deadline;
+        self.close(now);
+    }
+
+    /// Whether the closing request ended without the cluster's confirmation. The session may then remain until it expires.
     #[must_use]
     pub fn is_session_abandoned(&self) -> bool {
         self.is_abandoned
@@ -43,7 +49,7 @@ impl Client {
             Link::Open(_) => {
                 let Some(number) = self.next_number() else { return };
                 self.numbers.take(self.now);
-                let give_up_at = self.now + self.config.give_up_after;
+                let give_up_at = self.closes_by.max(self.now + self.config.give_up_after);
                 let nothing = Body::default();
                 let mut closing = Open::new(number, 0, Policy::Replicated, nothing, give_up_at);
                 closing.closes = true;

@@ -8,7 +8,6 @@ use core::time::Duration;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
-use hovercraft_config::Family;
 use hovercraft_streams::wire::{End, Operation, Record, Request};
 use hovercraft_types::keys::MacKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -40,8 +39,7 @@ pub(super) struct Link {
     /// The position in `nodes` of the current or next connection.
     place: usize,
     key: Option<MacKey>,
-    /// The caller's source address, and the members' data addresses in its family, for which it is meant.
-    source: Option<(IpAddr, Vec<IpAddr>)>,
+    source: Option<IpAddr>,
     process: Process,
     /// Holds the connection's socket, so that callers have one descriptor to wait for.
     epoll: OwnedFd,
@@ -88,16 +86,13 @@ impl Link {
         if nodes.is_empty() {
             return Err(setup("the list of sources is empty. Give at least one admin address"));
         }
+        let has_one_network = group.members.iter().all(|it| it.admin.ip() == it.data.ip());
         Ok(Self {
             configured: sources.is_none().then(|| nodes.clone()),
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
             key: builder.cluster.load_own_key().map_err(setup)?.map(|file| file.keys().first_mac()),
-            source: builder.from.map(|from| {
-                let members =
-                    group.in_family(Family::of(from)).into_iter().flat_map(|it| it.members);
-                (from, members.map(|member| member.data.ip()).collect())
-            }),
+            source: builder.from.filter(|_| has_one_network),
             process: Process::current(),
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC).map_err(setup)?,
             connection: None,
@@ -200,9 +195,9 @@ impl Link {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => {
-                let source = self.source.as_ref().filter(|(_, hosts)| hosts.contains(&node.ip()));
-                let connection = Connection::open(node, source.map(|it| it.0), self.key.clone())
-                    .map_err(unavailable)?;
+                let source = self.source.filter(|it| it.is_ipv4() == node.is_ipv4());
+                let connection =
+                    Connection::open(node, source, self.key.clone()).map_err(unavailable)?;
                 epoll::add(&self.epoll, &connection.socket, data, EventFlags::IN)
                     .map_err(unavailable)?;
                 self.awaits_room = false;

@@ -1,5 +1,6 @@
 //! Extreme and unusual settings of the builder.
 
+use dataplane::clock::Clock;
 use hovercraft_client::Retry;
 
 use super::*;
@@ -24,10 +25,13 @@ fn the_longest_times_are_accepted() {
 #[test]
 fn a_closing_without_a_reply_is_not_reported_as_confirmed() {
     let server = kv_server(Mode::Raft);
-    let builder = Client::builder(&server.cluster(&[])).connect_timeout(SOON);
+    let clock = Clock::start();
+    let builder = Client::builder(&server.cluster(&[])).connect_timeout(SOON).clock(clock);
     let client = builder.request_timeout(Duration::from_millis(100)).connect().unwrap();
     server.faults().silent.store(true, Relaxed);
-    assert!(!client.close(SOON));
+    let (began, timeout) = (client.now(), Duration::from_millis(500));
+    assert!(!client.close(timeout));
+    assert!(clock.now() >= began + timeout);
 }
 
 #[test]
