@@ -12,7 +12,7 @@
 //! Invariants:
 //! - M1. A new incarnation replaces another one only after that one has been silent for the maximum election timeout,
 //!   as observed by this leader in its own term (HC11a). So two processes with one ID never take turns.
-//! - M2. An incarnation counts as alive only if it replies to a fresh query (HC11b).
+//! - M2. An incarnation counts as alive only if it replies to a fresh query of this term (HC11b).
 //! - M3. A learner becomes a voter only when it holds and has applied nearly all of the log, so it delays no commit.
 //! - M4. Any leader completes a joint configuration that is committed (faults.md R18).
 
@@ -219,9 +219,11 @@ impl Roster {
         self.wish.map(|(wish, _)| wish)
     }
 
-    /// Resets the state for a new leader, which has no pending change and has heard from no member.
+    /// Resets the state for a new leader, which has no pending change and has heard from no member. An incarnation that
+    /// it confirmed in an earlier term may have died since, and another leader may have added its successor.
     pub(crate) fn reset(&mut self) {
         self.wish = None;
+        self.applicants = [None; NODES];
         self.heard = [None; NODES];
     }
 

@@ -96,6 +96,15 @@ fn hc11a_m1_who_lives_is_not_replaced() {
 }
 
 #[test]
+fn hc11b_m2_a_reply_from_an_earlier_term_does_not_replace_a_later_learner() {
+    let learns = configuration(&three().voters, &[member(3, 10)]);
+    let mut roster = applying(9);
+    roster.reset();
+    let again = Standing { since: at(1_100), ..standing(&learns, at(1_500), false) };
+    assert!(roster.next(&again).is_none());
+}
+
+#[test]
 fn hc11b_m2_a_life_counts_only_by_a_fresh_answer() {
     let mut roster = Roster::new(7);
     let nonce = roster.asks(at(1_000), member(3, 9)).unwrap();

@@ -157,7 +157,8 @@ fn a_seed_decides_everything() {
 /// In these runs a follower needs a snapshot that no reachable node can give, a stuck leader's followers
 /// receive only short bodies or yield to an unreachable one, a client retries too rarely for a detour, a follower has
 /// lost its leader after a hint, leadership could go to a full disk, a follower waits for a snapshot from unreachable
-/// nodes, a client's retries go to unreachable ones, or a detour's only replier has a service that hangs.
+/// nodes, a client's retries go to unreachable ones, a detour's only replier has a service that hangs, or a
+/// dead incarnation could replace a learner.
 #[test]
 fn hc27_seeds_with_rare_stalls_pass() {
     for seed in [
@@ -176,6 +177,7 @@ fn hc27_seeds_with_rare_stalls_pass() {
         91_005_117,
         91_008_211,
         250_271_397,
+        250_271_989,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
