@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::Appended;
 use crate::entry::ServiceEntry;
 use crate::replica::Replica;
-use crate::replica::membership::answered_recently;
+use crate::replica::membership::{answered_recently, is_overdue};
 use crate::ring::configure_body;
 
 /// Why the service's version and settings were not changed.
@@ -84,6 +84,9 @@ impl Replica {
         for follower in core.followers() {
             let (id, highest) =
                 (follower.member.id, self.membership.service_version(follower.member));
+            if !answered_recently(core, follower) && !is_overdue(core, follower) {
+                return Err(ConfigureError::Busy);
+            }
             match highest.filter(|_| answered_recently(core, follower)) {
                 None => return Err(ConfigureError::Silent(id)),
                 Some(highest) if highest < version => return Err(ConfigureError::Unsupported(id)),

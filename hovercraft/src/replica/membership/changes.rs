@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 
 use planted::Plant;
 use r2p2::Instant;
-use raft_core::ids::{Member, NodeId, NodeSet, Seq};
+use raft_core::ids::{Member, NodeId, NodeSet, Round, Seq};
 use raft_core::progress::Progress;
 
 use crate::members::{ChangeError, MemberChange, MemberState, Standing, states};
@@ -163,8 +163,13 @@ impl Replica {
     }
 }
 
-/// Whether a follower has answered one of the last rounds.
+/// Whether a follower has answered one of the last rounds of this term.
 pub(in crate::replica) fn answered_recently(core: &Core, follower: &Progress) -> bool {
+    follower.answered > Round::ZERO && !is_overdue(core, follower)
+}
+
+/// Whether a follower has missed the last rounds. In the first rounds of a term, no follower has.
+pub(in crate::replica) fn is_overdue(core: &Core, follower: &Progress) -> bool {
     let (newest, _) = core.newest_round();
-    follower.answered.to_wire() + 3 >= newest.to_wire()
+    follower.answered.to_wire() + 3 < newest.to_wire()
 }

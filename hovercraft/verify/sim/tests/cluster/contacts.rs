@@ -68,6 +68,22 @@ pub(crate) fn remove(cluster: &mut Cluster, old: u8) {
     });
 }
 
+#[test]
+fn a_new_leader_does_not_remove_a_voter_that_the_majority_needs() {
+    let mut cluster = Cluster::new(Knobs::usual(24, 3, Mode::Raft), Weather::CALM);
+    cluster.settle().unwrap();
+    let [first, second, dead] = cluster.roles().unwrap();
+    cluster.crash(dead);
+    cluster.run_for(Duration::from_secs(1)).unwrap();
+    let (now, node) = (cluster.own_time(first), cluster.node_mut(first));
+    node.touched = true;
+    assert!(node.replica.hand_leadership_over(now, NodeId::new(second)));
+    assert!(cluster.run_while(Duration::from_secs(1), |it| it.leader() != Some(second)).unwrap());
+    change(&mut cluster, MemberChange::Remove(NodeId::new(first).unwrap()), |_| true);
+    cluster.run_for(Duration::from_secs(2)).unwrap();
+    assert_eq!(voters(&cluster), Some(vec![1, 2, 3]));
+}
+
 /// Nobody of the client's file lives any more, and none of its requests came to nothing.
 #[test]
 fn a_client_goes_on_while_every_node_it_began_with_is_replaced() {
