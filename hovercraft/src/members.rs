@@ -13,7 +13,8 @@
 //! - M1. A new incarnation replaces another one only after that one has been silent for the maximum election timeout,
 //!   as observed by this leader in its own term (HC11a). So two processes with one ID never take turns.
 //! - M2. An incarnation counts as alive only if it replies to a fresh query of this term (HC11b).
-//! - M3. A learner becomes a voter only when it holds and has applied nearly all of the log, so it delays no commit.
+//! - M3. A learner becomes a voter only when it holds and has applied nearly all of the log, so it delays no commit. An
+//!   additional voter must also have answered recently.
 //! - M4. Any leader completes a joint configuration that is committed (faults.md R18).
 
 use core::net::SocketAddr;

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::Appended;
 use crate::entry::ServiceEntry;
 use crate::replica::Replica;
-use crate::replica::membership::{answered_recently, is_overdue};
+use crate::replica::membership::{answered_recently, has_yet_to_answer};
 use crate::ring::configure_body;
 
 /// Why the service's version and settings were not changed.
@@ -84,7 +84,7 @@ impl Replica {
         for follower in core.followers() {
             let (id, highest) =
                 (follower.member.id, self.membership.service_version(follower.member));
-            if !answered_recently(core, follower) && !is_overdue(core, follower) {
+            if has_yet_to_answer(core, follower) {
                 return Err(ConfigureError::Busy);
             }
             match highest.filter(|_| answered_recently(core, follower)) {

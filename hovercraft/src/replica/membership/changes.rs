@@ -136,9 +136,14 @@ impl Replica {
                     && one.matched.plus(NEARLY) >= core.last_index()
             });
             let applied = self.ordering.repliers().applied_by(member);
-            matched && applied.is_some_and(|applied| applied.plus(NEARLY) >= core.commit())
+            // An additional voter can raise the majority, so it must be alive. One that replaces a voter cannot.
+            let is_safe = core.configuration().electorate().contains(member.id)
+                || progress.is_some_and(|one| answered_recently(core, one));
+            matched
+                && is_safe
+                && applied.is_some_and(|applied| applied.plus(NEARLY) >= core.commit())
         };
-        // A member is removed only if a majority of the remaining voters answers.
+        // A member is removed only if a majority of the remaining voters answers, and may not shut down (HC11e).
         let may_leave = move |id: NodeId| {
             let rest = core.configuration().voters.iter().filter(|voter| voter.id != id);
             let (mut count, mut there) = (0, 0);
@@ -146,8 +151,9 @@ impl Replica {
                 let mut followers = core.followers().iter();
                 let follows =
                     followers.any(|one| one.member == *voter && answered_recently(core, one));
+                let stays = self.membership.let_go() != Some(*voter);
                 count += 1;
-                there += usize::from(follows || *voter == core.me());
+                there += usize::from((follows && stays) || *voter == core.me());
             }
             2 * there > count
         };
@@ -165,11 +171,15 @@ impl Replica {
 
 /// Whether a follower has answered one of the last rounds of this term.
 pub(in crate::replica) fn answered_recently(core: &Core, follower: &Progress) -> bool {
-    follower.answered > Round::ZERO && !is_overdue(core, follower)
+    follower.answered > Round::ZERO && is_recent(core, follower.answered)
 }
 
-/// Whether a follower has missed the last rounds. In the first rounds of a term, no follower has.
-pub(in crate::replica) fn is_overdue(core: &Core, follower: &Progress) -> bool {
+/// Whether the term has just begun, and a follower's first answer may still be on its way.
+pub(in crate::replica) fn has_yet_to_answer(core: &Core, follower: &Progress) -> bool {
+    follower.answered == Round::ZERO && is_recent(core, Round::ZERO)
+}
+
+fn is_recent(core: &Core, round: Round) -> bool {
     let (newest, _) = core.newest_round();
-    follower.answered.to_wire() + 3 < newest.to_wire()
+    round.to_wire() + 3 >= newest.to_wire()
 }

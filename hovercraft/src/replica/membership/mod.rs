@@ -41,7 +41,7 @@ pub use addresses::AddressesVersion;
 use addresses::Senders;
 pub(super) use addresses::{newest_configuration, slots};
 pub(super) use bootstrap::no_member;
-pub(super) use changes::{answered_recently, is_overdue};
+pub(super) use changes::{answered_recently, has_yet_to_answer};
 use leave::Leavers;
 pub use leave::Leaving;
 pub use reconfigure::ReconfigureError;

@@ -17,7 +17,7 @@ use crate::command::AnswerTo;
 use crate::disk::Room;
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
-use crate::replica::membership::answered_recently;
+use crate::replica::membership::{answered_recently, has_yet_to_answer};
 use crate::wire::Head;
 
 /// The number of writes that may be queued for the driver before T2 applies.
@@ -97,6 +97,10 @@ impl Replica {
             }
             // During a leadership transfer, the waiting requests are left to the next leader.
             if own.max(majority) > Room::Writes && !self.core.is_transferring() {
+                // A new leader does not know yet whether a follower can take over.
+                if self.core.followers().iter().any(|one| has_yet_to_answer(&self.core, one)) {
+                    return false;
+                }
                 self.refuse_disk_full(now, own.max(majority));
             }
         }

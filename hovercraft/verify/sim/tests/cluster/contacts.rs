@@ -20,7 +20,7 @@ pub(crate) fn cluster(seed: u64, mode: Mode) -> Cluster {
 }
 
 /// Voters by number, once the leader knows that nothing else is in force.
-fn voters(cluster: &Cluster) -> Option<Vec<u8>> {
+pub(crate) fn voters(cluster: &Cluster) -> Option<Vec<u8>> {
     let leader = cluster.leader()?;
     let core = cluster.node(leader).replica.core()?;
     let configuration = core.configuration();
@@ -29,7 +29,7 @@ fn voters(cluster: &Cluster) -> Option<Vec<u8>> {
 }
 
 /// The operator asks until the leader takes the wish, and waits until it shows.
-fn change(cluster: &mut Cluster, wish: MemberChange, done: impl Fn(&Cluster) -> bool) {
+pub(crate) fn change(cluster: &mut Cluster, wish: MemberChange, done: impl Fn(&Cluster) -> bool) {
     let mut taken = false;
     let end = cluster.now + Duration::from_secs(10);
     while !(taken && done(cluster)) {
@@ -66,22 +66,6 @@ pub(crate) fn remove(cluster: &mut Cluster, old: u8) {
     change(cluster, MemberChange::Remove(NodeId::new(old).unwrap()), |cluster| {
         voters(cluster).is_some_and(|voters| !voters.contains(&old))
     });
-}
-
-#[test]
-fn a_new_leader_does_not_remove_a_voter_that_the_majority_needs() {
-    let mut cluster = Cluster::new(Knobs::usual(24, 3, Mode::Raft), Weather::CALM);
-    cluster.settle().unwrap();
-    let [first, second, dead] = cluster.roles().unwrap();
-    cluster.crash(dead);
-    cluster.run_for(Duration::from_secs(1)).unwrap();
-    let (now, node) = (cluster.own_time(first), cluster.node_mut(first));
-    node.touched = true;
-    assert!(node.replica.hand_leadership_over(now, NodeId::new(second)));
-    assert!(cluster.run_while(Duration::from_secs(1), |it| it.leader() != Some(second)).unwrap());
-    change(&mut cluster, MemberChange::Remove(NodeId::new(first).unwrap()), |_| true);
-    cluster.run_for(Duration::from_secs(2)).unwrap();
-    assert_eq!(voters(&cluster), Some(vec![1, 2, 3]));
 }
 
 /// Nobody of the client's file lives any more, and none of its requests came to nothing.

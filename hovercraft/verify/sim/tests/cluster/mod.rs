@@ -9,6 +9,7 @@ mod hints;
 mod keys;
 mod laggards;
 mod light;
+mod majority;
 mod ordered;
 mod partial;
 mod power;
