@@ -13,7 +13,7 @@
 //!   must have received multicast later than the leader, so a unicast request has no effect. A process may be paused,
 //!   so an unread packet counts from its earliest possible arrival, and the leader reads one more burst before it acts.
 //! - N3. The leader transfers only to a follower that has its whole log. A member that is catching up holds requests
-//!   that were answered long ago.
+//!   that were answered long ago. The follower's service must keep up too, or it would soon give leadership back.
 //! - N4. A node transfers at most once in the lifetime of a detour. If two client hosts reach different nodes, every
 //!   leader misses some requests. The followers then relay them (HC27c).
 
@@ -185,7 +185,8 @@ impl Replica {
         let heard = Duration::from_millis(said.heard_ms.into());
         let missed = came > self.intake.deaf_leader.group_heard + heard + SPREAD;
         let able = core.configuration().voters.contains(&from)
-            && core.match_index(from.id) == Some(core.last_index());
+            && core.match_index(from.id) == Some(core.last_index())
+            && !self.able_of(NodeSet::only(from.id)).is_empty();
         if silent && missed && able && now >= self.intake.deaf_leader.next_transfer {
             let heard = self.intake.deaf_leader.group_heard;
             self.intake.deaf_leader.missed = Some(Missed { by: from.id, heard, read_on: false });

@@ -195,6 +195,12 @@ fn a_seed_decides_everything() {
     }
 }
 
+/// In this run, multicast reaches only a node whose service hangs.
+#[test]
+fn leadership_does_not_return_to_a_service_that_hangs() {
+    assert_eq!(run(262_000_207).found, Ok(()));
+}
+
 /// A few seeds in the ordinary tests; `cargo xtask sim` runs as many as one likes.
 #[test]
 fn nothing_breaks_under_weather_and_faults() {
