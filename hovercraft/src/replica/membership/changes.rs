@@ -143,7 +143,8 @@ impl Replica {
                 && is_safe
                 && applied.is_some_and(|applied| applied.plus(NEARLY) >= core.commit())
         };
-        // A member is removed only if a majority of the remaining voters answers, and may not shut down (HC11e).
+        // A member is removed only if a majority of the remaining voters answers. A voter that has permission to
+        // shut down does not count (HC11e).
         let may_leave = move |id: NodeId| {
             let rest = core.configuration().voters.iter().filter(|voter| voter.id != id);
             let (mut count, mut there) = (0, 0);
