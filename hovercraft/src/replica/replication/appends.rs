@@ -4,7 +4,7 @@
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::entry::{Configuration, Entry, Payload};
-use raft_core::ids::{LogIndex, Member};
+use raft_core::ids::{LogIndex, Member, Term};
 use raft_core::message::Append;
 
 use super::{CHUNK_BYTES_PER_TURN, Replication};
@@ -57,8 +57,10 @@ impl Replica {
         let mut present = self.present(append.previous_index, &entries);
         while let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
             && (request.client, request.len) == (CLUSTER, 0)
+            && self.log_matches(append.previous_index, append.previous_term)
         {
-            // No client sent the body of an upgrade entry or a tick, but it is empty and needs no recovery.
+            // No client sent the body of an upgrade entry or a tick, but it is empty and needs no recovery. For a
+            // rejected append it would only take the place of a request until it expires (HC12).
             self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, &[]);
             let before =
                 core::mem::replace(&mut present, self.present(append.previous_index, &entries));
@@ -78,6 +80,11 @@ impl Replica {
             self.park_rest(now, at, from, append, present, &entries, configuration);
         }
         entries
+    }
+
+    /// Whether the core accepts an append that follows the entry at `index` of `term`.
+    fn log_matches(&self, index: LogIndex, term: Term) -> bool {
+        index <= self.core.commit() || self.core.term_at(index) == Some(term)
     }
 
     /// The number of leading entries that are already in the log or whose bodies are in the store (HC1a).
@@ -117,12 +124,10 @@ impl Replica {
         entries: &[Entry<Request>],
         configuration: Option<Configuration<GroupConfig>>,
     ) {
-        let core = &self.core;
         let cut_at = append.previous_index.plus(present as u64);
         let cut_term = present.checked_sub(1).map_or(append.previous_term, |at| entries[at].term);
         // A rejected append is not parked, because its entries may belong to another history.
-        let fits = core.term() == append.term && core.last_index() >= cut_at;
-        if !fits || (core.term_at(cut_at) != Some(cut_term) && cut_at > core.commit()) {
+        if self.core.term() != append.term || !self.log_matches(cut_at, cut_term) {
             return;
         }
         let rest = &entries[present..];
