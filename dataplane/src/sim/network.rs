@@ -189,6 +189,12 @@ impl SimNetwork {
         waiting.into_iter().chain(in_flight).min()
     }
 
+    /// The due time of the last packet that is in flight to an endpoint.
+    #[must_use]
+    pub fn last_due(&self, to: EndpointId) -> Option<Instant> {
+        self.in_flight.iter().filter(|packet| packet.to == to).map(|packet| packet.due).max()
+    }
+
     /// Advances the time to `now`, and moves the packets that are due into the inboxes.
     ///
     /// # Panics

@@ -57,6 +57,8 @@ pub(crate) struct Lasting {
     /// Whether every link carries the packets that the protocol needs at least. Otherwise a leader may be able to
     /// commit only short requests, so only those are sent.
     has_minimum_mtu: bool,
+    /// For each node: when the last packet arrives that was delayed before the check began.
+    late_until: Vec<Option<Duration>>,
     truth: verdict::Truth,
     /// The number of terms in which a leader was seen.
     leaders: u64,

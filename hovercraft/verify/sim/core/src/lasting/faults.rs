@@ -51,6 +51,7 @@ impl<W: Workload> Cluster<W> {
             clients: clients.clone(),
             without_tcp: Vec::new(),
             has_minimum_mtu: true,
+            late_until: self.nodes.iter().map(|it| self.network.last_due(it.endpoint)).collect(),
             truth: super::verdict::Truth::new(self.nodes.len()),
             leaders: 0,
             story: Vec::new(),

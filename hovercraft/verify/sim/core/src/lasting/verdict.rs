@@ -12,6 +12,7 @@ use raft_core::ids::{LogIndex, NodeSet};
 use super::TIMEOUT;
 use crate::checks::{Found, Violation, holds};
 use crate::cluster::Cluster;
+use crate::node::LOOKS_EVERY;
 use crate::run::LIVENESS;
 use crate::steps::ms;
 use crate::workload::Workload;
@@ -70,6 +71,13 @@ impl<W: Workload> Cluster<W> {
         self.node(node).alive && self.node(node).paused_until <= self.now
     }
 
+    /// Whether a heartbeat that the earlier faults delayed may have reached this node within the last timeout. The node
+    /// cannot tell it from a new one (HC27b).
+    fn may_have_late_heartbeat(&self, node: u8) -> bool {
+        let due = self.lasting.as_ref().and_then(|it| it.late_until[usize::from(node - 1)]);
+        due.is_some_and(|due| self.now < due + LOOKS_EVERY + TIMEOUT)
+    }
+
     /// Lets time pass, and checks V1 meanwhile.
     pub(super) fn run_watched(&mut self, time: Duration) -> Found {
         let end = self.now + time;
@@ -104,6 +112,7 @@ impl<W: Workload> Cluster<W> {
         for (node, [commit, durable]) in self.nodes.iter().zip(&mut truth.lags) {
             let (id, Some(core)) = (node.id.number(), node.replica.core()) else { continue };
             let is_behind = commit.lasts(now, core.commit(), status.commit) && self.is_running(id);
+            let is_behind = is_behind && !self.may_have_late_heartbeat(id);
             holds(VERDICT, !is_behind || self.admits_staleness(id), || {
                 let (own, heard) = (self.progress_of(id), core.leader_commit());
                 format!(
