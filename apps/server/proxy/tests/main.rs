@@ -15,6 +15,7 @@ use std::os::unix::fs::FileExt;
 use std::thread;
 
 use server_service::control::GRACE;
+use server_service::wire::STATUS;
 use support::*;
 
 const VALUE: usize = 500_000;
@@ -142,6 +143,9 @@ fn bad_requests_and_a_bad_command_fail_cleanly() {
 
 /// Overwrites the first byte of each copy of `text` in the memory of a node's server.
 fn plant(nodes: &TestCluster, id: u8, text: &[u8], byte: u8) {
+    // The node may lag behind the reply. A scan during the write could find the request and miss the stored value.
+    let written = nodes.read(STATUS).unwrap().index;
+    wait_until("the write", || nodes.status(id).is_some_and(|it| it.applied >= written));
     wait_for("value in memory", || {
         let pid = control(nodes).status_of(nodes.admin(id)).ok()?.process_id;
         let memory =
