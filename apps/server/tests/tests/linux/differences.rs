@@ -16,6 +16,7 @@ const DIFFERENCES: &[(&str, Option<Probe>)] = &[
         "holes",
         Some((r#"open "a O_RDWR|O_CREAT 0o600; ftruncate 3 0x100000; lseek 3 0 4"#, "1048576")),
     ),
+    ("`sendfile`", None),
     ("extended attributes", None),
     ("locks", Some((r#"open ". O_RDONLY; fcntl 3 F_SETLK [ F_RDLCK 0 0 0 ]"#, "EBADF"))),
     ("/dev/fd", Some((r#"pipe2 >8 0; open "/dev/fd/3 O_WRONLY"#, "ENXIO"))),
