@@ -14,12 +14,16 @@ pub(super) struct Elections {
     leaders: BTreeMap<u64, Member>,
     /// By voter and term.
     votes: BTreeMap<(Member, u64), NodeId>,
+    /// Whether each incarnation was a member at the start and at the end of its last burst.
+    membership: BTreeMap<Member, (bool, bool)>,
 }
 
 impl Property for Elections {
     fn look(&mut self, view: &View<'_>) -> Found {
         let mirror = view.mirror();
         let me = view.core.me();
+        let membership = self.membership.entry(me).or_default();
+        *membership = (membership.1, mirror.member);
         holds("Raft 5.1", mirror.term >= view.news.term_before, || {
             format!("the term of {me:?} fell from {} to {}", view.news.term_before, mirror.term)
         })?;
@@ -64,7 +68,9 @@ impl Property for Elections {
         // Taken in again, it acknowledges before its log says so.
         let again = matches!(message, Message::Ack { .. })
             && named.is_some_and(|&newest| newest > speaker.mirror().settled);
-        holds("HC11b", speaker.mirror().member || again, || {
+        // Messages leave at the end of a burst. The node may have learned of its removal after it wrote this one.
+        let was_member = self.membership.get(&me).is_some_and(|it| it.0);
+        holds("HC11b", speaker.mirror().member || was_member || again, || {
             format!(
                 "{me:?}, whom the newest committed configuration leaves out, takes part: {message:?}"
             )
