@@ -159,9 +159,16 @@ pub(super) const STEPS: &[Step] = &[
     rooted("upgrade-4cce008-disk", r#"deploy/tests/upgrade.sh "$(earlier 4cce008)" "$RELEASE" disk"#).after("build-release build-4cce008"),
     release("upgrade-4cce008-services", r#"deploy/tests/upgrade-services.sh "$(earlier 4cce008)" "$RELEASE""#)
         .after("build-release build-4cce008").only_with(&[X86]).programs("curl jq redis-server memcached"),
-    release("upgrade-samples", r#"deploy/tests/upgrade-samples.sh "$RELEASE""#).after("build-release"),
     rooted("mixed-4cce008", "mixed 4cce008").after("build-release build-4cce008"),
     rooted("mixed-4cce008-disk", "mixed 4cce008 --durability disk").after("build-release build-4cce008"),
+    long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy").programs("git"),
+    rooted("upgrade-600be66-memory", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" memory"#).after("build-release build-600be66"),
+    rooted("upgrade-600be66-disk", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" disk"#).after("build-release build-600be66"),
+    release("upgrade-600be66-services", r#"deploy/tests/upgrade-services.sh "$(earlier 600be66)" "$RELEASE""#)
+        .after("build-release build-600be66").only_with(&[X86]).programs("curl jq redis-server memcached"),
+    rooted("mixed-600be66", "mixed 600be66").after("build-release build-600be66"),
+    rooted("mixed-600be66-disk", "mixed 600be66 --durability disk").after("build-release build-600be66"),
+    release("upgrade-samples", r#"deploy/tests/upgrade-samples.sh "$RELEASE""#).after("build-release"),
 
     // Builds with link-time optimization.
     long("dist-build", r#"cargo build --locked --profile dist --features "$FEATURES" --bin hovercraft-bench"#),
