@@ -79,7 +79,10 @@ lint_without_dpdk() { clippy --workspace --features dpdk-sys/bindings --lib --bi
 package_sdk() {
     local crates
     mapfile -t crates < <(cargo tree --locked -p hovercraft-sdk --all-features -e normal,build --prefix none | awk '/ \(\// { print $1 }' | sort -u)
-    cargo package --locked --allow-dirty --target-dir "$TARGET/crates" "${crates[@]/#/--package=}" "$@"
+    # Cargo unpacks and compiles each version once for each target directory. A reused one would check against old sources.
+    rm -rf "${TARGET:?}/$0"
+    mkdir -p "$TARGET/$0"
+    cargo package --locked --allow-dirty --target-dir "$(mktemp -d -p "$TARGET/$0")" "${crates[@]/#/--package=}" "$@"
 }
 
 lint_edited() {
