@@ -25,6 +25,8 @@ pub mod clock;
 pub mod coalesce;
 #[cfg(feature = "dpdk")]
 pub mod dpdk;
+#[doc(hidden)]
+pub mod dpdk_build;
 pub mod error;
 mod interface;
 mod limits;

@@ -1,8 +1,54 @@
 //! Sends the load through DPDK instead of kernel sockets (feature `dpdk`).
 
+use core::net::IpAddr;
+
+use clap::Args;
+#[cfg(feature = "dpdk")]
+use hovercraft_config::Subnets;
+
 use crate::cli::DpdkPlan;
 use crate::connections::{Connections, ConnectionsError};
 use crate::run::Opening;
+
+// A doc comment here would replace the program's description in the help.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Subnet {
+    /// DPDK: the prefix length of --from. Default: as a member in that subnet, or the group's `dpdk` settings.
+    #[arg(long, value_name = "LENGTH", help_heading = crate::help::CLIENT, value_parser = clap::value_parser!(u8).range(1..=128))]
+    prefix: Option<u8>,
+    /// DPDK: the router to members in other subnets. Default: as for --prefix.
+    #[arg(long, value_name = "ADDRESS", help_heading = crate::help::CLIENT)]
+    gateway: Option<IpAddr>,
+}
+
+impl Subnet {
+    /// Why these options do not fit the back end or the source address.
+    pub(crate) fn conflict(self, is_on_dpdk: bool, from: Option<IpAddr>) -> Option<&'static str> {
+        if !is_on_dpdk && (self.prefix.is_some() || self.gateway.is_some()) {
+            return Some(
+                "--prefix and --gateway need --dpdk: other back ends use the kernel's routes",
+            );
+        }
+        let is_ipv4 = from?.is_ipv4();
+        if self.gateway.is_some_and(|gateway| gateway.is_ipv4() != is_ipv4) {
+            return Some("--gateway and --from must both be IPv4 or both be IPv6");
+        }
+        (is_ipv4 && self.prefix? > 32).then_some("--prefix must be at most 32 for an IPv4 address")
+    }
+
+    /// Overrides the settings from cluster.ron.
+    #[cfg(feature = "dpdk")]
+    fn over(self, mut subnets: Subnets, own: IpAddr) -> Subnets {
+        let prefix = if own.is_ipv4() { &mut subnets.prefix } else { &mut subnets.ipv6_prefix };
+        *prefix = self.prefix.or(*prefix);
+        match self.gateway {
+            Some(IpAddr::V4(gateway)) => subnets.gateway = Some(gateway),
+            Some(IpAddr::V6(gateway)) => subnets.ipv6_gateway = Some(gateway),
+            None => {}
+        }
+        subnets
+    }
+}
 
 /// Opens the sessions of a single-threaded run.
 ///
@@ -12,10 +58,14 @@ use crate::run::Opening;
 #[cfg(feature = "dpdk")]
 pub(crate) fn connect(
     wanted: &DpdkPlan,
+    subnet: Subnet,
     opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
     use dataplane::dpdk::port::PortOptions;
-    use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, Eal, choose_port_for};
+    use dataplane::dpdk::{Dpdk, DpdkConfig, Eal, choose_port_for};
+    use dataplane::nic::Routing;
+
+    const GIVE_SUBNET: &str = "Describe the subnet of --from with --prefix and --gateway";
 
     let plan = opening.plan;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Dpdk(error.to_string());
@@ -25,7 +75,6 @@ pub(crate) fn connect(
     let group = &plan.cluster.groups[plan.group];
     let network = group.node.dpdk;
     let mut config = DpdkConfig {
-        gateway: network.gateway,
         vlan: network.vlan,
         datagram_max: group.datagram_max(),
         hold_for: group.limits.packet_life / 2,
@@ -37,9 +86,17 @@ pub(crate) fn connect(
     config.port.tx_descriptors = network.transmit_descriptors;
     config.port.tx_queues = 1;
     let port_options = PortOptions::new(None, group.node.nic.offloads);
-    let addresses = Addresses::new(None, group.node.nic.ipv6_prefix, group.node.nic.ipv6_gateway);
-    let mut queue =
-        Dpdk::open_on(&eal, config, port_options, addresses).map_err(|error| told(&error))?;
+    let (own, shared) = (wanted.from.ip(), config.port.device.shared_nic(&eal, config.vlan));
+    let routing = Routing::new(own, subnet.over(group.subnets_at(own), own), shared.as_ref());
+    routing.check().map_err(|cause| told(&format_args!("{cause}. {GIVE_SUBNET}")))?;
+    if shared.is_some() {
+        stdio::eprintln!("lancet: routes: {routing}");
+    }
+    for peer in group.peers(own).filter(|peer| !routing.reaches(peer.address)) {
+        stdio::eprintln!("warning: no route to {peer}: lancet has {routing}. {GIVE_SUBNET}");
+    }
+    let mut queue = Dpdk::open_routed(&eal, config, port_options, None, &[routing], None)
+        .map_err(|error| told(&error))?;
     queue.claim_addresses().map_err(|error| told(&error))?;
     // Pin after opening the port, so that the port's background thread does not inherit this core.
     if let [core] = eal.lcores()[0].cpus[..] {
@@ -59,9 +116,11 @@ pub(crate) fn connect(
 #[cfg(not(feature = "dpdk"))]
 pub(crate) fn connect(
     _wanted: &DpdkPlan,
+    _subnet: Subnet,
     _opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
-    let how = "this program was built without DPDK: build it with `--features dpdk` (on Debian first `apt-get install \
-               dpdk libdpdk-dev libclang-dev clang`), or leave --dpdk out";
+    let how = "this program was built without DPDK: install the package hovercraft-dpdk, or build it with \
+               `--features dpdk` (on Debian first `apt-get install dpdk libdpdk-dev libclang-dev clang`), or leave \
+               --dpdk out";
     Err(ConnectionsError::Dpdk(how.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! The node's command line: `hovercraft-node [--udp | --xdp NIC | --dpdk EAL… | --rdma DEVICE] -- --config cluster.ron [--id 1] …`.
+//! The node's command line: `hovercraft-node [BACK_END --] --config cluster.ron [--id 1] …`.
 //!
 //! Arguments before `--` belong to the back end, like EAL arguments in other DPDK programs. Arguments after it belong
 //! to the node. Without `--`, all arguments belong to the node, and it uses kernel UDP.
@@ -26,40 +26,48 @@ pub struct NodeArgs {
     pub(crate) group: Option<String>,
     /// Bootstrap a new cluster from this snapshot, written by `hovercraft-ctl snapshot save`. Give every initial member
     /// the same file. Ignored when joining an existing cluster
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Restoring a backup")]
     pub(crate) restore: Option<PathBuf>,
     /// Restore a backup that had a client access list although cluster.ron has none. Every client is then admitted
-    #[arg(long, requires = "restore")]
+    #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
     pub(crate) restore_open: bool,
     /// Run an observer instead of a member, with this admin address. An observer follows the log over TCP, and does not
     /// vote
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["id", "restore"])]
+    #[arg(help_heading = "Observer")]
     pub(crate) observe: Option<SocketAddr>,
-    /// Observer only: the admin addresses of the members or observers to follow. Defaults to all members
+    /// The admin addresses of the members or observers to follow. Defaults to all members
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', requires = "observe")]
+    #[arg(help_heading = "Observer")]
     pub(crate) from: Vec<SocketAddr>,
-    /// Observer only: store the state in this directory. With `durability: disk`, defaults to `data_dir` with
+    /// Store the state in this directory. With `durability: disk`, defaults to `data_dir` with
     /// `observer` as the ID
-    #[arg(long, value_name = "DIR", requires = "observe")]
+    #[arg(long, value_name = "DIR", requires = "observe", help_heading = "Observer")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Print the effective configuration or its errors, then exit
     #[arg(long)]
     pub(crate) check_config: bool,
     /// Log filter: a level, or a list of TARGET=LEVEL pairs
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    #[arg(long, value_name = "FILTER", default_value = "info", help_heading = "Logging")]
     pub(crate) log: String,
     /// Log one JSON object per line
-    #[arg(long)]
+    #[arg(long, help_heading = "Logging")]
     pub(crate) log_json: bool,
-    /// DPDK only: the Ethernet port, by number or device name. `auto` prefers a bond to its members, and a NIC that is
+    /// The Ethernet port, by number or device name. `auto` prefers a bond to its members, and a NIC that is
     /// bound to DPDK to one that the kernel keeps
-    #[arg(long, value_name = "PORT", default_value = dataplane::nic::AUTO)]
+    #[arg(long, value_name = "PORT", default_value = dataplane::nic::AUTO, help_heading = "With --dpdk")]
     pub(crate) port: String,
-    /// DPDK only: capture received and sent frames to this file (pcapng)
-    #[arg(long, value_name = "FILE")]
+    /// Capture received and sent frames to this file (pcapng)
+    #[arg(long, value_name = "FILE", help_heading = "With --dpdk")]
     pub(crate) pcap: Option<PathBuf>,
     /// Maximum size of the capture file
-    #[arg(long, value_name = "SIZE", default_value = "256MiB", requires = "pcap")]
+    #[arg(
+        long,
+        value_name = "SIZE",
+        default_value = "256MiB",
+        requires = "pcap",
+        help_heading = "With --dpdk"
+    )]
     pub(crate) pcap_max: Size,
 }
 
@@ -86,9 +94,9 @@ pub enum CliError {
     Node(#[from] clap::Error),
     /// A back end that this build does not have.
     #[error(
-        "--dpdk: this program was built without DPDK: build it with `--features dpdk`, or with `--features \
-         hovercraft-sdk/dpdk` for your own service (on Debian first `apt-get install dpdk libdpdk-dev libclang-dev \
-         clang`), or use --udp"
+        "--dpdk: this program was built without DPDK. For the bundled programs, install the package hovercraft-dpdk, \
+         or build them with `--features dpdk`. Build your own service with `--features hovercraft-sdk/dpdk`. On \
+         Debian, a build needs `apt-get install dpdk libdpdk-dev libclang-dev clang`. --udp works without DPDK"
     )]
     NoDpdk,
     /// A switch with one port.
@@ -125,11 +133,10 @@ pub enum CliError {
 }
 
 /// The usage line, without the program name.
-pub const USAGE: &str =
-    "[--udp | --xdp NIC | --dpdk EAL… | --rdma DEVICE] -- [--config <FILE>] [OPTIONS]";
+pub const USAGE: &str = "[BACK_END --] [--config <FILE>] [OPTIONS]";
 
 pub const BEHIND: &str = "\
-Arguments before `--` select the back end:
+Back ends, before `--`:
   --udp        Kernel UDP (the default).
   --xdp NIC    AF_XDP on a network interface, such as eth0. This node's packets use shared rings,
                and the kernel keeps all other traffic.
@@ -139,8 +146,12 @@ Arguments before `--` select the back end:
                RDMA to the other members, on InfiniBand or RoCE, such as mlx5_0. DEVICE:PORT and
                DEVICE:PORT:GID_INDEX select a port and a GID. All other traffic uses kernel UDP.
 
+Examples of arguments:
+  --config cluster.ron --id 1              member 1 on kernel UDP
+  --dpdk -l 2-3 -- --config cluster.ron    this machine's member on DPDK, with cores 2 and 3
+
 `doctor` as the first word checks whether this machine is ready to run a node (`doctor --help`).
-`recover` as the first word writes a backup from the data directories of stopped nodes (`recover --help`).
+`recover` as the first word writes a backup from the data of stopped nodes (`recover --help`).
 
 Exit codes: 0 stopped by a signal, or the configuration is valid; 1 failed to start or failed while running; \
 2 invalid command line or configuration.

@@ -9,5 +9,8 @@ use hovercraft_node::Services;
 hovercraft_node::use_jemalloc!();
 
 fn main() -> ExitCode {
+    if !cfg!(feature = "dpdk") {
+        dataplane::dpdk_build::exec_if_requested();
+    }
     hovercraft_node::main("hovercraft-node", &Services::new().with_ours())
 }

@@ -4,5 +4,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if !cfg!(feature = "dpdk") {
+        dataplane::dpdk_build::exec_if_requested();
+    }
     hovercraft_node::switch::main()
 }

@@ -71,6 +71,7 @@ fn af_xdp_is_on_one_card_and_the_one_of_the_address_where_none_is_named() {
 fn a_build_without_dpdk_says_how_to_get_one() {
     let refused = refusal("--dpdk -l 2-3 -- --config c.ron");
     assert!(refused.contains("--features dpdk") && refused.contains("libdpdk-dev"), "{refused}");
+    assert!(refused.contains("install the package hovercraft-dpdk"), "{refused}");
 }
 
 #[cfg(feature = "dpdk")]
@@ -109,11 +110,6 @@ fn the_help_shows_both_halves_and_is_no_error() {
     let Err(CliError::Node(help)) = read("-- --help") else { panic!("help is handed over") };
     assert!(!help.use_stderr());
     let help = help.to_string();
-    assert!(
-        help.contains(
-            "hovercraft-node [--udp | --xdp NIC | --dpdk EAL… | --rdma DEVICE] -- [--config <FILE>] [OPTIONS]"
-        ),
-        "{help}"
-    );
+    assert!(help.contains("hovercraft-node [BACK_END --] [--config <FILE>] [OPTIONS]"), "{help}");
     assert!(help.contains("--check-config") && help.contains("Exit codes"), "{help}");
 }
