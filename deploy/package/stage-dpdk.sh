@@ -9,7 +9,8 @@ unit=$root/usr/lib/systemd/system/hovercraft-node-dpdk@.service
 install -D -m 644 deploy/package/hovercraft-node@.service "$unit"
 install -D -m 644 deploy/package/dpdk.conf "$unit.d/10-dpdk.conf"
 install -D -m 644 deploy/package/dpdk.default "$root/etc/default/hovercraft-dpdk"
-install -D -m 644 deploy/package/connectx.conf "$root/usr/share/hovercraft/connectx.conf"
+install -D -m 644 -t "$root/usr/share/hovercraft" deploy/package/{connectx,no-iommu}.conf
+install -m 644 deploy/package/hovercraft-host.service "$root/usr/lib/systemd/system"
 
 # The path that earlier releases had.
 mkdir -p "$root/usr/lib/hovercraft"

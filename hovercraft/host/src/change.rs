@@ -129,7 +129,7 @@ impl Host<'_> {
         Ok(true)
     }
 
-    /// Writes a file with one line.
+    /// Writes a file, and ends its last line.
     pub(crate) fn set_file(&mut self, path: &str, line: &str) -> io::Result<()> {
         let (file, content) = (self.root.at(path), format!("{line}\n").into_bytes());
         let (old, was) = match fs::read(&file) {

@@ -7,10 +7,7 @@ use stdio::println;
 
 use crate::cores::{self, CPUS, Cores};
 use crate::pci::VFIO;
-use crate::{Options, Pci, Root, Route, USER_SPACE_DRIVERS, routes};
-
-/// The PCI vendors of NVIDIA's ConnectX and of Microsoft's MANA.
-const BIFURCATED: [&str; 2] = ["0x15b3", "0x1414"];
+use crate::{Options, Pci, Root, Route, routes};
 
 /// Returns the NICs to bind.
 pub(crate) fn all<'a>(root: &'a Root, options: &Options) -> Result<Vec<Pci<'a>>, String> {
@@ -70,7 +67,7 @@ fn needs_binding(root: &Root, nic: &Pci<'_>, options: &Options) -> Result<bool, 
             );
         }
     }
-    if BIFURCATED.contains(&nic.text("vendor").as_str()) {
+    if nic.is_bifurcated() {
         println!(
             "note: {address} keeps its driver {}: DPDK shares this kind of NIC with the kernel, through ibverbs\n\
              note: if the host uses {address}, the node isolates its own traffic or refuses to start. \
@@ -105,7 +102,7 @@ fn check_group(nic: &Pci<'_>, options: &Options) -> Result<(), String> {
 }
 
 /// The NIC's interfaces, and all that are built on them, such as bonds, bridges and VLANs.
-fn interfaces(root: &Root, nic: &Pci<'_>) -> Vec<String> {
+pub(crate) fn interfaces(root: &Root, nic: &Pci<'_>) -> Vec<String> {
     let (mut found, mut next) = (nic.interfaces(), 0);
     while let Some(interface) = found.get(next) {
         let names = root.names(&format!("/sys/class/net/{interface}"));
@@ -120,10 +117,9 @@ fn interfaces(root: &Root, nic: &Pci<'_>) -> Vec<String> {
 }
 
 /// Fails if unbinding the NIC would cut the machine off (H2), or if it has other traffic and is not forced.
-fn check_traffic(root: &Root, nic: &Pci<'_>, force: bool) -> Result<(), String> {
+pub(crate) fn check_traffic(root: &Root, nic: &Pci<'_>, force: bool) -> Result<(), String> {
     let interfaces = interfaces(root, nic);
-    let has_kernel_driver =
-        nic.driver().is_some_and(|it| !USER_SPACE_DRIVERS.contains(&it.as_str()));
+    let has_kernel_driver = nic.driver().is_some() && !nic.is_bound();
     if interfaces.is_empty() && has_kernel_driver {
         let place = "another network namespace (such as a container's host)";
         return Err(format!("its interface is in {place}, so its use cannot be checked"));

@@ -71,6 +71,20 @@ impl Change {
     }
 }
 
+fn is_recorded(root: &Root, test: impl Fn(Change) -> bool) -> bool {
+    root.text(STATE).unwrap_or_default().lines().filter_map(Change::parse).any(test)
+}
+
+/// Whether an earlier `apply` has bound this NIC.
+pub(crate) fn has_bound(root: &Root, address: &str) -> bool {
+    is_recorded(root, |change| change.kind == Kind::Driver && change.path == address)
+}
+
+/// Whether an earlier `apply` has written the content with this hash to the file.
+pub(crate) fn has_written(root: &Root, path: &str, hash: &str) -> bool {
+    is_recorded(root, |change| change.path == path && change.new == hash)
+}
+
 /// The recorded changes, oldest first. Only one process has them open.
 pub(crate) struct Journal<'a> {
     root: &'a Root,
@@ -115,7 +129,10 @@ impl<'a> Journal<'a> {
         old: &str,
         new: &str,
     ) -> io::Result<()> {
-        let is_same = |it: &Change| it.kind == kind && it.path == path && self.lasts(it);
+        // The file would otherwise grow with each boot.
+        let changes = core::mem::take(&mut self.changes);
+        self.changes = changes.into_iter().filter(|it| self.lasts(it)).collect();
+        let is_same = |it: &Change| it.kind == kind && it.path == path;
         if let Some(place) = self.changes.iter().position(is_same) {
             new.clone_into(&mut self.changes[place].new);
         } else {

@@ -6,15 +6,18 @@
 //! - H1. A refusal changes nothing: `check.rs` runs all checks that can refuse before the first change.
 //! - H2. A NIC with the default route or an SSH connection is never unbound. No NIC is unbound after a failed step.
 //! - H3. Below another root than `/`, only the files and programs of that directory are used.
+//! - H4. A NIC that the operator has not named is unbound only if it is down, and no other could be meant.
 #![forbid(unsafe_code)]
 
 mod apply;
 mod change;
 mod check;
+mod choose;
 mod cores;
 mod journal;
 mod options;
 mod pci;
+mod persist;
 mod root;
 mod routes;
 mod undo;
@@ -39,10 +42,19 @@ pub fn run(options: &Options) -> Result<usize, String> {
     if mode == Mode::Undo {
         return undo(root);
     }
+    if options.persist {
+        persist::check(root)?;
+    }
+    let options = &choose::complete(root, options)?;
     let nics = check::all(root, options)?;
     let journal = (mode == Mode::Apply).then(|| Journal::open(root, "apply")).transpose()?;
     let mut host = Host { root, journal, problems: 0 };
     if let Err(error) = apply::all(&mut host, options, &nics) {
+        host.problem(error);
+    }
+    if options.persist
+        && let Err(error) = persist::all(&mut host, options)
+    {
         host.problem(error);
     }
     if mode == Mode::Show {

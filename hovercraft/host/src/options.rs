@@ -1,5 +1,6 @@
 //! The command line of `hovercraft-host`.
 
+use core::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, ValueEnum, value_parser};
@@ -8,13 +9,16 @@ use crate::cores::{self, Cores};
 use crate::pci::VFIO;
 
 const AFTER_HELP: &str = "\
-With an IOMMU (intel_iommu=on or amd_iommu=on), VFIO confines the NIC to the memory that the node maps for it. All
-devices of an IOMMU group must be bound together. Without an IOMMU, as in most virtual machines, use
---driver uio_pci_generic. --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's kernels lack.
-No NIC is unbound after a failed step.
+Example:
+  hovercraft-host apply --persist --address 10.0.1.5
 
-Each change is recorded in /var/lib/hovercraft-host/state with the previous value, then made, then verified.
-Files survive a reboot. All other changes are lost, so run `apply` again after a reboot. Binding a NIC removes its
+With an IOMMU (intel_iommu=on or amd_iommu=on), VFIO confines the NIC to the memory that the node
+maps for it. All devices of an IOMMU group must be bound together. Without an IOMMU, as in most
+virtual machines, use --driver uio_pci_generic. --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU,
+which Debian's kernels lack. No NIC is unbound after a failed step.
+
+Each change is recorded in /var/lib/hovercraft-host/state with the previous value, then made, then
+verified. Without --persist, only the changes to files survive a reboot. Binding a NIC removes its
 addresses, so configure its interface again after `undo`.
 
 Exit status: 0 success, 1 a change failed or was refused, 2 invalid command line.";
@@ -30,11 +34,19 @@ pub(crate) enum Mode {
 }
 
 /// Prepares a machine and its NICs for running nodes on DPDK, and reverts those changes.
-#[derive(Debug, Parser)]
+#[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-host", version, args_override_self = true, after_help = AFTER_HELP)]
+#[command(max_term_width = stdio::help::WIDTH)]
 pub struct Options {
     #[arg(value_enum)]
     mode: Vec<Mode>,
+    /// Choose the NIC and two cores for a node with this data address, unless --device and --cores name them
+    #[arg(long, value_name = "IP")]
+    pub(crate) address: Option<IpAddr>,
+    /// Repeat the changes at each boot, and give the NIC and the cores to hovercraft-node-dpdk@.service. --user then
+    /// defaults to hovercraft
+    #[arg(long)]
+    pub(crate) persist: bool,
     /// Bind this NIC (such as 0000:03:00.0) to vfio-pci for DPDK. May be repeated
     #[arg(long = "device", value_name = "PCI", value_parser = pci_address)]
     pub(crate) devices: Vec<String>,
@@ -50,6 +62,7 @@ pub struct Options {
     pub(crate) hugepages_1g: u64,
     /// Let this user run nodes: grants the NICs' VFIO groups, huge pages and unlimited locked memory
     #[arg(long, value_name = "NAME", value_parser = user_name)]
+    #[arg(default_value_if("persist", "true", "hovercraft"))]
     pub(crate) user: Option<String>,
     /// Write the boot arguments to /etc/default/grub.d instead of only printing them
     #[arg(long)]
@@ -57,7 +70,7 @@ pub struct Options {
     /// Use VFIO without an IOMMU. The NIC can then write to all memory, and the kernel is tainted
     #[arg(long)]
     pub(crate) no_iommu: bool,
-    /// `uio_pci_generic` needs no IOMMU, but the NIC can write to all memory and nodes must run as root
+    /// `uio_pci_generic` needs no IOMMU, but the NIC can write to all memory and nodes need root's capabilities
     #[arg(long, value_name = "NAME", default_value = VFIO, value_parser = [VFIO, "uio_pci_generic"])]
     pub(crate) driver: String,
     /// Bind a NIC even if it has routes or TCP connections. A NIC with the default route or an SSH connection is always
@@ -72,6 +85,21 @@ pub struct Options {
 impl Options {
     pub(crate) fn mode(&self) -> Mode {
         self.mode.last().copied().unwrap_or(Mode::Show)
+    }
+
+    /// The options that repeat the changes which a reboot loses. No value needs quotes.
+    pub(crate) fn at_boot(&self) -> String {
+        let mut words = Vec::from_iter(self.devices.iter().map(|it| format!("--device {it}")));
+        if !self.cores.is_empty() {
+            words.push(format!("--cores {}", cores::list(&self.cores)));
+        }
+        words.extend(self.user.iter().map(|user| format!("--user {user}")));
+        words.push(format!("--driver {}", self.driver));
+        words.push(format!("--hugepages-2m {}", self.hugepages_2m));
+        words.push(format!("--hugepages-1g {}", self.hugepages_1g));
+        words.extend(self.no_iommu.then(|| "--no-iommu".to_owned()));
+        words.extend(self.force.then(|| "--force".to_owned()));
+        words.join(" ")
     }
 }
 

@@ -12,6 +12,9 @@ pub(crate) const VFIO: &str = "vfio-pci";
 /// Kernel drivers that give a device to DPDK.
 pub const USER_SPACE_DRIVERS: [&str; 3] = [VFIO, "igb_uio", "uio_pci_generic"];
 
+/// The PCI vendors of NVIDIA's ConnectX and of Microsoft's MANA.
+const BIFURCATED: [&str; 2] = ["0x15b3", "0x1414"];
+
 /// A PCI device, which need not exist. Each method reads its present state.
 #[derive(Clone, Debug)]
 pub struct Pci<'a> {
@@ -59,6 +62,16 @@ impl<'a> Pci<'a> {
     /// Its kernel driver.
     pub fn driver(&self) -> Option<String> {
         self.root.link(&self.path("driver"))
+    }
+
+    /// Whether its driver gives it to DPDK.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.driver().is_some_and(|driver| USER_SPACE_DRIVERS.contains(&driver.as_str()))
+    }
+
+    /// Whether it keeps its kernel driver while DPDK uses it.
+    pub(crate) fn is_bifurcated(&self) -> bool {
+        BIFURCATED.contains(&self.text("vendor").as_str())
     }
 
     /// The only driver that may bind it. Empty if any may.

@@ -85,6 +85,16 @@ impl Route {
     }
 }
 
+/// Whether a kernel interface has this address.
+pub(crate) fn is_local(root: &Root, address: IpAddr) -> bool {
+    if let IpAddr::V6(address) = address {
+        let digits = format!("{:032x}", address.to_bits());
+        return root.table("proc/net/if_inet6").iter().any(|line| line.first() == Some(&digits));
+    }
+    let (trie, leaf) = (root.table("proc/net/fib_trie"), ["|--".to_owned(), address.to_string()]);
+    trie.windows(2).any(|lines| lines[0] == leaf && lines[1] == ["/32", "host", "LOCAL"])
+}
+
 /// The local port and the peer of each established TCP connection.
 pub(crate) fn connections(root: &Root) -> Vec<(u32, IpAddr)> {
     let connection = |line: Vec<String>| match &line[..] {

@@ -1,5 +1,6 @@
 //! Runs `hovercraft-host` on the mock machine of `deploy/testing/tree.sh`. Nothing of this machine is changed.
 
+mod boot;
 mod tree;
 
 use std::fs::File;

@@ -1,0 +1,128 @@
+//! Chooses the NIC and the cores for `--address`. It only reads, and `check.rs` checks the choice like any other.
+//!
+//! A NIC is chosen for binding only if it is the only candidate and is down (H4).
+
+use core::net::IpAddr;
+
+use stdio::println;
+
+use crate::cores::{self, CPUS, Cores};
+use crate::{Options, Pci, Root, Route, check, journal, routes};
+
+/// The options, with a NIC and cores where they name none.
+pub(crate) fn complete(root: &Root, options: &Options) -> Result<Options, String> {
+    let mut options = options.clone();
+    let Some(address) = options.address else { return Ok(options) };
+    if options.devices.is_empty() {
+        let nic = nic(root, address)?;
+        println!("chose the NIC {}. --device selects another", describe(&nic));
+        options.devices.push(nic.address().to_owned());
+    }
+    if options.cores.is_empty() {
+        options.cores = cores(root, Pci::new(root, &options.devices[0]).numa_node());
+        if options.cores.is_empty() {
+            return Err("DPDK needs a core besides core 0. Use kernel UDP here".to_owned());
+        }
+        println!("chose the cores {}. --cores selects others", cores::list(&options.cores));
+    }
+    Ok(options)
+}
+
+fn describe(nic: &Pci<'_>) -> String {
+    let driver = nic.driver().unwrap_or("no driver".to_owned());
+    format!("{} ({})", nic.address(), [nic.interfaces(), vec![driver]].concat().join(", "))
+}
+
+fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
+    let all = Vec::from_iter(Pci::nics(root).filter(|nic| nic.text("class").starts_with("0x0200")));
+    let those = |test: &dyn Fn(&Pci<'_>) -> bool| Vec::from_iter(all.iter().filter(|it| test(it)));
+    let (routes, is_local) = (Route::all(root), routes::is_local(root, address));
+    let shared = those(&|nic| {
+        let mut routes = Route::towards(&routes, address).filter(|it| is_local || it.prefix > 0);
+        let interfaces = check::interfaces(root, nic);
+        nic.is_bifurcated() && routes.any(|route| interfaces.contains(&route.interface))
+    });
+    if is_local && shared.is_empty() {
+        return Err(format!(
+            "the kernel has the address {address}, and only a ConnectX can share an address with DPDK. If it is on a \
+             second NIC, remove it there and from the network configuration. Otherwise give the node another \
+             address: hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX"
+        ));
+    }
+    // Another NIC on vfio-pci may belong to a virtual machine.
+    let bound =
+        those(&|nic| !is_local && nic.is_bound() && journal::has_bound(root, nic.address()));
+    let spare = those(&|nic| obstacle(root, nic).is_none());
+    match (&bound[..], &shared[..], &spare[..]) {
+        ([nic], ..) | ([], [nic], _) => Ok((*nic).clone()),
+        ([], [], [nic]) if is_down(root, nic) => Ok((*nic).clone()),
+        _ => {
+            let line = |nic: &Pci<'_>| {
+                let state = if is_down(root, nic) { "unused" } else { "up, but without a route" };
+                format!(
+                    "\n  {}: {}",
+                    describe(nic),
+                    obstacle(root, nic).as_deref().unwrap_or(state)
+                )
+            };
+            Err(format!(
+                "cannot tell which NIC is for {address}. DPDK needs one that the host does not use. \
+                 Add --device with its PCI address. Ethernet NICs found: {}{}",
+                all.len(),
+                String::from_iter(all.iter().map(line))
+            ))
+        }
+    }
+}
+
+fn is_down(root: &Root, nic: &Pci<'_>) -> bool {
+    const UP: u32 = 1;
+    nic.interfaces().iter().all(|name| {
+        let flags = root.text(&format!("/sys/class/net/{name}/flags")).unwrap_or_default();
+        u32::from_str_radix(flags.trim_start_matches("0x"), 16).is_ok_and(|it| it & UP == 0)
+    })
+}
+
+/// Why a NIC is no candidate for binding.
+fn obstacle(root: &Root, nic: &Pci<'_>) -> Option<String> {
+    let own = nic.interfaces();
+    let has_no_link = |name| root.number(&format!("/sys/class/net/{name}/carrier")) == Some(0);
+    if let Err(why) = nic.check_unused().and_then(|()| check::check_traffic(root, nic, false)) {
+        Some(why)
+    } else if nic.is_bound() {
+        Some("it is already bound, possibly for another program".to_owned())
+    } else if let Some(upper) = check::interfaces(root, nic).get(own.len()) {
+        Some(format!("it carries {upper}"))
+    } else if root.number(&nic.path("sriov_numvfs")) > Some(0) {
+        Some("it has virtual functions".to_owned())
+    } else {
+        own.iter().any(has_no_link).then(|| "it has no link".to_owned())
+    }
+}
+
+/// Up to two cores, on different physical cores. Those that are near the NIC or already isolated come first.
+fn cores(root: &Root, numa_node: Option<usize>) -> Cores {
+    let siblings = |core: usize| {
+        let siblings = root.cores(&format!("{CPUS}/cpu{core}/topology/thread_siblings_list"));
+        siblings.unwrap_or_else(|| Cores::from([core]))
+    };
+    let isolated = root.cores(&format!("{CPUS}/isolated")).unwrap_or_default();
+    let mut online = Vec::from_iter(root.online_cores().into_iter().filter(|&core| core != 0));
+    online.sort_by_cached_key(|core| {
+        let is_remote =
+            numa_node.is_some_and(|it| !root.has(&format!("{CPUS}/cpu{core}/node{it}")));
+        // The system keeps core 1 too, if there are enough.
+        (is_remote, !isolated.contains(core), *core == 1)
+    });
+    let (mut chosen, mut taken) = (Cores::new(), siblings(0));
+    for &core in &online {
+        if chosen.len() < 2 && !taken.contains(&core) {
+            chosen.insert(core);
+            taken.extend(siblings(core));
+        }
+    }
+    if chosen.is_empty() {
+        chosen.extend(online.first());
+    }
+    chosen
+}

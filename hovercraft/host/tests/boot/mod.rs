@@ -1,0 +1,94 @@
+//! `--address` and `--persist`.
+
+use crate::tree::Tree;
+use crate::{NO_GROUP, STATE, pages};
+
+const PERSIST: &str = "apply --persist --address 10.0.0.1";
+const EAL: &str = "etc/default/hovercraft-dpdk";
+const SAVED: &str = "etc/default/hovercraft-host";
+const DROP_IN: &str = "etc/systemd/system/hovercraft-node-dpdk@.service.d/60-hovercraft-host.conf";
+const OWN_ADDRESS: &str = r"printf ' |-- 192.168.1.2\n /32 host LOCAL\n' >proc/net/fib_trie";
+
+/// A machine with the package's files.
+fn installed(commands: &str) -> Tree {
+    Tree::new(&format!(
+        r#""${{0%/*}}/../package/stage-dpdk.sh" "$PWD"; mkdir -p etc/systemd/system; {commands}"#
+    ))
+}
+
+#[test]
+fn the_saved_options_prepare_each_boot() {
+    let (tree, fresh) = (installed(""), Tree::new(""));
+    tree.run(0, "--persist --address 10.0.0.1").said("chose the NIC 0000:03:00.0 (eth1, ixgbe)");
+    tree.is_unchanged();
+    tree.run(0, PERSIST).said("systemctl enable hovercraft-host.service");
+    assert!(tree.text(EAL).ends_with(r#"="-l 2-3 -a 0000:03:00.0""#) && !tree.at(DROP_IN).exists());
+    let (saved, changes) = (tree.text(SAVED), tree.text(STATE).lines().count());
+    let kernel = format!("cp -a '{}'/{{proc,sys}} .", fresh.at("").display());
+    for boot in ["33333333-4444", "11111111-2222"] {
+        // A power cut can leave the next state file half written.
+        tree.shell(&format!(
+            "rm -r proc sys dev/hugepages; {kernel}; touch etc/irqbalance-runs
+            echo {boot} >proc/sys/kernel/random/boot_id; echo val >{STATE}.new"
+        ));
+        tree.run(0, &format!("apply {}", saved.split('"').nth(1).unwrap()))
+            .said("files for hovercraft");
+        assert_eq!([tree.driver(), tree.text(&pages(1, 2_048))], ["vfio-pci", "512"]);
+        assert_eq!(tree.text(STATE).lines().count(), changes);
+    }
+    tree.run(0, &format!("{PERSIST} --cores 1"));
+    assert!(tree.text(EAL).contains("-l 1 -a"));
+    tree.undoes();
+}
+
+#[test]
+fn nothing_is_saved_without_the_package_or_after_a_problem_and_edits_stay() {
+    Tree::new("").refuses("--persist --device 03:00.0", "Install the package hovercraft-dpdk");
+    let tree = installed(&format!("echo EAL_ARGUMENTS=-l1 >{EAL}"));
+    tree.run_with("fewer 40", 1, PERSIST).said("nothing is saved");
+    assert!(!tree.at(SAVED).exists());
+    tree.run(0, PERSIST).said("was edited, so it stays");
+    assert_eq!(tree.text(EAL), "EAL_ARGUMENTS=-l1");
+}
+
+#[test]
+fn h4_a_nic_is_not_guessed() {
+    for (setup, refusal) in [
+        ("card . 0000:04:00.0 ixgbe eth2 13", "(eth1, ixgbe): unused"),
+        ("echo 0x1003 >sys/class/net/eth1/flags", "up, but without a route"),
+        ("mkdir sys/class/net/eth1/upper_br0", "it carries br0"),
+        ("echo 2 >sys/bus/pci/devices/0000:03:00.0/sriov_numvfs", "it has virtual functions"),
+        ("ln -sfn vfio-pci sys/bus/pci/devices/0000:03:00.0/driver", "for another program"),
+        (OWN_ADDRESS, "only a ConnectX can share"),
+    ] {
+        Tree::new(setup).refuses("--address 192.168.1.2", refusal);
+    }
+}
+
+#[test]
+fn the_unit_gets_only_the_privileges_that_its_nic_needs() {
+    let connectx = "echo 0x15b3 >sys/bus/pci/devices/0000:01:00.0/vendor";
+    let tree = installed(&format!("{connectx}; {OWN_ADDRESS}; {NO_GROUP}"));
+    let has = || ["CAP_NET_RAW", "CAP_SYS_ADMIN"].map(|it| tree.text(DROP_IN).contains(it));
+    tree.run(0, "apply --persist --address 192.168.1.2").said("0000:01:00.0 keeps its driver");
+    assert_eq!((tree.driver().as_str(), has()), ("ixgbe", [true, false]));
+    tree.run(0, &format!("{PERSIST} --driver uio_pci_generic"));
+    assert_eq!((tree.driver().as_str(), has()), ("uio_pci_generic", [false, true]));
+    tree.undoes();
+}
+
+#[test]
+fn the_chosen_cores_suit_the_machine() {
+    let tree = installed("");
+    for (change, arguments) in [
+        ("echo 2-3 >cpu2/topology/thread_siblings_list", "\"-l 1-2 -a"),
+        ("echo 0-1 >online; cp online cpu0/topology/thread_siblings_list", "\"-l 1 -a"),
+        (
+            "echo 0-131 >online; echo 130-131 >isolated; mkdir -p cpu13{0,1}/node1",
+            "\"--lcores 0@130,1@131 -a",
+        ),
+    ] {
+        tree.shell(&format!("cd sys/devices/system/cpu; {change}"));
+        tree.run(0, "--persist --address 10.0.0.1").said(arguments);
+    }
+}
