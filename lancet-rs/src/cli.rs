@@ -2,25 +2,27 @@
 //!
 //! [`Arguments`] is the unchecked input. [`Plan::new`] validates it and builds a [`Plan`], which is not checked again.
 
+mod error;
+
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
-use std::io;
 use std::path::PathBuf;
 
 use clap::builder::TypedValueParser as _;
 use clap::{Parser, ValueEnum};
-use hovercraft_config::{Cluster, ConfigError, Mode, cluster_file, text, usual_cluster_file};
+use hovercraft_config::{Cluster, Mode, cluster_file, text, usual_cluster_file};
 use hovercraft_types::limits::Limits;
 use r2p2::client::PLAIN_IDS;
-use thiserror::Error;
 
+pub use self::error::PlanError;
 use crate::arrivals::{Gaps, Schedule};
 use crate::compat;
+use crate::help;
 use crate::pace::Pace;
-use crate::phases::{PhaseError, Phases, parse_duration, parse_retry};
+use crate::phases::{Phases, parse_duration, parse_retry};
 use crate::progress::Progress;
 use crate::workload::quantity::probability;
-use crate::workload::{KvShape, Workload, WorkloadError};
+use crate::workload::{KvShape, Workload};
 
 /// Maximum number of threads.
 pub const THREADS_MAX: u32 = 256;
@@ -43,6 +45,7 @@ pub const RATE_MAX: f64 = 1e9;
 #[command(
     name = "lancet",
     version,
+    max_term_width = stdio::help::WIDTH,
     override_usage = "lancet [--xdp NIC -- | --dpdk EAL… --] [--config <FILE>] [OPTIONS]"
 )]
 pub struct Arguments {
@@ -54,78 +57,86 @@ pub struct Arguments {
     pub group: Option<String>,
     /// Open loop: requests per second over all threads, such as 2500, 100k or 1.5M.
     #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate, required_unless_present = "open")]
+    #[arg(help_heading = help::LOAD)]
     pub rate: Option<f64>,
     /// Closed loop: requests in flight over all threads. Each completed request starts the next one. Latency is not
     /// corrected for coordinated omission.
     #[arg(long, value_name = "N", conflicts_with_all = ["rate", "arrivals"])]
+    #[arg(help_heading = help::LOAD)]
     pub open: Option<u32>,
     /// Duration of the run, such as 10s, 500ms or 2m. In a sweep or search, or with --precision, the initial duration
     /// of each step (default: 3s).
     #[arg(long, value_parser = parse_duration, conflicts_with_all = ["phases", "phase_file"])]
+    #[arg(help_heading = help::LOAD)]
     pub duration: Option<Duration>,
     /// Named phases instead of one duration, such as "before:10s,leader killed:5s,after:5s".
     #[arg(long, value_name = "NAME:DURATION,...", conflicts_with = "phase_file")]
+    #[arg(help_heading = help::LOAD)]
     pub phases: Option<String>,
     /// Read the phases from a file, one per line, such as "before:10s".
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::LOAD)]
     pub phase_file: Option<PathBuf>,
     /// Workload: kv, ycsb-a to ycsb-f, retwis, retwis-add-user, `stss_<time us>_<request>_<reply>`,
     /// `stssr_<time us>_<request>_<reply>_<read ratio>`, or the original Lancet's echo:BYTES,
     /// synthetic:TIME and redis-ycsber. A number may be N, exp:MEAN, uni:N,
     /// uni:LOW:HIGH, bimodal:LOW:HIGH:SHARE, lognorm:MU:SIGMA, pareto:LOCATION:SCALE:SHAPE, gev:LOCATION:SCALE:SHAPE,
     /// gamma:SHAPE:SCALE or rr:N. Sizes exclude the headers, so `stss_1_0_0` has 24-byte requests and 8-byte replies.
-    #[arg(long, default_value = "kv")]
+    #[arg(long, default_value = "kv", help_heading = help::WORKLOAD)]
     pub workload: String,
     /// Distribution of inter-arrival times.
-    #[arg(long, value_enum, default_value_t = Gaps::Exponential)]
+    #[arg(long, value_enum, default_value_t = Gaps::Exponential, help_heading = help::LOAD)]
     pub arrivals: Gaps,
     /// Number of sending threads. Each has its own socket.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, help_heading = help::CLIENT)]
     pub threads: u32,
     /// Number of sessions over all threads (ports with --plain, connections with TCP). Default: 4 per thread, or 1
     /// with --dpdk, --xdp and --rdma.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = help::CLIENT)]
     pub sessions: Option<u32>,
     /// Seed for the schedule and the requests. Default: a new seed for each run.
-    #[arg(long)]
+    #[arg(long, help_heading = help::WORKLOAD)]
     pub seed: Option<u64>,
     /// Write the report as JSON to this file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::OUTPUT)]
     pub json: Option<PathBuf>,
     /// Record every operation in this file, for history-check.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::OUTPUT)]
     pub history: Option<PathBuf>,
     /// Use standard R2P2, without sessions or retries. In mode `unreplicated` this works with any R2P2 server.
-    #[arg(long)]
+    #[arg(long, help_heading = help::CLIENT)]
     pub plain: bool,
     /// Request timeout. The outcome of a request that times out is unknown.
-    #[arg(long, value_parser = parse_duration, default_value = "2s")]
+    #[arg(long, value_parser = parse_duration, default_value = "2s", help_heading = help::CLIENT)]
     pub timeout: Duration,
     /// Retry a request after this time, doubled on each attempt. `auto` follows the measured round-trip time. With
     /// --plain there are no retries, and new requests go to another server instead.
     #[arg(long, value_parser = parse_retry.map(compat::retry_after), default_value = "auto")]
+    #[arg(help_heading = help::CLIENT)]
     pub retry_after: Duration,
     /// How a thread waits when no request is due.
-    #[arg(long, value_enum, default_value_t = Idle::Wait)]
+    #[arg(long, value_enum, default_value_t = Idle::Wait, help_heading = help::CLIENT)]
     pub idle: Idle,
     /// kv, YCSB and Retwis: number of keys. The default for Retwis is 100000.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
+    #[arg(help_heading = help::WORKLOAD)]
     pub keys: u32,
     /// kv, YCSB and Retwis: value size in bytes. The default is 1000 for YCSB, and 16 for Retwis.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
+    #[arg(help_heading = help::WORKLOAD)]
     pub value: u32,
     /// kv: fraction of requests that are reads, 0 to 1.
-    #[arg(long, default_value_t = 0.5, value_parser = probability)]
+    #[arg(long, default_value_t = 0.5, value_parser = probability, help_heading = help::WORKLOAD)]
     pub reads: f64,
     /// kv: fraction of reads that are scans, 0 to 1. Default: 0.05, or 0 in mode `unreplicated`, whose histories are
     /// checked per key.
-    #[arg(long, value_parser = probability)]
+    #[arg(long, value_parser = probability, help_heading = help::WORKLOAD)]
     pub scans: Option<f64>,
     /// Source address. Default: the local address that routes to the cluster.
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = help::CLIENT)]
     pub from: Option<IpAddr>,
     /// DPDK: the Ethernet port, as a number or a device name. `auto` chooses as a node does.
     #[arg(long, value_name = "PORT", default_value = dataplane::nic::AUTO)]
+    #[arg(help_heading = help::CLIENT)]
     pub port: String,
     /// The EAL arguments before `--`. See [`Arguments::of`].
     #[arg(skip)]
@@ -134,10 +145,10 @@ pub struct Arguments {
     #[arg(skip)]
     pub xdp: Option<String>,
     /// Format of the progress output.
-    #[arg(long, value_enum, default_value_t = Progress::Text)]
+    #[arg(long, value_enum, default_value_t = Progress::Text, help_heading = help::OUTPUT)]
     pub progress: Progress,
     /// Print no progress lines and no table.
-    #[arg(long)]
+    #[arg(long, help_heading = help::OUTPUT)]
     pub quiet: bool,
 }
 
@@ -196,108 +207,6 @@ pub struct DpdkPlan {
     pub port: String,
     /// The source address. No kernel interface may have it.
     pub from: SocketAddr,
-}
-
-/// An error in the arguments or the configuration.
-#[derive(Debug, Error)]
-pub enum PlanError {
-    /// The configuration file cannot be read or is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// No such group.
-    #[error("--group {name}: {file} has no such group; it has {known}")]
-    Group {
-        /// The requested group.
-        name: String,
-        /// The configuration file.
-        file: String,
-        /// The groups in the file.
-        known: String,
-    },
-    /// The rate is out of range or not a number.
-    #[error("--rate {0}: must be above 0 and at most {RATE_MAX:e}")]
-    Rate(f64),
-    /// `--open` is below the number of threads or above the capacity of the sessions.
-    #[error(
-        "--open {open}: must be at least --threads {threads}, and at most {most} with {sessions} sessions (--sessions)"
-    )]
-    Open {
-        /// The requested number of requests in flight.
-        open: u32,
-        /// The number of threads, which is the minimum.
-        threads: u32,
-        /// The capacity of all session windows together.
-        most: u64,
-        /// The number of sessions over all threads.
-        sessions: u32,
-    },
-    /// Neither a duration nor phases were given.
-    #[error("no duration: give --duration 10s, or --phases \"before:10s,after:5s\"")]
-    NoDuration,
-    /// The phases cannot be parsed.
-    #[error("--phases: {0}")]
-    Phases(#[from] PhaseError),
-    /// The phase file cannot be read.
-    #[error("--phase-file {file}: {source}")]
-    PhaseFile {
-        /// The file name as given.
-        file: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The number of threads is out of range.
-    #[error("--threads {0}: must be 1 to {THREADS_MAX}")]
-    Threads(u32),
-    /// The number of sessions is out of range.
-    #[error(
-        "--sessions {sessions}: must be at least --threads {threads} and at most {SESSIONS_MAX}"
-    )]
-    Sessions {
-        /// The requested number of sessions.
-        sessions: u32,
-        /// The number of threads, which is the minimum.
-        threads: u32,
-    },
-    /// The workload is invalid.
-    #[error("--workload {text}: {source}")]
-    Workload {
-        /// The workload as given.
-        text: String,
-        /// The cause.
-        source: WorkloadError,
-    },
-    /// DPDK uses a single queue and UDP port. Packets without the session extension cannot be assigned to a session.
-    #[error(
-        "--dpdk supports one thread, and only one session with --plain or a middlebox: omit --threads, and in those \
-         cases --sessions"
-    )]
-    DpdkIsOne,
-    /// A NIC has a single XDP program, whose rings belong to one connection of one thread.
-    #[error("--xdp supports one thread with one session only: omit --threads and --sessions")]
-    XdpIsOne,
-    /// With DPDK the kernel cannot choose a source address.
-    #[error("--dpdk needs a source address: give --from with an address that no other host uses")]
-    DpdkFrom,
-    /// The workload's requests exceed the cluster's limit.
-    #[error(
-        "requests of up to {longest} bytes exceed the cluster's limit of {limit} (limits.request_max)"
-    )]
-    RequestTooLong {
-        /// The workload's largest request, in bytes.
-        longest: u64,
-        /// The cluster's limit, in bytes.
-        limit: u64,
-    },
-    /// The workload's replies exceed the cluster's limit.
-    #[error(
-        "replies of up to {longest} bytes exceed the cluster's limit of {limit} (limits.reply_max)"
-    )]
-    ReplyTooLong {
-        /// The workload's largest reply, in bytes.
-        longest: u64,
-        /// The cluster's limit, in bytes.
-        limit: u64,
-    },
 }
 
 impl Plan {

@@ -40,6 +40,7 @@ pub mod connections;
 mod details;
 mod dpdk;
 mod experiment;
+mod help;
 pub mod histogram;
 pub mod history;
 mod job;

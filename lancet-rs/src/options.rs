@@ -13,6 +13,7 @@ use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
 use crate::agent::listener::AgentArguments;
 use crate::agent::roles::Agents;
 use crate::cli::Arguments;
+use crate::help;
 use crate::output::html::ReportArguments;
 use crate::phases::parse_duration;
 use crate::search::{FIRST_RATE, Sweep};
@@ -28,10 +29,6 @@ const STEP_DURATION: Duration = Duration::from_secs(3);
 const YCSB_VALUE: u32 = 1_000;
 const PAPERS_KEYS: u32 = 1_000_000;
 
-const USAGE: &str = "lancet [--xdp NIC -- | --dpdk EAL… -- | --rdma DEVICE --] [--config <FILE>] [OPTIONS]
-       lancet [--xdp NIC -- | --dpdk EAL… -- | --rdma DEVICE --] agent --listen <ADDRESS:PORT> --key-file <FILE> [OPTIONS]
-       lancet report [--output <FILE>] <JSON>...";
-
 // A doc comment here would replace the program's description in the help.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Options {
@@ -39,12 +36,13 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_name = "FROM:TO:STEP",
-        conflicts_with_all = ["rate", "open", "phases", "phase_file", "history"]
+        conflicts_with_all = ["rate", "open", "phases", "phase_file", "history"],
+        help_heading = help::SEARCH
     )]
     pub(crate) sweep: Option<Sweep>,
     /// A latency objective, such as p99:500us. With --rate or --open, it decides the exit status. With --sweep, each
     /// rate gets a verdict. Otherwise lancet searches for the highest rate that meets it.
-    #[arg(long, value_name = "pN:LIMIT")]
+    #[arg(long, value_name = "pN:LIMIT", help_heading = help::SEARCH)]
     pub(crate) slo: Option<Slo>,
     /// Double the duration until the 95 % confidence interval of p99, or of the SLO's percentile, is within this
     /// distance of the value, such as 10%. In a search, the width of the final bracket instead (default: 5%).
@@ -52,23 +50,27 @@ pub(crate) struct Options {
         long,
         value_name = "PERCENT",
         value_parser = parse_precision,
-        conflicts_with_all = ["phases", "phase_file", "history"]
+        conflicts_with_all = ["phases", "phase_file", "history"],
+        help_heading = help::SEARCH
     )]
     pub(crate) precision: Option<f64>,
     /// The longest duration to which a step is doubled. Default: 32 times --duration to reach --precision, and 4 times
     /// to reach a verdict in a sweep or search.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(help_heading = help::SEARCH)]
     pub(crate) max_duration: Option<Duration>,
     /// Write a row for each phase or step to this file, as CSV.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::OUTPUT)]
     pub(crate) csv: Option<PathBuf>,
     /// Write the latencies to this file, as an HDR histogram interval log in nanoseconds.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = help::OUTPUT)]
     pub(crate) hdr: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) traffic: Traffic,
     #[command(flatten)]
     pub(crate) agents: Agents,
+    #[command(flatten)]
+    pub(crate) subnet: crate::dpdk::Subnet,
     #[arg(skip)]
     pub(crate) is_search: bool,
     /// The device given to `--rdma` before `--`.
@@ -93,7 +95,8 @@ struct BackEnd {
 pub(crate) fn command() -> Command {
     Options::augment_args(Arguments::command())
         .mut_arg("rate", |rate| rate.required_unless_present_any(["sweep", "slo"]))
-        .override_usage(USAGE)
+        .override_usage(help::USAGE)
+        .after_help(help::AFTER_HELP)
         .subcommand(AgentArguments::command())
         .subcommand(ReportArguments::command())
         .subcommand_negates_reqs(true)
@@ -108,11 +111,13 @@ impl Task {
         let BackEnd { dpdk, xdp } =
             if rdma.is_some() { BackEnd::default() } else { take_back_end(&mut words)? };
         let matches = command().try_get_matches_from(words)?;
+        let conflict = |text| Err(command().error(ErrorKind::ArgumentConflict, text));
         match matches.subcommand() {
             Some(("agent", agent)) => {
                 let mut agent = AgentArguments::from_arg_matches(agent)?;
                 (agent.dpdk, agent.xdp, agent.rdma) = (dpdk, xdp, rdma);
-                return Ok(Self::Agent(agent));
+                let wrong = agent.subnet.conflict(agent.dpdk.is_some(), agent.from);
+                return wrong.map_or(Ok(Self::Agent(agent)), conflict);
             }
             Some((_, report)) => {
                 return ReportArguments::from_arg_matches(report).map(Self::Report);
@@ -132,7 +137,9 @@ impl Task {
             arguments.keys = if is_default("keys") { retwis::KEYS } else { arguments.keys };
             arguments.value = if is_default("value") { retwis::VALUE } else { arguments.value };
         }
-        let conflict = |text| Err(command().error(ErrorKind::ArgumentConflict, text));
+        if let Some(text) = options.subnet.conflict(arguments.dpdk.is_some(), arguments.from) {
+            return conflict(text);
+        }
         if options.rdma.is_some() {
             let is_many = arguments.threads != 1 || *arguments.sessions.get_or_insert(1) != 1;
             if is_many || !options.traffic.server.is_empty() || matches.contains_id("list") {

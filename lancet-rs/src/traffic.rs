@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 
 use crate::cli::Arguments;
+use crate::help;
 
 /// The protocol of the servers.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
@@ -34,42 +35,46 @@ pub(crate) enum TimestampChoice {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Traffic {
     /// The protocol of the servers.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t, help_heading = help::TCP)]
     pub(crate) protocol: Protocol,
     /// A TCP server. Repeat the option to spread the keys and the connections (--sessions) over several.
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["plain", "group", "history"])]
+    #[arg(help_heading = help::TCP)]
     pub(crate) server: Vec<String>,
     /// TCP: send each request on any idle connection, to any server. This avoids a stalled connection or server, so the
     /// percentiles hide its stall. Several servers must share their data.
-    #[arg(long, requires = "server")]
+    #[arg(long, requires = "server", help_heading = help::TCP)]
     pub(crate) pool: bool,
     /// resp: follow each write with WAIT for this many replicas.
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(help_heading = help::TCP)]
     pub(crate) wait: Option<u8>,
     /// YCSB, Retwis and TCP: the Zipf exponent of the keys' popularity, from 0 (uniform) to 10. Default: 0.99 for
     /// ycsb-a to ycsb-f, 0.75 for Retwis, otherwise 0.
     #[arg(long, value_name = "EXPONENT", value_parser = parse_exponent)]
+    #[arg(help_heading = help::WORKLOAD)]
     pub(crate) zipf: Option<f64>,
     /// YCSB: the longest scan in records. Default: 100 for ycsb-e, and 10 for redis-ycsber.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(help_heading = help::WORKLOAD)]
     pub(crate) scan_max: Option<u32>,
     /// YCSB and TCP: write all --keys records before the measurement.
-    #[arg(long)]
+    #[arg(long, help_heading = help::WORKLOAD)]
     pub(crate) preload: bool,
     /// Send each request in its own datagram, or with its own write to a TCP connection.
-    #[arg(long)]
+    #[arg(long, help_heading = help::CLIENT)]
     pub(crate) no_batching: bool,
     /// Do not retry a request that the cluster refuses.
-    #[arg(long, conflicts_with = "server")]
+    #[arg(long, conflicts_with = "server", help_heading = help::CLIENT)]
     pub(crate) no_retry_refused: bool,
     /// Send reads outside the log. Any node answers them, and its state may be stale.
-    #[arg(long, conflicts_with_all = ["server", "history"])]
+    #[arg(long, conflicts_with_all = ["server", "history"], help_heading = help::WORKLOAD)]
     pub(crate) stale_reads: bool,
     /// Send linearizable reads without a log entry. One node answers each, so their capacity grows with the nodes.
-    #[arg(long, conflicts_with_all = ["server", "stale_reads"])]
+    #[arg(long, conflicts_with_all = ["server", "stale_reads"], help_heading = help::WORKLOAD)]
     pub(crate) read_index: bool,
     /// Where the arrival of a reply is timed. The report says which timestamps were used.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t, help_heading = help::CLIENT)]
     pub(crate) timestamps: TimestampChoice,
     /// resp: the number of further writes that are pipelined with each write.
     #[arg(skip)]

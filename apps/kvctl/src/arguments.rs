@@ -18,19 +18,21 @@ use kv::Request;
 /// Exit status: 0 success; 1 negative result (no such key, value mismatch, refused or failed); 2 invalid command line
 /// or configuration; 3 no reply (a write may have been applied, or may still be applied).
 #[derive(Clone, Debug, Parser)]
-#[command(name = "kvctl", version)]
+#[command(name = "kvctl", version, max_term_width = stdio::help::WIDTH)]
 pub struct Arguments {
     /// Cluster configuration file. Default: the file named by HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron.
     #[arg(long, global = true, value_name = "FILE", default_value_os_t = usual_cluster_file(), hide_default_value = true)]
+    #[arg(help_heading = "Global options")]
     pub config: PathBuf,
     /// Name of the group. Default: the first group in the file.
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
     pub group: Option<String>,
     /// Print the result as one line of JSON.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
     /// Timeout, such as 5, 500ms or 2m.
     #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = span)]
+    #[arg(help_heading = "Global options")]
     pub timeout: Duration,
     /// Whether `-` came after `--`, and so is a literal value instead of standard input.
     #[arg(skip)]

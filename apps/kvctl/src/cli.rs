@@ -21,11 +21,26 @@ mod run;
 mod script;
 mod signals;
 
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Keys", &["get", "put", "del", "delete", "scan"]),
+    ("Atomic updates", &["cas", "incr", "append", "txn"]),
+    ("Coordination", &["lease", "lock"]),
+    ("History", &["watch", "compact"]),
+];
+
+const EXAMPLES: &str = "\
+Examples:
+  kvctl put app/color blue
+  kvctl get app/ --prefix           # all keys that start with app/
+  kvctl cas app/color blue green    # only if it is still blue
+  kvctl lock backup -- ./backup.sh  # one process at a time";
+
 // These three have no doc comments, because clap would replace the help of the command that they extend.
 #[derive(Debug, Args)]
 struct GlobalOptions {
     /// Output format. `-w json` is the same as --json.
     #[arg(short = 'w', long, global = true, value_name = "FORMAT", value_parser = ["simple", "json"])]
+    #[arg(help_heading = "Global options")]
     write_out: Option<String>,
     #[arg(long, global = true, hide = true, value_parser = no_endpoints)]
     endpoints: Option<String>,
@@ -212,7 +227,8 @@ pub fn command() -> clap::Command {
         }),
         _ => command,
     });
-    NewCommand::augment_subcommands(GlobalOptions::augment_args(command))
+    let command = NewCommand::augment_subcommands(GlobalOptions::augment_args(command));
+    stdio::help::group_commands(command.after_help(EXAMPLES), GROUPS)
 }
 
 /// Runs `kvctl` with the arguments of this process.

@@ -13,6 +13,12 @@ use crate::sentinel::SentinelOptions;
 use crate::tls::TlsOptions;
 use crate::users::UserOptions;
 
+const EXAMPLES: &str = "\
+Examples:
+  hovercraft-redis --listen 127.0.0.1:6379    # serve local clients
+  hovercraft-redis --follow old-redis:6379    # copy a running Redis into the cluster
+  hovercraft-redis --cut-over old-redis:6379  # end the copy, and make the cluster writable";
+
 /// A proxy that connects Redis clients (RESP2 and RESP3) to a cluster with `service: redis`.
 ///
 /// Run one proxy next to each application, or on the nodes. SIGHUP reloads the TLS certificates.
@@ -23,8 +29,11 @@ use crate::users::UserOptions;
 #[command(name = "hovercraft-redis", version, mut_arg("listen", |listen| {
     // A proxy that is set up for TLS or a Unix socket must not open a plain port by default.
     let others = ["tls_listen", "unix_socket"];
-    listen.default_value_ifs(others.map(|other| (other, ArgPredicate::IsPresent, NO_ADDRESS)))
+    listen.help_heading("Listeners").default_value_ifs(others.map(|other| (other, ArgPredicate::IsPresent, NO_ADDRESS)))
 }))]
+#[command(mut_arg("password_file", |file| file.help_heading("Authentication")))]
+#[command(mut_arg("extract_rdb", |files| files.help_heading(crate::migration::HEADING)))]
+#[command(after_help = EXAMPLES, max_term_width = stdio::help::WIDTH)]
 #[non_exhaustive]
 pub struct CommandLine {
     /// The basic options.
@@ -48,12 +57,12 @@ pub struct ProxyOptions {
     /// The ACL file.
     #[command(flatten)]
     pub users: UserOptions,
-    /// The modes that move data in and out.
-    #[command(flatten)]
-    pub migration: MigrationOptions,
     /// Sentinel discovery.
     #[command(flatten)]
     pub sentinel: SentinelOptions,
+    /// The modes that move data in and out.
+    #[command(flatten)]
+    pub migration: MigrationOptions,
 }
 
 impl CommandLine {

@@ -24,6 +24,7 @@ pub(crate) const NO_ADDRESS: &str = "none";
 
 /// The addresses other than `--listen`.
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Listeners")]
 #[non_exhaustive]
 pub struct ListenOptions {
     /// Address to listen on for TLS clients. Port 0 selects a free port and prints it.

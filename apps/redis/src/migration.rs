@@ -23,10 +23,14 @@ mod translate;
 use session::Session;
 use source::Source;
 
+/// The headings of these options in the help.
+pub(crate) const HEADING: &str = "Migration (these modes serve no clients)";
+const REMOTE: &str = "Access to the other server of a migration";
+
 /// The command-line options for migration.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(id = "migration")]
-#[command(next_help_heading = "Migration (these modes serve no clients)")]
+#[command(next_help_heading = HEADING)]
 #[command(group = ArgGroup::new("mode")
     .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf"]))]
 #[command(group = ArgGroup::new("remote").args(["follow", "cut_over", "apply_to"]))]
@@ -73,26 +77,27 @@ pub struct MigrationOptions {
     #[arg(long, value_name = "FILE", requires = "redis_conf", conflicts_with = "prepare_rdb")]
     settings_rdb: Option<PathBuf>,
     /// The user name at the server of --follow, --cut-over or --apply-to.
-    #[arg(long, value_name = "NAME", requires = "remote_password_file")]
+    #[arg(long, value_name = "NAME", requires = "remote_password_file", help_heading = REMOTE)]
     remote_user: Option<String>,
     /// The first line of this file is the password at that server.
-    #[arg(long, value_name = "FILE", requires = "remote")]
+    #[arg(long, value_name = "FILE", requires = "remote", help_heading = REMOTE)]
     pub(crate) remote_password_file: Option<PathBuf>,
     /// Connect to that server with TLS, and trust the authorities in this PEM file.
-    #[arg(long, value_name = "FILE", requires = "remote")]
+    #[arg(long, value_name = "FILE", requires = "remote", help_heading = REMOTE)]
     remote_ca_cert_file: Option<PathBuf>,
     /// Connect to that server with TLS, and accept only a certificate that is in this file. It may be self-signed or
     /// X.509 version 1. Its names and dates are not checked.
-    #[arg(long, value_name = "FILE", requires = "remote")]
+    #[arg(long, value_name = "FILE", requires = "remote", help_heading = REMOTE)]
     remote_pinned_cert_file: Option<PathBuf>,
     /// The client certificate for that server.
     #[arg(long, value_name = "FILE", requires_all = ["trust", "remote_key_file"])]
+    #[arg(help_heading = REMOTE)]
     remote_cert_file: Option<PathBuf>,
     /// The private key of the client certificate.
-    #[arg(long, value_name = "FILE", requires = "remote_cert_file")]
+    #[arg(long, value_name = "FILE", requires = "remote_cert_file", help_heading = REMOTE)]
     remote_key_file: Option<PathBuf>,
     /// Accept a certificate of those authorities for any host name, as the replicas of Redis do.
-    #[arg(long, requires = "trust")]
+    #[arg(long, requires = "trust", help_heading = REMOTE)]
     remote_any_name: bool,
 }
 

@@ -37,6 +37,7 @@ const INTERRUPTION: Duration = Duration::from_millis(1_800);
 
 /// Options for Sentinel discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Sentinel")]
 #[non_exhaustive]
 pub struct SentinelOptions {
     /// Also answer Sentinel clients at this address, such as 0.0.0.0:26379. They then fail over between proxies.

@@ -51,6 +51,7 @@ pub enum TlsVersion {
 
 /// The settings of `--tls-listen`.
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "TLS")]
 #[non_exhaustive]
 pub struct TlsOptions {
     /// The proxy's certificate, with any intermediate certificates. SIGHUP reloads it, the key and the CAs.

@@ -17,6 +17,7 @@ pub(crate) use rules::{hash, hex, without_passwords};
 
 /// The proxy's options for users.
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Authentication")]
 #[non_exhaustive]
 pub struct UserOptions {
     /// A users.acl file in the format of Redis, for ACL LOAD and ACL SAVE. It is also loaded whenever the proxy

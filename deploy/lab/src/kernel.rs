@@ -14,7 +14,7 @@ pub enum Part {
     None,
     /// Copying requests to the members (`fan_out: tc`).
     Tc,
-    /// The leader's wait for a quorum (`kernel_quorum`).
+    /// The leader's wait for a quorum (`kernel_quorum`, experimental).
     Quorum,
     /// A follower's acknowledgement (`fast_ack`).
     #[value(name = "fast_ack", alias = "fast-ack")]

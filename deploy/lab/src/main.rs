@@ -43,7 +43,7 @@ Exit status:
 
 /// Start, test and benchmark HovercRaft clusters on this machine.
 #[derive(Debug, Parser)]
-#[command(name = "hovercraft-lab", version, after_help = EXIT_STATUS)]
+#[command(name = "hovercraft-lab", version, after_help = EXIT_STATUS, max_term_width = stdio::help::WIDTH)]
 struct Arguments {
     /// Name of the lab. Labs with different names can run at the same time.
     #[arg(long, global = true, default_value = "default")]

@@ -17,6 +17,8 @@
 //!   `{"ok":false,"error":"failed","message":…}`. The message is the text that also went to standard error.
 #![forbid(unsafe_code)]
 
+pub mod help;
+
 use core::fmt::{Arguments, Write as _};
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::fs::{self, File};

@@ -36,7 +36,8 @@ const HANDOVER: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "agent",
-    override_usage = "lancet [--xdp NIC -- | --dpdk EAL… -- | --rdma DEVICE --] agent --listen <ADDRESS:PORT> --key-file <FILE> [OPTIONS]"
+    override_usage = "lancet [--xdp NIC -- | --dpdk EAL… -- | --rdma DEVICE --]\n              \
+                      agent --listen <ADDRESS:PORT> --key-file <FILE> [OPTIONS]"
 )]
 pub(crate) struct AgentArguments {
     /// The address on which coordinators connect, such as 10.0.0.7:7700.
@@ -53,10 +54,12 @@ pub(crate) struct AgentArguments {
     pub(super) sessions: Option<u32>,
     /// Source address of the load. Default: the local address that routes to the servers.
     #[arg(long, value_name = "ADDRESS")]
-    pub(super) from: Option<IpAddr>,
+    pub(crate) from: Option<IpAddr>,
     /// DPDK: the Ethernet port, as a number or a device name.
     #[arg(long, value_name = "PORT", default_value = "0")]
     pub(super) port: String,
+    #[command(flatten)]
+    pub(crate) subnet: crate::dpdk::Subnet,
     #[arg(skip)]
     pub(crate) dpdk: Option<Vec<String>>,
     #[arg(skip)]

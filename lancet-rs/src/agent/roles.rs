@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::Share;
 use crate::cli::{Arguments, RATE_MAX, parse_rate};
+use crate::help;
 use crate::pace::Pace;
 
 /// The default rate of the latency agents: this share of the load, up to this many requests per second.
@@ -26,14 +27,16 @@ pub(crate) struct Agents {
         long = "agent",
         value_name = "[ROLE@]HOST:PORT",
         requires = "key_file",
-        conflicts_with_all = ["history", "from"]
+        conflicts_with_all = ["history", "from"],
+        help_heading = help::AGENTS
     )]
     pub(crate) list: Vec<Member>,
     /// The key that the agents were started with.
-    #[arg(long, value_name = "FILE", requires = "list")]
+    #[arg(long, value_name = "FILE", requires = "list", help_heading = help::AGENTS)]
     pub(crate) key_file: Option<PathBuf>,
     /// The rate of all latency agents together, at most half of the load. Default: a tenth of the load, and at most 10k.
     #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate, requires = "list")]
+    #[arg(help_heading = help::AGENTS)]
     pub(crate) latency_rate: Option<f64>,
 }
 

@@ -7,8 +7,9 @@ use stdio::eprintln;
 
 /// The format, for help.
 pub(super) const FORMAT: &str = r#"The input has three parts, and an empty line ends each:
-  1. Compares: value("KEY"), mod("KEY"), create("KEY") or lease("KEY"), then =, !=, < or >, and a value.
-     create("KEY") = "0" holds if the key does not exist. lock("NAME") = "TOKEN" holds while that token holds the lock.
+  1. Compares: value("KEY"), mod("KEY"), create("KEY") or lease("KEY"), then =, !=, < or >,
+     and a value. create("KEY") = "0" holds if the key does not exist.
+     lock("NAME") = "TOKEN" holds while that token holds the lock.
   2. The requests to run if all compares hold: get KEY [--prefix] [--keys-only] [--limit N],
      put KEY VALUE [--lease ID], or del KEY [--prefix].
   3. The requests to run otherwise.

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 /// The node's own arguments.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "Run one node of a replicated service", max_term_width = 100)]
+#[command(version, about = "Run one node of a replicated service", max_term_width = stdio::help::WIDTH)]
 pub struct NodeArgs {
     /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]
@@ -143,8 +143,9 @@ Back ends, before `--`:
   --dpdk EAL…  DPDK with these EAL arguments, such as -l 2-3. The first core runs the network
                thread, and the second runs the application thread.
   --rdma DEVICE
-               RDMA to the other members, on InfiniBand or RoCE, such as mlx5_0. DEVICE:PORT and
-               DEVICE:PORT:GID_INDEX select a port and a GID. All other traffic uses kernel UDP.
+               RDMA to the other members (experimental), on InfiniBand or RoCE, such as mlx5_0.
+               DEVICE:PORT and DEVICE:PORT:GID_INDEX select a port and a GID. All other traffic
+               uses kernel UDP.
 
 Examples of arguments:
   --config cluster.ron --id 1              member 1 on kernel UDP

@@ -32,7 +32,7 @@ Exit codes: 0 the backup was written; 1 the recovery failed; 2 invalid command l
 
 /// Write a backup from the data directories of stopped nodes
 #[derive(Clone, Debug, Parser)]
-#[command(max_term_width = 100)]
+#[command(max_term_width = stdio::help::WIDTH)]
 pub(crate) struct Args {
     /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]

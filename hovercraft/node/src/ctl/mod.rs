@@ -40,7 +40,7 @@ use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Span, cluster_file};
 use hovercraft_engine::admin_client::ask_all;
@@ -57,10 +57,26 @@ const SOME_SILENT: u8 = 3;
 const NO_LEADER: u8 = 4;
 const LATE: u8 = 5;
 
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Setup", &["init", "switch"]),
+    ("Monitoring", &["status", "health", "top", "trace", "compare", "report"]),
+    ("Maintenance", &["members", "transfer", "drain", "upgrade"]),
+    ("Configuration", &["config", "limits", "settings", "clients", "reload"]),
+    ("Backups and storage", &["snapshot", "storage"]),
+    ("Unmodified servers", &["server"]),
+];
+
 const AFTER_HELP: &str = "\
+Examples:
+  hovercraft-ctl init 10.0.0.1 10.0.0.2 10.0.0.3  # write the files of a new cluster
+  hovercraft-ctl health                           # find problems and their remedies
+  hovercraft-ctl drain --node 2                   # before you stop node 2
+  hovercraft-ctl snapshot save backup.snapshot    # save a backup
+
 Exit codes:
   0  success
-  1  refused or failed (health: there are findings, compare and server try: states differ, trace: not found)
+  1  refused or failed (health: there are findings, compare and server try: states differ,
+     trace: not found)
   2  invalid command line or configuration
   3  some members did not respond
   4  there is no leader, or no member responded
@@ -71,20 +87,21 @@ Options may come before or after the command. With --json, a failure prints one 
 
 /// Inspect and operate a HovercRaft cluster
 #[derive(Clone, Debug, Parser)]
-#[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
+#[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = stdio::help::WIDTH)]
 struct Args {
     /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `init`, `snapshot show`,
     /// `storage`, `server try` and `server export --from` do not need one
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
     group: Option<String>,
     /// The timeout of each request to a member, such as 2, 500ms or 1m
     #[arg(long, global = true, value_name = "TIME", default_value = "2s", value_parser = span)]
+    #[arg(help_heading = "Global options")]
     timeout: Duration,
     /// Print JSON instead of text
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = "Global options")]
     json: bool,
     #[command(subcommand)]
     command: Command,
@@ -123,7 +140,7 @@ enum Command {
     /// Show or change the settings of the service
     #[command(subcommand)]
     Settings(service::SettingsCommand),
-    /// Inspect, restart, change or export a replicated server, or test whether a server is deterministic
+    /// Inspect, restart, change or export a replicated server, or test whether a server is deterministic (experimental)
     #[cfg(feature = "tools")]
     #[command(subcommand)]
     Server(server::ServerCommand),
@@ -214,16 +231,16 @@ fn span(text: &str) -> Result<Duration, String> {
 }
 
 /// The command-line definition.
-#[cfg(feature = "tools")]
 pub(crate) fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
+    stdio::help::group_commands(Args::command(), GROUPS)
 }
 
 /// Runs `hovercraft-ctl`.
 #[must_use]
 pub fn main() -> ExitCode {
     stdio::fail_in_json(stdio::is_json_typed());
-    stdio::run(Args::try_parse(), WRONG, program)
+    let args = command().try_get_matches().and_then(|matches| Args::from_arg_matches(&matches));
+    stdio::run(args, WRONG, program)
 }
 
 fn program(args: Args) -> ExitCode {

@@ -37,7 +37,7 @@ pub(super) enum SwitchCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Print a script for `bfshell -b` that does the same on a Tofino
+    /// Print a script for `bfshell -b` that does the same on a Tofino (experimental)
     Tofino {
         #[command(flatten)]
         which: Which,

@@ -90,6 +90,7 @@ pub(super) enum ArgsError {
 pub(crate) fn command(program: &'static str) -> Command {
     DoctorArgs::command()
         .name("doctor")
+        .max_term_width(stdio::help::WIDTH)
         .override_usage(format!("{program} doctor [OPTIONS]"))
         .after_help(AFTER_HELP)
 }
@@ -148,6 +149,7 @@ fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
         subject.member = args.id.and_then(|id| of(&group, id));
         subject.cores.clone_from(&group.node.cores);
         subject.group = Some(group);
+        subject.clients = cluster.clients;
     }
     let cores = if args.cores.is_empty() { subject.eal.cores.as_slice() } else { &args.cores };
     if !cores.is_empty() {

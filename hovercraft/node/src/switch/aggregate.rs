@@ -40,26 +40,27 @@ use super::groups::{GroupSwitch, Groups, GroupsError};
 
 /// The arguments of a switch on kernel UDP.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "Run a cluster's aggregators and middleboxes", max_term_width = 100)]
+#[command(version, about = "Run a cluster's aggregators and middleboxes", max_term_width = stdio::help::WIDTH)]
 pub(crate) struct AggregateArgs {
     /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Aggregation")]
     pub(crate) config: Option<PathBuf>,
     /// Position of this switch in each group's `switches`, from 1
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(help_heading = "Aggregation")]
     pub(crate) number: u8,
     /// Serve GET /metrics and /livez on this address
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = "Monitoring")]
     pub(crate) admin: Option<SocketAddr>,
     /// Run aggregation and admission control in XDP, on the NIC that has the switch's address. Not available with a
     /// cluster key
-    #[arg(long)]
+    #[arg(long, help_heading = "Aggregation")]
     pub(crate) in_kernel: bool,
     /// Log filter: a level, or a list of TARGET=LEVEL pairs
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    #[arg(long, value_name = "FILTER", default_value = "info", help_heading = "Monitoring")]
     pub(crate) log: String,
     /// Log one JSON object per line
-    #[arg(long)]
+    #[arg(long, help_heading = "Monitoring")]
     pub(crate) log_json: bool,
     /// The NIC given to `--xdp` before `--`. Empty means the NIC that has the switch's address
     #[arg(skip)]

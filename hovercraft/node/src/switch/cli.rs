@@ -24,36 +24,39 @@ pub(crate) enum Operation {
 
 /// The arguments of a switch on DPDK.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "Run a learning switch between DPDK ports", max_term_width = 100)]
+#[command(version, about = "Run a learning switch between DPDK ports", max_term_width = stdio::help::WIDTH)]
 pub(crate) struct SwitchArgs {
     /// A port: the number or name of one that the EAL found, or the arguments of a device to add, such as
     /// `net_vhost1,iface=/run/switch/1.sock`. Repeat for each port
-    #[arg(long = "port", value_name = "PORT", required = true)]
+    #[arg(long = "port", value_name = "PORT", required = true, help_heading = "Forwarding")]
     pub(crate) ports: Vec<String>,
     /// Also run aggregation and admission control for the groups in this cluster.ron that have a switch, at the
     /// configured addresses. One port is then enough
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Aggregation")]
     pub(crate) config: Option<PathBuf>,
     /// Position of this switch in each group's `switches`, from 1
     #[arg(long, value_name = "N", default_value_t = 1, requires = "config", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(help_heading = "Aggregation")]
     pub(crate) number: u8,
     /// Serve GET /metrics and /livez on this address
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = "Monitoring")]
     pub(crate) admin: Option<SocketAddr>,
     /// What to do when idle: spin (poll again), yield, or sleep (20 microseconds). auto spins on a dedicated core
     #[arg(long, value_name = "POLICY", default_value = "auto", value_parser = ["spin", "yield", "sleep", "auto"])]
+    #[arg(help_heading = "Forwarding")]
     idle: String,
     /// Enable fault injection for tests, with this random seed. POST /faults then cuts links and drops or delays frames
-    #[arg(long, value_name = "SEED", requires = "admin")]
+    #[arg(long, value_name = "SEED", requires = "admin", help_heading = "Forwarding")]
     pub(crate) faults: Option<u64>,
     /// Maximum IPv4 packet size, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1_500, value_parser = clap::value_parser!(u16).range(68..=9_600))]
+    #[arg(help_heading = "Forwarding")]
     pub(crate) mtu: u16,
     /// Log filter: a level, or a list of TARGET=LEVEL pairs
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    #[arg(long, value_name = "FILTER", default_value = "info", help_heading = "Monitoring")]
     pub(crate) log: String,
     /// Log one JSON object per line
-    #[arg(long)]
+    #[arg(long, help_heading = "Monitoring")]
     pub(crate) log_json: bool,
 }
 
@@ -63,6 +66,10 @@ const AFTER_HELP: &str = "\
 Arguments before `--` go to DPDK's EAL. The switch runs on the first core. A frame for a known address goes to the port \
 where that address was last seen. Other frames go to all ports. The switch reuses a socket that a killed switch left \
 behind, and refuses to start if another process listens on it.
+
+Examples:
+  hovercraft-switch --dpdk -l 2 -- --port 0 --port 1              # bridge two ports
+  hovercraft-switch --dpdk -l 2 -- --port 0 --config cluster.ron  # aggregate on one port
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 1 failed to start or failed while running; 2 invalid command line.";
 
@@ -82,12 +89,16 @@ impl SwitchArgs {
     }
 }
 
-const USAGE_UDP: &str = "[--udp | --xdp NIC] -- [--config <FILE>] [OPTIONS]";
+const USAGE_UDP: &str = "[--udp -- | --xdp NIC --] [--config <FILE>] [OPTIONS]";
 
 const AFTER_HELP_UDP: &str = "\
 On kernel UDP, the switch is an aggregator: a leader in mode hovercraft++ sends each append here once, and the switch \
 forwards it to every member. With --xdp and an interface name, these packets use AF_XDP rings, for one group per NIC. \
 With --dpdk, the switch bridges DPDK ports instead (`hovercraft-switch --dpdk -- --help`).
+
+Examples:
+  hovercraft-switch --config cluster.ron
+  hovercraft-switch --xdp eth0 -- --number 2  # the second switch, on AF_XDP
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 1 failed to start or failed while running; 2 invalid command line.";
 
