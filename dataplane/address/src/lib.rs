@@ -1,4 +1,4 @@
-//! MAC addresses, and the source addresses that the kernel chooses. No packet is sent.
+//! MAC addresses, subnets, and the source addresses that the kernel chooses. No packet is sent.
 //!
 //! `hovercraft-config` depends on this crate instead of `dataplane`, which re-exports every item.
 #![deny(unsafe_code)]
@@ -6,12 +6,14 @@
 #[allow(unsafe_code, reason = "sets a socket option; see its header")]
 mod ffi;
 mod mac;
+mod subnets;
 
 use core::net::{IpAddr, SocketAddr};
 use std::io;
 
 pub use mac::{MacAddress, NoMacAddress};
 use socket2::{Domain, Socket, Type};
+pub use subnets::{Subnets, in_same_subnet};
 
 /// The combined length of the IPv4 and UDP headers.
 pub const IPV4_UDP_HEADERS: usize = 28;

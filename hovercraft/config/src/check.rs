@@ -188,8 +188,9 @@ impl Check<'_> {
     ) -> Result<NodeConfig, ConfigError> {
         let idle = self.choice(&format!("{base}.idle"), &settings.idle, &IDLES)?;
         let cores = self.cores(&format!("{base}.cores"), threads, settings.cores.clone())?;
-        let dpdk = self.dpdk(&format!("{base}.dpdk"), &settings.dpdk)?;
-        let nic = self.nic(base, &settings.dpdk, settings.xdp.as_ref())?;
+        let subnets = self.written_subnets(base, settings)?;
+        let dpdk = self.dpdk(&format!("{base}.dpdk"), &settings.dpdk, subnets.group)?;
+        let nic = self.nic(base, &settings.dpdk, settings.xdp.as_ref(), subnets.group)?;
         let events = format!("{base}.trace.events");
         let trace_events = self.count(&events, settings.trace.events, 0..=1 << 20, PLAIN)?;
         let stop_wait = format!("{base}.stop_wait");
@@ -201,6 +202,7 @@ impl Check<'_> {
             idle,
             cores,
             dpdk,
+            subnets,
             nic,
             audit: settings.audit,
             kernel_quorum: settings.kernel_quorum,

@@ -73,6 +73,12 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// The networks that are admitted without a key.
+    #[must_use]
+    pub fn addresses(&self) -> &[AddressGrant] {
+        &self.addresses
+    }
+
     /// Whether any client is admitted without a key.
     pub(crate) fn has_addresses(&self) -> bool {
         !self.addresses.is_empty()

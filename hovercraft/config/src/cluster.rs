@@ -25,6 +25,7 @@ use crate::position::Positions;
 use crate::server::Server;
 use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
+use crate::subnets::WrittenSubnets;
 use crate::{keywords, mistakes, text};
 
 /// A validated cluster.ron.
@@ -127,8 +128,9 @@ pub struct NodeConfig {
     pub idle: Idle,
     /// The cores that the threads are pinned to, network thread first. Empty if they are not pinned.
     pub cores: Vec<usize>,
-    /// Network settings for DPDK.
+    /// Network settings for DPDK. A member can have [its own subnets](Group::subnets_of).
     pub dpdk: Dpdk,
+    pub(crate) subnets: WrittenSubnets,
     /// Workarounds for its NIC, on DPDK and AF_XDP.
     pub nic: Nic,
     /// Whether to record the data that the history checker needs (design 8).
@@ -319,9 +321,10 @@ impl Cluster {
                 .map_err(|error| mistakes::unreadable(path, text, &positions, error))?;
             let (clients, encryption) = (settings.clients.take(), settings.encryption.take());
             let admin_tls = settings.admin_tls.take();
+            let check = Check { file: path, positions: &positions };
+            check.member_gateways(&settings)?;
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
             let mut cluster = check::cluster(path, &positions, settings)?;
-            let check = Check { file: path, positions: &positions };
             cluster.clients =
                 clients.map(|clients| check.clients(clients, &cluster)).transpose()?;
             if let Some(written) = &encryption {

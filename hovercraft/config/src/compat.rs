@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Subnets;
 use crate::cluster::{Cluster, Dpdk, Group};
 use crate::fabric::FabricSettings;
 use crate::file::{DpdkFile, File, GroupFile, MemberFile};
@@ -68,7 +69,7 @@ pub struct DpdkSettings {
     pub transmit_descriptors: u64,
 }
 
-/// One member, without its secondary address.
+/// One member, without its secondary address and its subnets.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberSettings {
@@ -77,15 +78,18 @@ pub struct MemberSettings {
     pub admin: String,
 }
 
-/// Implements the conversions and defaults. The elements of a list are matched by their `$key`.
+/// Implements the conversions and defaults. The elements of a list are matched by their `$key`. A field that is
+/// `$optional` in the file stays unset while it has its default.
 macro_rules! converts {
-    ($frozen:ident, $file:ident: $($field:ident)* $(, list $list:ident by $key:ident)? $(, part $part:ident)?) => {
+    ($frozen:ident, $file:ident: $($field:ident)* $(, list $list:ident by $key:ident)? $(, part $part:ident)?
+        $(, optional $optional:ident = $default:expr)?) => {
         impl From<$file> for $frozen {
             fn from(file: $file) -> Self {
                 Self {
                     $($field: file.$field,)*
                     $($list: file.$list.into_iter().map(Into::into).collect(),)?
                     $($part: file.$part.into(),)?
+                    $($optional: file.$optional.unwrap_or($default),)?
                 }
             }
         }
@@ -106,6 +110,7 @@ macro_rules! converts {
                         new.over(old.cloned().unwrap_or_default())
                     }).collect(),)?
                     $($part: self.$part.over(base.$part),)?
+                    $($optional: Some(self.$optional).filter(|&it| it != $default || base.$optional.is_some()),)?
                     ..base
                 }
             }
@@ -119,11 +124,14 @@ converts!(
     durability data_dir snapshot_after resources threads idle cores audit kernel_quorum fast_ack trace stop_wait,
     list members by id, part dpdk
 );
-converts!(DpdkSettings, DpdkFile: prefix gateway vlan mtu receive_descriptors transmit_descriptors);
+converts!(
+    DpdkSettings, DpdkFile: gateway vlan mtu receive_descriptors transmit_descriptors,
+    optional prefix = u64::from(Subnets::PREFIX)
+);
 converts!(MemberSettings, MemberFile: id data admin);
 
 impl Settings {
-    /// Prints the settings as RON, including every default.
+    /// Prints the settings as RON, including every default except that of `dpdk.prefix`.
     #[must_use]
     pub fn to_ron(&self) -> String {
         self.clone().over(File::default()).to_ron()

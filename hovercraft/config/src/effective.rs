@@ -6,7 +6,6 @@ use crate::cluster::{Cluster, Dpdk, Group, Member, Middlebox, NodeConfig, Resour
 use crate::encryption::ENCRYPTIONS;
 use crate::fabric::FabricSettings;
 use crate::file::{DpdkFile, File, GroupFile, MemberFile, XdpFile};
-use crate::nic::Nic;
 use crate::quantity::{Size, Span};
 use crate::settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
@@ -39,6 +38,7 @@ impl From<&Group> for GroupFile {
             idle,
             cores,
             dpdk,
+            subnets,
             nic,
             audit,
             kernel_quorum,
@@ -52,6 +52,7 @@ impl From<&Group> for GroupFile {
             data: member.data.to_string(),
             admin: member.admin.to_string(),
             secondary: group.secondary(member.id).map(|address| address.to_string()),
+            dpdk: subnets.of_member(member.id).map(Into::into),
         };
         Self {
             name: group.name.clone(),
@@ -85,8 +86,8 @@ impl From<&Group> for GroupFile {
             dpdk: DpdkFile {
                 transmit_queues: nic.transmit_queues.map(u64::from),
                 offloads: (!nic.offloads).then_some(false),
-                ipv6_prefix: Some(nic.ipv6_prefix.into())
-                    .filter(|_| nic.ipv6_prefix != Nic::default().ipv6_prefix),
+                prefix: group.subnets().prefix.map(u64::from),
+                ipv6_prefix: group.subnets().ipv6_prefix.map(u64::from),
                 ipv6_gateway: nic.ipv6_gateway.map(|gateway| gateway.to_string()),
                 ..dpdk.into()
             },
@@ -117,7 +118,7 @@ impl From<&Middlebox> for MiddleboxSettings {
 impl From<&Dpdk> for DpdkFile {
     fn from(dpdk: &Dpdk) -> Self {
         Self {
-            prefix: dpdk.prefix.into(),
+            prefix: Some(dpdk.prefix.into()),
             gateway: dpdk.gateway.map(|gateway| gateway.to_string()),
             vlan: dpdk.vlan.map(u64::from),
             mtu: dpdk.mtu.into(),

@@ -120,7 +120,9 @@ pub(crate) struct GroupFile {
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields, rename = "DpdkSettings")]
 pub(crate) struct DpdkFile {
-    pub(crate) prefix: u64,
+    /// The default is not printed, because a written value overrides that of a shared NIC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) prefix: Option<u64>,
     pub(crate) gateway: Option<String>,
     pub(crate) vlan: Option<u64>,
     pub(crate) mtu: u64,
@@ -154,6 +156,22 @@ pub(crate) struct MemberFile {
     pub(crate) admin: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secondary: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) dpdk: Option<SubnetsFile>,
+}
+
+/// [`Subnets`](crate::Subnets) as written.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct SubnetsFile {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) prefix: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gateway: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ipv6_prefix: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ipv6_gateway: Option<String>,
 }
 
 impl Default for File {
@@ -212,7 +230,7 @@ impl Default for GroupFile {
 impl Default for DpdkFile {
     fn default() -> Self {
         Self {
-            prefix: 24,
+            prefix: None,
             gateway: None,
             vlan: None,
             mtu: 1_500,

@@ -43,6 +43,7 @@ mod quantity;
 mod server;
 mod settings;
 mod storage;
+mod subnets;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -56,6 +57,7 @@ pub use compat::{DpdkSettings, GroupSettings, MemberSettings, Settings};
 pub use error::{Bound, ConfigError, Problem, Warning};
 pub use fabric::{Fabric, FabricSettings, Host, HostSettings};
 pub use family::{Family, share_prefix};
+pub use hovercraft_address::Subnets;
 pub use hovercraft_types::VOTERS_MAX;
 pub use hovercraft_types::keys::Encryption;
 pub use hovercraft_types::middlebox::Routing;
@@ -70,3 +72,4 @@ pub use settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
 };
 pub use storage::Storage;
+pub use subnets::Peer;

@@ -80,6 +80,11 @@ pub(crate) fn is_unroutable(address: SocketAddr) -> bool {
     matches!(address, SocketAddr::V6(it) if it.ip().segments()[..4] == [0x100, 0, 0, 0])
 }
 
+/// Like [`is_unroutable`], and also for IPv4.
+pub(crate) fn is_placeholder(address: SocketAddr) -> bool {
+    is_unroutable(address) || matches!(address, SocketAddr::V4(it) if it.ip().octets()[0] == 0xf0)
+}
+
 fn family_of(text: &str) -> Option<Family> {
     text.parse::<SocketAddr>().ok().map(|address| Family::of(address.ip()))
 }

@@ -1,11 +1,12 @@
 //! The settings `dpdk` and `xdp` of a group.
 
-use core::net::{Ipv4Addr, Ipv6Addr};
+use core::net::Ipv6Addr;
 use core::ops::RangeInclusive;
 
+use crate::Subnets;
 use crate::bounds::{Check, PLAIN, Remedies};
 use crate::cluster::Dpdk;
-use crate::error::{ConfigError, Problem};
+use crate::error::ConfigError;
 use crate::file::{DpdkFile, XdpFile};
 
 /// Descriptors of a device's queue.
@@ -40,7 +41,7 @@ impl Default for Nic {
             transmit_queues: None,
             offloads: true,
             zero_copy: true,
-            ipv6_prefix: 64,
+            ipv6_prefix: Subnets::IPV6_PREFIX,
             ipv6_gateway: None,
         }
     }
@@ -52,58 +53,35 @@ impl Check<'_> {
         base: &str,
         dpdk: &DpdkFile,
         xdp: Option<&XdpFile>,
+        subnets: Subnets,
     ) -> Result<Nic, ConfigError> {
         let field = format!("{base}.dpdk.transmit_queues");
         let remedies = ["raise it", "a node has only two sending threads, so lower it"];
         let queues = dpdk.transmit_queues.map(|count| self.count(&field, count, 1..=2, remedies));
         let default = Nic::default();
-        let prefix = dpdk
-            .ipv6_prefix
-            .map(|it| self.count(&format!("{base}.dpdk.ipv6_prefix"), it, 1..=128, PLAIN));
-        let gateway = dpdk.ipv6_gateway.as_ref().map(|text| {
-            let host = text
-                .parse()
-                .ok()
-                .filter(|ip: &Ipv6Addr| !(ip.is_unspecified() || ip.is_multicast()));
-            let (found, remedy) = (
-                format!("{text:?}"),
-                "give the router's unicast IPv6 address, such as \"fe80::1\"",
-            );
-            host.ok_or_else(|| {
-                self.error(
-                    &format!("{base}.dpdk.ipv6_gateway"),
-                    Problem::NotServed { found, remedy },
-                )
-            })
-        });
         Ok(Nic {
-            ipv6_prefix: prefix.transpose()?.unwrap_or(default.ipv6_prefix),
-            ipv6_gateway: gateway.transpose()?,
+            ipv6_prefix: subnets.ipv6_prefix.unwrap_or(default.ipv6_prefix),
+            ipv6_gateway: subnets.ipv6_gateway,
             transmit_queues: queues.transpose()?,
             offloads: dpdk.offloads.unwrap_or(default.offloads),
             zero_copy: xdp.and_then(|xdp| xdp.zero_copy).unwrap_or(default.zero_copy),
         })
     }
 
-    pub(crate) fn dpdk(&self, base: &str, settings: &DpdkFile) -> Result<Dpdk, ConfigError> {
+    pub(crate) fn dpdk(
+        &self,
+        base: &str,
+        settings: &DpdkFile,
+        subnets: Subnets,
+    ) -> Result<Dpdk, ConfigError> {
         let field = |name| format!("{base}.{name}");
-        let gateway = match settings.gateway.as_deref() {
-            None => None,
-            Some(text) => {
-                let host = text.parse().ok().filter(|ip: &Ipv4Addr| {
-                    !(ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast())
-                });
-                let no_host = || Problem::NoGateway { found: text.to_owned() };
-                Some(host.ok_or_else(|| self.error(&field("gateway"), no_host()))?)
-            }
-        };
         let vlan = settings.vlan;
         let vlan =
             vlan.map(|vlan| self.count(&field("vlan"), vlan, 1..=4_094, VLAN)).transpose()?;
         let queue = |name, count| self.count(&field(name), count, QUEUE, PLAIN);
         Ok(Dpdk {
-            prefix: self.count(&field("prefix"), settings.prefix, 1..=32, PLAIN)?,
-            gateway,
+            prefix: subnets.prefix.unwrap_or(Subnets::PREFIX),
+            gateway: subnets.gateway,
             vlan,
             mtu: self.count(&field("mtu"), settings.mtu, MTU, MTU_REMEDIES)?,
             receive_descriptors: queue("receive_descriptors", settings.receive_descriptors)?,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::read;
-use crate::file::{File, XdpFile};
+use crate::file::{File, SubnetsFile, XdpFile};
 use crate::*;
 
 /// A field's line of a printed file: its path, and its value.
@@ -62,17 +62,24 @@ fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String
     let group = &mut file.groups[0];
     (group.dpdk.transmit_queues, group.dpdk.offloads) = (transmit_queues, Some(nic.offloads));
     (group.settings, group.require_data_dir) = (Some(String::new()), Some(false));
+    group.dpdk.prefix = Some(Subnets::PREFIX.into());
+    // These have no default either.
+    let prefix = transmit_queues.and(group.dpdk.prefix);
+    group.members[0].dpdk =
+        prefix.map(|_| SubnetsFile { prefix, ipv6_prefix: prefix, ..SubnetsFile::default() });
     group.xdp = Some(XdpFile { zero_copy: Some(nic.zero_copy) });
     (group.dpdk.ipv6_prefix, group.address_family) =
         (Some(nic.ipv6_prefix.into()), Some("auto".into()));
     file.to_ron()
 }
 
-/// The optional IPv6 addresses, which [`whole`] cannot have beside its middlebox.
-fn ipv6_fields() -> impl Iterator<Item = Field> {
+/// The optional addresses. [`whole`] cannot have those of IPv6 beside its middlebox.
+fn address_fields() -> impl Iterator<Item = Field> {
     let (mut file, address) = (whole().over(File::default()), Some("[]".to_owned()));
     let group = &mut file.groups[0];
     (group.secondary_multicast, group.dpdk.ipv6_gateway) = (address.clone(), address.clone());
+    let (gateway, ipv6_gateway) = (address.clone(), address.clone());
+    group.members[0].dpdk = Some(SubnetsFile { gateway, ipv6_gateway, ..SubnetsFile::default() });
     group.members[0].secondary = address;
     fields(&file.to_ron()).into_iter().filter(|field| field.value == "\"[]\"")
 }
@@ -161,7 +168,7 @@ fn columns() -> BTreeMap<String, String> {
         let inside = field.path.strip_prefix("groups.").filter(|&name| name != "name");
         (inside.unwrap_or(&field.path).to_owned(), format!("{default} | {bounds}"))
     };
-    fields(&text).into_iter().chain(server_fields()).chain(ipv6_fields()).map(column).collect()
+    fields(&text).into_iter().chain(server_fields()).chain(address_fields()).map(column).collect()
 }
 
 #[test]
