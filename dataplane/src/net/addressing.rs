@@ -62,7 +62,7 @@ pub struct Payload {
 pub enum Refused {
     /// The next hop is not resolved yet. [`Addressing::hold`] can hold the packet.
     Unresolved,
-    /// The destination is outside the subnet and there is no gateway, or it is IPv6, a broadcast, this host or port 0.
+    /// The destination has no route, or it is IPv6, a broadcast, this host or port 0.
     Unreachable,
 }
 
@@ -97,12 +97,13 @@ pub(super) struct Template {
 impl Addressing {
     pub(super) fn new(
         config: &StackConfig,
+        subnet: Subnet,
         neighbours: TableReader<Ipv4Addr>,
         offload: Offload,
     ) -> Self {
         Self {
             neighbours,
-            subnet: config.subnet(),
+            subnet,
             unicast: Template::new(config, offload, TTL),
             multicast: Template::new(config, offload, config.multicast_ttl),
             in_software: Template::new(config, Offload::default(), TTL),
@@ -162,7 +163,7 @@ impl Addressing {
         if let (None, SocketAddr::V4(to)) = (from, to)
             && to.port() != 0
             && is_one_host(*to.ip())
-            && let Some(hop) = self.subnet.next_hop(*to.ip())
+            && let Some(hop) = self.subnet.fast_hop(*to.ip())
             && let Some(mac) = self.neighbours.find(hop)
         {
             self.counters.count(AddressingEvent::Addressed);
@@ -202,6 +203,8 @@ impl Addressing {
 
     /// Holds a packet that [`Self::write`] refused as [`Refused::Unresolved`], and requests ARP resolution of its next
     /// hop. Returns false if the queue is full. It holds eight packets per next hop, and 32 in total.
+    ///
+    /// An unreachable packet is not held. If it has no route, it is reported to [`Unrouted`](super::Unrouted).
     #[must_use]
     pub fn hold(&mut self, now: Instant, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         self.hold_as(now, (None, to), head, tail)
@@ -222,6 +225,10 @@ impl Addressing {
             Ok(Hop::Known(mac, _)) if mac.is_group() => return false,
             // Resolved in the meantime. The next `release` sends it.
             Ok(Hop::Known(_, to)) => self.subnet.next_hop(*to.ip()).unwrap_or(*to.ip()),
+            Err(AddressingEvent::NoRoute) => {
+                self.subnet.routes.report_unrouted(to.ip(), head);
+                return false;
+            }
             Err(_) => return false,
         };
         let SocketAddr::V4(to) = to else { return false };

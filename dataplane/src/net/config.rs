@@ -1,12 +1,13 @@
 //! The configuration of the network stack, and its validation.
 
-use core::net::{Ipv4Addr, SocketAddrV4};
+use core::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
 
 use thiserror::Error;
 
 use super::MacAddress;
 use super::membership::IgmpVersion;
+use super::routes::Routes;
 use super::wire::{IPV4_LEN, UDP_LEN};
 use crate::limits::GROUPS_MAX;
 
@@ -199,12 +200,15 @@ impl StackConfig {
     }
 }
 
-/// The local subnet and its gateway.
-#[derive(Clone, Copy, Debug)]
+/// The local subnet and the routes out of it.
+#[derive(Clone, Debug)]
 pub(super) struct Subnet {
     pub(super) own: Ipv4Addr,
     mask: u32,
     gateway: Option<Ipv4Addr>,
+    /// The gateway, unless there are other routes.
+    only_gateway: Option<Ipv4Addr>,
+    pub(super) routes: Routes,
     /// The network and broadcast addresses. /31 and /32 subnets have none (RFC 3021).
     reserved: Option<[Ipv4Addr; 2]>,
 }
@@ -214,19 +218,38 @@ impl Subnet {
         let mask = u32::MAX.checked_shl(32_u32.saturating_sub(prefix.into())).unwrap_or(0);
         let first = own.to_bits() & mask;
         let reserved = (prefix < 31).then(|| [first, first | !mask].map(Ipv4Addr::from_bits));
-        Self { own, mask, gateway, reserved }
+        Self { own, mask, gateway, only_gateway: gateway, routes: Routes::default(), reserved }
+    }
+
+    pub(super) fn set_routes(&mut self, routes: Routes) {
+        self.only_gateway = self.gateway.filter(|_| routes.is_empty());
+        self.routes = routes;
+    }
+
+    /// The next hop for `to`, if that needs no search of the routes.
+    #[inline]
+    pub(super) fn fast_hop(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
+        if self.contains(to) { Some(to) } else { self.only_gateway }
     }
 
     /// The next hop for `to`, or `None` if there is no route.
     #[inline]
     pub(super) fn next_hop(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
-        if self.contains(to) { Some(to) } else { self.gateway }
+        self.fast_hop(to).or_else(|| match self.routes.next_hop(to.into()) {
+            Some(IpAddr::V4(hop)) => Some(hop),
+            _ => self.gateway,
+        })
     }
 
     /// Whether the address is directly reachable.
     #[inline]
     pub(super) fn is_neighbour(&self, other: Ipv4Addr) -> bool {
-        self.gateway == Some(other) || (self.contains(other) && self.is_host(other))
+        self.gateway == Some(other)
+            || if self.contains(other) {
+                self.is_host(other)
+            } else {
+                is_one_host(other) && self.routes.is_neighbour(other.into())
+            }
     }
 
     /// Whether this is the subnet's broadcast address.

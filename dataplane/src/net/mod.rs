@@ -48,8 +48,8 @@
 //!
 //! The module `ipv6` is the counterpart for IPv6.
 //!
-//! The stack does not support IP fragments or routes other than the gateway, and sends no ICMP errors. All hosts of
-//! the link must use the same MTU. [`StackEvent::Fragment`] counts the fragments of senders that exceed it.
+//! The stack does not support IP fragments, and sends no ICMP errors. All hosts of the link must use the same MTU.
+//! [`StackEvent::Fragment`] counts the fragments of senders that exceed it.
 //! [`NarrowPaths`] tells a back end which routed destinations need shorter packets.
 //!
 //! Invariants:
@@ -79,6 +79,7 @@ mod neighbours;
 mod outbox;
 mod paths;
 mod receive;
+mod routes;
 mod stack;
 mod table;
 mod wire;
@@ -95,6 +96,7 @@ pub use igmp::macs_of_groups;
 pub use membership::IgmpVersion;
 pub use paths::NarrowPaths;
 pub use receive::{Checksum, DeviceSays};
+pub use routes::{Route, Routes, Unrouted};
 pub use stack::{Datagram, Stack};
 pub use table::NeighbourReader;
 #[cfg(feature = "xdp")]

@@ -18,6 +18,7 @@ use super::neighbours::Neighbours;
 use super::outbox::{ArpOperation, Outbox};
 use super::paths::NarrowPaths;
 use super::receive::{ArpPacket, DeviceSays, Frame, Kind, Packet, Protocol, UdpPacket};
+use super::routes::Routes;
 use super::table::NeighbourReader;
 use crate::backend::{ArrivedAt, Instant};
 
@@ -78,7 +79,7 @@ impl Stack {
     /// one.
     #[must_use]
     pub fn addressing(&self, offload: Offload) -> Addressing {
-        Addressing::new(&self.config, self.neighbours.reader(), offload)
+        Addressing::new(&self.config, self.subnet.clone(), self.neighbours.reader(), offload)
     }
 
     /// Returns read access to the neighbour table, for a sending thread.
@@ -183,6 +184,11 @@ impl Stack {
     /// Replaces the addresses that other hosts cannot evict from the neighbour table. At most 63 count.
     pub fn pin(&mut self, addresses: impl Iterator<Item = Ipv4Addr>) {
         self.neighbours.pin(addresses);
+    }
+
+    /// Sets further routes. Call this before [`Self::addressing`].
+    pub fn set_routes(&mut self, routes: Routes) {
+        self.subnet.set_routes(routes);
     }
 
     /// Records the destinations of too long packets in `paths`, from now on.

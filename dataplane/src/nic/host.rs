@@ -4,7 +4,9 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::{Access, SharedNic};
 use crate::interface::interface_of;
+use crate::net::Route;
 
 const INTERFACES: &str = "sys/class/net";
 const PCI: &str = "sys/bus/pci/devices";
@@ -14,45 +16,57 @@ const PCI: &str = "sys/bus/pci/devices";
 pub struct Host {
     root: PathBuf,
     addresses: Vec<(String, IpAddr)>,
-    routes: Vec<Route>,
+    routes: Vec<KernelRoute>,
     /// The interfaces that carry another one, which may be in a container.
     carriers: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
-struct Route {
+struct KernelRoute {
     interface: String,
-    network: IpAddr,
-    prefix: u32,
+    route: Route,
+    metric: u32,
+    /// Whether it leads to other hosts, from any source, and through a next hop of its own family.
+    is_ordinary: bool,
 }
 
-impl Route {
-    /// From a line of `/proc/net/route`, whose numbers are in network byte order.
+impl KernelRoute {
+    fn new(interface: &str, mut route: Route, metric: u32, flags: u32) -> Self {
+        const GATEWAY: u32 = 0x2;
+        const REJECT: u32 = 0x200;
+        const ANYCAST: u32 = 0x10_0000;
+        const LOCAL: u32 = 0x8000_0000;
+        route.via = route.via.filter(|via| !via.is_unspecified());
+        let is_ordinary = flags & (REJECT | ANYCAST | LOCAL) == 0
+            && route.via.is_some() == (flags & GATEWAY != 0)
+            && !route.network.is_multicast();
+        Self { interface: interface.to_owned(), route, metric, is_ordinary }
+    }
+
+    /// From a line of `/proc/net/route`, whose addresses are in network byte order.
     fn ipv4(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |at: usize| u32::from_str_radix(words.get(at)?, 16).ok();
-        let network = Ipv4Addr::from_bits(u32::from_be(number(1)?)).into();
-        Some(Self { interface: words[0].to_owned(), network, prefix: number(7)?.count_ones() })
+        let address = |at| Some(IpAddr::V4(Ipv4Addr::from_bits(u32::from_be(number(at)?))));
+        let route = Route::new(address(1)?, number(7)?.count_ones().try_into().ok()?, address(2));
+        // Some kernels print a large metric as a negative number.
+        Some(Self::new(words[0], route, words[6].parse().unwrap_or(u32::MAX), number(3)?))
     }
 
     /// From a line of `/proc/net/ipv6_route`. Every interface that is up has link-local and multicast routes, so those
     /// are left out.
     fn ipv6(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let network = Ipv6Addr::from_bits(u128::from_str_radix(words.first()?, 16).ok()?);
-        let prefix = u32::from_str_radix(words.get(1)?, 16).ok()?;
+        let number = |at: usize| u32::from_str_radix(words.get(at)?, 16).ok();
+        let address =
+            |at: usize| u128::from_str_radix(words.get(at)?, 16).ok().map(Ipv6Addr::from_bits);
+        let network = address(0).filter(|it| !it.is_unicast_link_local() && !it.is_multicast())?;
         let route =
-            Self { interface: (*words.get(9)?).to_owned(), network: network.into(), prefix };
-        (!network.is_unicast_link_local() && !network.is_multicast()).then_some(route)
-    }
-
-    fn covers(&self, address: IpAddr) -> bool {
-        let equal_bits = match (self.network, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        equal_bits >= self.prefix
+            Route::new(network.into(), number(1)?.try_into().ok()?, address(4).map(IpAddr::V6));
+        let mut found = Self::new(words.get(9)?, route, number(5)?, number(8)?);
+        let source_prefix = number(3)?;
+        found.is_ordinary &= source_prefix == 0;
+        Some(found)
     }
 }
 
@@ -91,8 +105,9 @@ impl Host {
     #[must_use]
     pub fn read(root: &Path) -> Self {
         let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-        let mut routes: Vec<_> = text("proc/net/route").lines().filter_map(Route::ipv4).collect();
-        routes.extend(text("proc/net/ipv6_route").lines().filter_map(Route::ipv6));
+        let mut routes: Vec<_> =
+            text("proc/net/route").lines().filter_map(KernelRoute::ipv4).collect();
+        routes.extend(text("proc/net/ipv6_route").lines().filter_map(KernelRoute::ipv6));
         let mut addresses = Vec::new();
         if root == Path::new("/") {
             addresses = ipv4_addresses(&text("proc/net/fib_trie"));
@@ -114,7 +129,7 @@ impl Host {
 
     fn own_usage(&self, interface: &str) -> Option<String> {
         let routes = self.routes.iter().filter(|route| route.interface == interface);
-        let route = routes.min_by_key(|route| route.prefix);
+        let route = routes.map(|it| it.route).min_by_key(|route| route.prefix);
         let address = self.addresses.iter().find(|(name, _)| name == interface);
         let what = match (route, address) {
             (Some(Route { prefix: 0, .. }), _) => "has the default route".to_owned(),
@@ -144,7 +159,8 @@ impl Host {
 
     /// Whether a route other than the default one leads through the interface to this address.
     pub(super) fn is_on_link(&self, interface: &str, address: IpAddr) -> bool {
-        let mut routes = self.routes.iter().filter(|it| it.prefix > 0 && it.covers(address));
+        let mut routes =
+            self.routes.iter().filter(|it| it.route.prefix > 0 && it.route.covers(address));
         routes.any(|route| self.is_below(interface, &route.interface))
     }
 
@@ -152,10 +168,35 @@ impl Host {
         interface == other || self.uppers(interface).any(|upper| upper == other)
     }
 
-    pub(super) fn has_vlan(&self, interface: &str, vlan: u16) -> bool {
-        let table = fs::read_to_string(self.root.join("proc/net/vlan/config")).unwrap_or_default();
+    /// The interface of a VLAN on top of this one.
+    pub(super) fn vlan_interface(&self, interface: &str, vlan: u16) -> Option<String> {
+        let table = fs::read_to_string(self.root.join("proc/net/vlan/config")).ok()?;
         let wanted = [vlan.to_string(), interface.to_owned()];
-        table.lines().any(|line| line.split('|').skip(1).map(str::trim).eq(&wanted))
+        table.lines().find_map(|line| {
+            let mut cells = line.split('|').map(str::trim);
+            cells.next().filter(|_| cells.eq(&wanted)).map(str::to_owned)
+        })
+    }
+
+    /// The host's addresses and routes on a port, in this VLAN. `None` unless the port is shared with the host.
+    #[must_use]
+    pub fn shared_nic(&self, access: &Access, vlan: Option<u16>) -> Option<SharedNic> {
+        let Access::Isolated { interface, .. } = access else { return None };
+        let interface = match vlan {
+            Some(vlan) => self.vlan_interface(interface, vlan)?,
+            None => interface.clone(),
+        };
+        let mut routes = Vec::from_iter(
+            self.routes.iter().filter(|it| it.is_ordinary && it.interface == interface),
+        );
+        routes.sort_by_key(|it| (it.route.prefix, it.route.network, it.metric));
+        routes.dedup_by_key(|it| (it.route.prefix, it.route.network));
+        let addresses = self.addresses.iter().filter(|(name, _)| *name == interface);
+        Some(SharedNic {
+            addresses: addresses.map(|&(_, address)| address).collect(),
+            routes: routes.iter().map(|it| it.route).collect(),
+            interface,
+        })
     }
 
     /// The bond, bridge or Hyper-V NIC that the interface is part of.

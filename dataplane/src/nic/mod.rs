@@ -10,6 +10,7 @@
 
 mod host;
 mod interface;
+mod routing;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ pub use host::Host;
 #[cfg(feature = "dpdk")]
 pub(crate) use interface::interface_below;
 pub use interface::{NoInterface, check_interface};
+pub use routing::{Routing, SharedNic};
 
 /// The port argument that leaves the choice to [`Host::choose`].
 pub const AUTO: &str = "auto";
@@ -285,7 +287,7 @@ impl Host {
             return refuse(format!("{usage}, and {MANA} cannot isolate flows"), OTHER_NIC);
         }
         match vlan {
-            Some(vlan) if !self.has_vlan(&interface, vlan) => refuse(
+            Some(vlan) if self.vlan_interface(&interface, vlan).is_none() => refuse(
                 format!("{usage}, and the kernel's VLAN filter on it does not pass VLAN {vlan}"),
                 "add the VLAN to the host: ip link add link INTERFACE name vlanID up type vlan id ID",
             ),

@@ -2,6 +2,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
+use hovercraft_address::Subnets;
 use tempfile::TempDir;
 
 use super::*;
@@ -43,6 +44,16 @@ impl Machine {
 
     fn ipv6_route(&self, network: &str) {
         self.put("proc/net/ipv6_route", &format!("{network} 0 00 0 100 1 0 1 eth2\n"));
+    }
+
+    /// The routing of an address on eth1.
+    fn routing(&self, own: &str, configured: Subnets, vlan: Option<u16>) -> String {
+        let host = Host::read(self.0.path());
+        let access = host.judge(&host.predict("01:00.0"), &[], vlan).unwrap();
+        let routing =
+            Routing::new(own.parse().unwrap(), configured, host.shared_nic(&access, vlan).as_ref());
+        routing.check().unwrap();
+        routing.to_string().replace("from the host's ", "")
     }
 
     /// The chosen port and its verdict, for an EAL with these devices.
@@ -113,4 +124,37 @@ fn n2_an_upper_device_is_chosen_and_answers_for_its_nics() {
     machine.link("sys/class/net/eth2/master", "../eth1");
     machine.link("sys/class/net/eth1/device/driver", "hv_netvsc");
     assert!(choice("net_failsafe0,dev(02:00.0)".to_owned()).contains("eth1 has the default route"));
+}
+
+#[test]
+fn r1_to_r3_a_shared_nic_completes_the_settings() {
+    let machine = Machine::new();
+    let routes = "eth1 00000000 FD0F000A 3 0 0 100 00000000\neth1 00000000 FE0F000A 3 0 0 20 00000000\n\
+                  eth1 0000000A 00000000 1 0 0 0 00F0FFFF\neth1 000000E0 00000000 1 0 0 0 000000F0\n\
+                  v7 0000070A 00000000 1 0 0 0 80FFFFFF\nv7 0000090A 0900070A 3 0 0 0 0000FFFF\n";
+    machine.put("proc/net/route", routes);
+    machine.put("proc/net/vlan/config", "v7 | 7 | eth1\n");
+    let routing = |own, prefix, gateway: &str, vlan| {
+        let mut configured = Subnets::default();
+        (configured.prefix, configured.gateway) = (prefix, gateway.parse().ok());
+        machine.routing(own, configured, vlan).replacen(own, "", 1)
+    };
+    assert_eq!(routing("10.0.0.1", None, "", None), "/20 (eth1), gateway 10.0.15.254 (eth1)");
+    assert_eq!(
+        routing("10.0.0.1", None, "10.0.9.9", None),
+        "/20 (eth1), gateway 10.0.9.9 (configured)"
+    );
+    assert_eq!(
+        routing("10.0.0.1", Some(24), "", None),
+        "/24 (configured), no gateway, 0.0.0.0/0 via 10.0.15.254, 10.0.0.0/20 on the link (eth1)"
+    );
+    assert_eq!(routing("10.7.0.1", None, "", None), "/24 (default), no gateway (default)");
+    assert_eq!(
+        routing("10.7.0.1", None, "", Some(7)),
+        "/25 (v7), no gateway, 10.9.0.0/16 via 10.7.0.9 (v7)"
+    );
+    assert_eq!(
+        routing("10.7.0.1", None, "10.7.0.200", Some(7)),
+        "/24 (default), gateway 10.7.0.200 (configured)"
+    );
 }

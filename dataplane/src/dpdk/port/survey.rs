@@ -6,7 +6,8 @@ use std::path::Path;
 
 use super::sharing::{self, Sharing};
 use super::{Device, PortError, device_name, ffi, waiting};
-use crate::nic::{self, Access, Candidate, Host, Refusal};
+use crate::dpdk::Eal;
+use crate::nic::{self, Access, Candidate, Host, Refusal, SharedNic};
 
 /// The default MTU. It alone is lowered to the device's maximum, because any other value was chosen on purpose.
 pub(super) const DEFAULT_MTU: u16 = 1_500;
@@ -108,14 +109,29 @@ impl Survey {
     }
 }
 
-/// The MTU that the buffers of a port must fit. A shared NIC keeps the host's MTU, which can be larger than `wanted`.
-pub(in crate::dpdk) fn buffer_mtu(device: &Device, wanted: u16) -> u16 {
+impl Device {
+    /// The host's side of the NIC in this VLAN, if the port would be shared with the host.
+    #[must_use]
+    pub fn shared_nic(&self, _started: &Eal, vlan: Option<u16>) -> Option<SharedNic> {
+        let (host, access) = predict_access(self)?;
+        host.shared_nic(&access, vlan)
+    }
+}
+
+/// How a port would be used once it is open.
+fn predict_access(device: &Device) -> Option<(Host, Access)> {
     let Survey { host, mut ports } = Survey::around(device_name(device));
     if let Device::Added(line) = device {
         ports.push(host.predict(line));
     }
-    match nic::find(&ports, device_name(device)).map(|port| host.judge(port, &ports, None)) {
-        Some(Ok(Access::Isolated { interface, .. })) => {
+    let access = host.judge(nic::find(&ports, device_name(device))?, &ports, None).ok()?;
+    Some((host, access))
+}
+
+/// The MTU that the buffers of a port must fit. A shared NIC keeps the host's MTU, which can be larger than `wanted`.
+pub(in crate::dpdk) fn buffer_mtu(device: &Device, wanted: u16) -> u16 {
+    match predict_access(device) {
+        Some((_, Access::Isolated { interface, .. })) => {
             sharing::mtu_of(&interface).map_or(wanted, |mtu| mtu.max(wanted))
         }
         _ => wanted,

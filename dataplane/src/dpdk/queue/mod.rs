@@ -15,6 +15,7 @@ mod narrow;
 mod open;
 mod outlet;
 mod receive;
+mod routed;
 mod stacks;
 mod transmit;
 
@@ -111,7 +112,7 @@ impl Dpdk {
         options: PortOptions,
         addresses: Addresses,
     ) -> Result<Self, DpdkError> {
-        open::open(eal, config, options, addresses)
+        open::open(eal, config, options, addresses, |_| ())
     }
 
     /// Creates a transmit-only queue for another thread, with the same source address and port.

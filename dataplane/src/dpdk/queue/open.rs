@@ -6,7 +6,7 @@ use std::path::Path;
 use super::config::{Addresses, DpdkConfig, DpdkError, Pools};
 use super::outlet::{BACKLOG_MAX, Outlet};
 use super::receive::Receiver;
-use super::stacks::{Configs, derived_mac};
+use super::stacks::{Configs, Stacks, derived_mac};
 use super::transmit::{Sender, SenderParts};
 use super::{Dpdk, HANDED_MAX, Network};
 use crate::coalesce::JUMBO_MAX;
@@ -120,6 +120,7 @@ pub(super) fn open(
     mut config: DpdkConfig,
     mut options: PortOptions,
     addresses: Addresses,
+    add_routes: impl FnOnce(&mut Stacks),
 ) -> Result<Dpdk, DpdkError> {
     options.vlan = config.vlan;
     options.prefers_vectors = true;
@@ -138,6 +139,7 @@ pub(super) fn open(
     let configs = Configs::new(&config, addresses)?;
     let mac = mac_of(&config, &port);
     let mut stacks = configs.start(mac, opened_at)?;
+    add_routes(&mut stacks);
     stacks.shared = port.shared_addresses();
     let offload = port.setup().tx_checksums;
     let waiting = config.receive_queue.max(port.waiting_max());

@@ -8,7 +8,7 @@ use crate::backend::Instant;
 use crate::dpdk::port::PortError;
 use crate::net::{
     Addressing, AddressingCounters, Datagram, DeviceSays, Duplicate, MacAddress, NarrowPaths,
-    Offload, Stack, StackConfig, StackCounters, families, ipv6, macs_of_groups,
+    Offload, Routes, Stack, StackConfig, StackCounters, families, ipv6, macs_of_groups,
 };
 
 /// At least one of the two is set.
@@ -135,6 +135,15 @@ pub(super) fn derived_mac(own: IpAddr) -> MacAddress {
 }
 
 impl Stacks {
+    /// Sets the routes in the family of `own`.
+    pub(super) fn set_routes(&mut self, own: IpAddr, routes: Routes) {
+        match (own, &mut self.ipv4, &mut self.ipv6) {
+            (IpAddr::V4(_), Some(stack), _) => stack.set_routes(routes),
+            (IpAddr::V6(_), _, Some(stack)) => stack.set_routes(routes),
+            _ => {}
+        }
+    }
+
     pub(super) fn writers(&self, offload: Offload) -> Writers {
         Writers {
             ipv4: self.ipv4.as_ref().map(|stack| stack.addressing(offload)),

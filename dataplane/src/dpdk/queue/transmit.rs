@@ -128,8 +128,8 @@ impl Sender {
                 copied,
             );
             if let Err(refused) = built {
-                let is_held = refused == Some(Refused::Unresolved)
-                    && ipv4.hold_as(self.clock.now(), (from, *to), head, tail);
+                let is_held =
+                    refused.is_some() && ipv4.hold_as(self.clock.now(), (from, *to), head, tail);
                 self.dropped += u64::from(!is_held);
                 refusals += usize::from(!is_held);
                 continue;
@@ -161,8 +161,7 @@ impl Sender {
                 return false;
             };
             if let Err(refused) = build(&mut packet, |out| ipv6.write(to, payload, out), copied) {
-                let is_held = refused == Some(Refused::Unresolved)
-                    && ipv6.hold(self.clock.now(), to, head, tail);
+                let is_held = refused.is_some() && ipv6.hold(self.clock.now(), to, head, tail);
                 self.dropped += u64::from(!is_held);
                 return is_held;
             }

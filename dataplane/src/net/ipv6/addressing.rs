@@ -44,10 +44,10 @@ pub(in crate::net) struct Template {
 }
 
 impl Addressing {
-    pub(super) fn new(config: &Config, neighbours: TableReader<Ipv6Addr>) -> Self {
+    pub(super) fn new(config: &Config, link: Link, neighbours: TableReader<Ipv6Addr>) -> Self {
         Self {
             neighbours,
-            link: config.link(),
+            link,
             template: Template::new(config),
             held: Held::new(config.payload_max(), config.hold_for),
             counters: AddressingCounters::default(),
@@ -91,7 +91,11 @@ impl Addressing {
     /// Holds a packet whose next hop is unresolved, and requests its resolution. Returns false if the queue is full.
     #[must_use]
     pub fn hold(&mut self, now: Instant, to: SocketAddrV6, head: &[u8], tail: &[u8]) -> bool {
-        let Some(hop) = self.next_hop(to).ok().filter(|hop| !hop.is_multicast()) else {
+        let hop = self.next_hop(to);
+        if hop == Err(AddressingEvent::NoRoute) {
+            self.link.routes.report_unrouted((*to.ip()).into(), head);
+        }
+        let Some(hop) = hop.ok().filter(|hop| !hop.is_multicast()) else {
             return false;
         };
         let addresses = (None, (*to.ip(), to.port()));

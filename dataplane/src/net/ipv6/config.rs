@@ -1,6 +1,6 @@
 //! The configuration of the IPv6 stack, and its validation.
 
-use core::net::{Ipv6Addr, SocketAddrV6};
+use core::net::{IpAddr, Ipv6Addr, SocketAddrV6};
 use core::time::Duration;
 
 use thiserror::Error;
@@ -10,7 +10,7 @@ use super::discovery::{ALL_NODES, solicited_node};
 use super::packet::is_one_host;
 use crate::limits::GROUPS_MAX;
 use crate::net::config::MTU_MAX;
-use crate::net::{HOLD_FOR, MacAddress};
+use crate::net::{HOLD_FOR, MacAddress, Routes};
 
 /// The packet size that every IPv6 link carries (RFC 8200, 5).
 const MTU_MIN: u16 = 1_280;
@@ -84,10 +84,15 @@ impl Config {
     }
 
     pub(super) fn link(&self) -> Link {
-        Link { own: *self.own.ip(), prefix: self.prefix, gateway: self.gateway }
+        Link {
+            own: *self.own.ip(),
+            prefix: self.prefix,
+            gateway: self.gateway,
+            routes: Routes::default(),
+        }
     }
 
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let require = |holds: bool, name: &str, value: &dyn core::fmt::Display, rule| {
             if holds {
                 Ok(())
@@ -142,25 +147,35 @@ impl Config {
     }
 }
 
-/// The on-link prefix and the router.
-#[derive(Clone, Copy, Debug)]
+/// The on-link prefix and the routes out of it.
+#[derive(Clone, Debug)]
 pub(super) struct Link {
     pub(super) own: Ipv6Addr,
     prefix: u8,
     gateway: Option<Ipv6Addr>,
+    pub(super) routes: Routes,
 }
 
 impl Link {
     /// The next hop for `to`, or `None` if there is no route.
     #[inline]
     pub(super) fn next_hop(&self, to: Ipv6Addr) -> Option<Ipv6Addr> {
-        if self.is_neighbour(to) { Some(to) } else { self.gateway }
+        if self.contains(to) || to.is_unicast_link_local() {
+            return Some(to);
+        }
+        match self.routes.next_hop(to.into()) {
+            Some(IpAddr::V6(hop)) => Some(hop),
+            _ => self.gateway,
+        }
     }
 
     /// Whether the address is directly reachable.
     #[inline]
     pub(super) fn is_neighbour(&self, other: Ipv6Addr) -> bool {
-        self.contains(other) || other.is_unicast_link_local() || self.gateway == Some(other)
+        self.contains(other)
+            || other.is_unicast_link_local()
+            || self.gateway == Some(other)
+            || (is_one_host(other) && self.routes.is_neighbour(other.into()))
     }
 
     #[inline]

@@ -16,7 +16,9 @@ use crate::net::neighbours::Neighbours;
 use crate::net::outbox::{Outbox, Resolvable as _};
 use crate::net::receive::untag;
 use crate::net::wire::{TYPE_IPV6, TYPE_VLAN};
-use crate::net::{Datagram, DeviceSays, MacAddress, NarrowPaths, StackCounters, StackEvent};
+use crate::net::{
+    Datagram, DeviceSays, MacAddress, NarrowPaths, Routes, StackCounters, StackEvent,
+};
 
 const UNREACHABLE: u8 = 1;
 const TOO_BIG: u8 = 2;
@@ -72,7 +74,7 @@ impl Stack {
     /// Creates a header writer for one sending thread.
     #[must_use]
     pub fn addressing(&self) -> Addressing {
-        Addressing::new(&self.config, self.neighbours.reader())
+        Addressing::new(&self.config, self.link.clone(), self.neighbours.reader())
     }
 
     /// Processes a received frame, and returns its datagram if that is for this node.
@@ -128,6 +130,11 @@ impl Stack {
     /// Replaces the addresses that other hosts cannot evict from the neighbour table. At most 63 count.
     pub fn pin(&mut self, addresses: impl Iterator<Item = Ipv6Addr>) {
         self.neighbours.pin(addresses);
+    }
+
+    /// Sets further routes. Call this before [`Self::addressing`].
+    pub fn set_routes(&mut self, routes: Routes) {
+        self.link.routes = routes;
     }
 
     /// Records the destinations of too long packets in `paths`, from now on.
