@@ -76,7 +76,7 @@ fn generate(arguments: &Arguments, options: &Options) -> anyhow::Result<u8> {
     let experiment = Experiment { setup: &setup, options, command, stop: &stop };
     Ok(
         match execute((arguments, &words), &experiment, &|it| {
-            crate::rdma::connect(options.rdma.as_deref(), it)
+            crate::run::connect_with(options.rdma.as_deref(), options.subnet, it)
         })? {
             (End::Good, true) => 0,
             (End::Good, false) => GOAL_MISSED,

@@ -15,7 +15,7 @@ use hovercraft_types::keys::MacKey;
 use stdio::eprintln;
 
 use crate::connections::{Connections, ConnectionsError};
-use crate::run::{self, Opening};
+use crate::run::Opening;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,12 +25,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(500);
 /// The interval at which ended connections are released.
 const MAINTAIN_EVERY: Duration = Duration::from_millis(20);
 
-/// Connects through `device` if it is set, and otherwise as the plan says.
-pub(crate) fn connect(
-    device: Option<&str>,
-    opening: Opening<'_>,
-) -> Result<Connections, ConnectionsError> {
-    let Some(device) = device else { return run::connect(opening) };
+/// Connects through `device`.
+pub(crate) fn connect(device: &str, opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
     let mut plan = opening.plan.clone();
     plan.cluster.groups[plan.group].fan_out = FanOut::Unicast;
     let (cluster, builder) = (&plan.cluster, Opening { plan: &plan, ..opening }.builder());

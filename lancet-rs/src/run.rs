@@ -13,6 +13,7 @@ use thiserror::Error;
 use crate::cli::Plan;
 pub use crate::compat::Opening;
 use crate::connections::{Connections, ConnectionsError};
+use crate::dpdk::Subnet;
 use crate::job::Setup;
 use crate::measure::Measures;
 use crate::phases::Phases;
@@ -92,9 +93,21 @@ pub(crate) fn lead(phases: &Phases) -> Duration {
 ///
 /// [`ConnectionsError`] if the back end fails or no node responds.
 pub fn connect(opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
+    connect_with(None, Subnet::default(), opening)
+}
+
+/// As [`connect`], with the options that a plan lacks: an RDMA device, and the subnet on DPDK.
+pub(crate) fn connect_with(
+    rdma: Option<&str>,
+    subnet: Subnet,
+    opening: Opening<'_>,
+) -> Result<Connections, ConnectionsError> {
     let Opening { plan, thread, tick, stop, .. } = opening;
+    if let Some(device) = rdma {
+        return crate::rdma::connect(device, opening);
+    }
     if let Some(wanted) = &plan.dpdk {
-        return crate::dpdk::connect(wanted, opening);
+        return crate::dpdk::connect(wanted, subnet, opening);
     }
     if let Some(card) = &plan.xdp {
         return crate::xdp::connect(card, opening);

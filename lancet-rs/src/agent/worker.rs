@@ -84,7 +84,7 @@ fn serve(
         None,
         Progress::None,
         stop,
-        &|it| crate::rdma::connect(arguments.rdma.as_deref(), it),
+        &|it| crate::run::connect_with(arguments.rdma.as_deref(), arguments.subnet, it),
         |threads| {
             writer.send(&Event::Ready {
                 threads: setup.job.threads,

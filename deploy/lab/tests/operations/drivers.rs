@@ -4,6 +4,7 @@
 //! in `in_guest` need kernel modules, so `deploy/tests/nics.sh PROGRAMS drivers` runs them in a guest.
 
 mod host;
+mod routes;
 
 use std::net::UdpSocket;
 use std::time::Instant;
@@ -153,7 +154,7 @@ fn wrong_arguments() {
     both_refuse(ETH0, "10.77.1.1");
     host.configure("10.77.0.2", "");
     host.links(NODE, "address add 10.77.0.2/24 dev eth1");
-    host.refuses("", ETH0, "cannot use this address");
+    host.refuses("", ETH0, "cannot use this address: this machine's kernel has it on eth1");
     host.doctor(ETH0).succeeds().says("remove 10.77.0.2 from eth1");
 }
 

@@ -1,4 +1,5 @@
-//! Reports a full neighbour table, and another host that claims the node's address, in the log and in `health`.
+//! Reports a full neighbour table, a missing route, and another host that claims the node's address, in the log and in
+//! `health`.
 
 use core::net::IpAddr;
 use core::time::Duration;
@@ -8,16 +9,18 @@ use std::time::Instant;
 use dataplane::net::MacAddress;
 use tracing::warn;
 
+use super::unrouted::MissingRoutes;
 use crate::admin_client::responses::Problem;
 use crate::control_plane::handle::Handle;
 
 /// How long a problem is reported after its last event. A host defends its address only every ten seconds.
-const REPORTED_FOR: Duration = Duration::from_secs(30);
+pub(super) const REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// The current problems, and the totals of the events behind them.
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
     found: Vec<Problem>,
+    routes: MissingRoutes,
     conflicts: Recent,
     own_full: Recent,
     /// For ARP and for neighbour discovery.
@@ -45,7 +48,7 @@ impl Neighbours {
             let numbers = handle.boards().network.read();
             let totals = ["duplicate_address", "neighbours_full"].map(|name| numbers.get(name));
             let other = plan.duplicates.iter().find_map(|(own, other)| Some((*own, other.get()?)));
-            self.of_stack(totals, other, now)
+            [self.routes.poll(handle, now), self.of_stack(totals, other, now)].concat()
         } else {
             // Only the host's first network namespace has these files.
             let read = |name| fs::read_to_string(format!("/proc/net/stat/{name}_cache"));

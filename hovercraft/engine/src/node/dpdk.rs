@@ -6,13 +6,15 @@
 use dataplane::capture::{Capture, CaptureConfig};
 use dataplane::clock::Clock;
 use dataplane::dpdk::port::{self, PortOptions, PortWatch};
-use dataplane::dpdk::{Addresses, Dpdk, DpdkConfig, DpdkError, Eal, Lcore, choose_port_for};
-use dataplane::net::MacAddress;
+use dataplane::dpdk::{Dpdk, DpdkConfig, DpdkError, Eal, Lcore, choose_port_for};
+use dataplane::net::{MacAddress, Unrouted};
 use dataplane::nic::AUTO;
 use hovercraft_config::Idle;
+use r2p2::header::{Header, MessageKind};
 use tracing::{info, warn};
 
 use crate::data_path::ends::Ends;
+use crate::plan::routing::{self, PortRoutes};
 use crate::plan::start_error::DpdkStartError;
 use crate::plan::{DpdkOptions, Plan};
 
@@ -26,20 +28,11 @@ pub(crate) struct Opened {
     pub(crate) description: String,
     /// Writes the frames that the queues capture.
     pub(crate) capture: Option<Capture>,
+    pub(crate) routes: PortRoutes,
 }
 
 /// Starts the EAL and opens the port for the member of the plan.
 pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkStartError> {
-    if let Some(cause) = crate::plan::settings::unreachable(plan.member.data, &plan.group.node.dpdk)
-    {
-        return Err(DpdkError::Port(port::PortError {
-            device: plan.member.data.ip().to_string(),
-            operation: "use this address",
-            cause: std::io::Error::other(cause),
-            remedy: crate::plan::settings::CORRECT_NETWORK,
-        })
-        .into());
-    }
     // Other threads compare the published times with this clock. It started before the EAL, so no frame came before its
     // zero.
     let clock = plan.udp.clock;
@@ -57,10 +50,7 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
     if let Some(warning) = unused_cores(plan, eal.lcores()) {
         warn!("{warning}");
     }
-    let nic = plan.group.node.nic;
-    let port_options = PortOptions::new(nic.transmit_queues, nic.offloads);
-    let addresses = Addresses::new(plan.secondary(), nic.ipv6_prefix, nic.ipv6_gateway);
-    let mut network = Dpdk::open_on(&eal, config(plan, device, clock), port_options, addresses)?;
+    let (mut network, routes) = open_port(plan, &eal, config(plan, device, clock))?;
     let watch = network.watch();
     let name = watch.as_ref().map_or(options.port.as_str(), PortWatch::name);
     let names = port::names(&eal);
@@ -100,7 +90,33 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
         cores,
         description,
         capture,
+        routes,
     })
+}
+
+/// Decides the member's routes, and opens the port with them.
+fn open_port(plan: &Plan, eal: &Eal, config: DpdkConfig) -> Result<(Dpdk, PortRoutes), DpdkError> {
+    let shared = config.port.device.shared_nic(eal, config.vlan);
+    let refuse = |cause| port::PortError {
+        device: plan.member.data.ip().to_string(),
+        operation: "use this address",
+        cause: std::io::Error::other(cause),
+        remedy: routing::CORRECT_NETWORK,
+    };
+    let routing = routing::of_member(&plan.group, plan.member, shared.as_ref()).map_err(refuse)?;
+    routing.iter().for_each(|it| info!("routes: {it}"));
+    let nic = plan.group.node.nic;
+    let options = PortOptions::new(nic.transmit_queues, nic.offloads);
+    let (reporter, unrouted) = Unrouted::channel(is_for_admitted_client);
+    let queue =
+        Dpdk::open_routed(eal, config, options, plan.secondary(), &routing, Some(&reporter))?;
+    Ok((queue, PortRoutes { routing, unrouted: unrouted.into() }))
+}
+
+/// A sender that fails authentication gets at most a refusal, or the answer to a coalescing probe.
+fn is_for_admitted_client(packet: &[u8]) -> bool {
+    Header::parse(packet)
+        .is_ok_and(|header| matches!(header.kind, MessageKind::Response | MessageKind::Ack))
 }
 
 /// The warning for lcores that get no thread.
@@ -127,11 +143,10 @@ pub fn core(lcore: &Lcore) -> Option<usize> {
     }
 }
 
-/// The port configuration for the plan's member.
+/// The port configuration for the plan's member. Its subnet is decided by [`open_port`].
 pub(crate) fn config(plan: &Plan, device: port::Device, clock: Clock) -> DpdkConfig {
     let network = plan.group.node.dpdk;
     let mut config = DpdkConfig {
-        gateway: network.gateway,
         vlan: network.vlan,
         groups: plan.group.joined_groups(),
         datagram_max: plan.group.datagram_max(),

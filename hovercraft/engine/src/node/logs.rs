@@ -93,6 +93,8 @@ pub fn init(filter: &str, json: bool) -> Result<(), FilterError> {
 pub(crate) fn log_start(plan: &Plan) {
     let Plan { cluster, group, member, .. } = plan;
     let node = &group.node;
+    // On DPDK, the EAL's lcores decide. Each thread is logged when it runs.
+    let knows_threads = plan.dpdk.is_none();
     info!(
         version = env!("CARGO_PKG_VERSION"),
         config = %cluster.file.display(),
@@ -108,9 +110,9 @@ pub(crate) fn log_start(plan: &Plan) {
         multicast = group.multicast.map(tracing::field::display),
         admin = %member.admin,
         members = group.members.len(),
-        threads = words::threads(node.threads),
+        threads = knows_threads.then(|| words::threads(node.threads)),
         idle = words::idle(node.idle),
-        cores = ?node.cores,
+        cores = knows_threads.then(|| tracing::field::debug(&node.cores)),
         key = cluster.key_file.is_some(),
         audit = node.audit,
         "node starts"

@@ -81,7 +81,14 @@ fn claim_addresses(
         );
         return Ok(());
     }
-    Ok(queue.claim_addresses()?)
+    queue.claim_addresses().map_err(|error| {
+        let mut taken = queue.duplicates().into_iter().filter(|(_, other)| other.get().is_some());
+        let by_kernel = taken.find_map(|(address, _)| {
+            let interface = dataplane::udp::interface_of(address)?;
+            Some(crate::plan::start_error::DpdkStartError::KernelAddress { address, interface })
+        });
+        by_kernel.unwrap_or(error.into())
+    })
 }
 
 impl Node {
@@ -121,6 +128,7 @@ impl Node {
                 let mut opened = dpdk::open(&plan, &options)?;
                 claim_addresses(&mut opened.ends.network)?;
                 let mut plan = plan;
+                plan.routes = Some(Arc::new(opened.routes));
                 plan.duplicates = opened.ends.network.duplicates();
                 if !plan.group.node.threads_chosen && opened.cores.len() > 1 {
                     plan.group.node.threads = hovercraft_config::Threads::Split;

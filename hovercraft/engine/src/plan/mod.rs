@@ -4,6 +4,7 @@
 //! the lower layers that the file format does not know.
 
 pub(crate) mod features;
+pub mod routing;
 pub mod settings;
 pub mod start_error;
 pub mod words;
@@ -47,6 +48,8 @@ pub struct Plan {
     pub(crate) dpdk: Option<DpdkOptions>,
     /// On DPDK, once the port is open: the node's addresses, and other hosts that claim them.
     pub(crate) duplicates: Vec<(IpAddr, dataplane::net::Duplicate)>,
+    /// On DPDK, once the port is open.
+    pub(crate) routes: Option<Arc<routing::PortRoutes>>,
     /// The NIC to use through AF_XDP, in addition to kernel UDP.
     pub(crate) card: Option<String>,
     /// The RDMA device to use in addition to kernel UDP.
@@ -99,7 +102,7 @@ pub enum PlanError {
         known: String,
     },
     /// No member, or more than one, has an address of this machine.
-    #[error("{} members have an address of this machine: select one with --id and --group{}", if *.found == 0 { "no".to_owned() } else { .found.to_string() }, if *.found == 0 { ADMIN_ON_DPDK } else { "" })]
+    #[error("{}", who_am_i(*.found))]
     WhoAmI {
         /// The number of matching members.
         found: usize,
@@ -173,6 +176,7 @@ impl Plan {
             dpdk: None,
             card: None,
             duplicates: Vec::new(),
+            routes: None,
             rdma: None,
             restore: None,
             restore_open: false,
@@ -315,6 +319,18 @@ fn find(
             groups: list(several.iter().map(|&(place, _)| cluster.groups[place].name.clone())),
         }),
     }
+}
+
+fn who_am_i(found: usize) -> String {
+    if found > 0 {
+        return format!(
+            "{found} members have an address of this machine: select one with --id and --group"
+        );
+    }
+    format!(
+        "no members have an address of this machine: no kernel interface has the `data` or `admin` address of a \
+         member. Compare cluster.ron with `ip address`{ADMIN_ON_DPDK}"
+    )
 }
 
 fn list(words: impl Iterator<Item = String>) -> String {

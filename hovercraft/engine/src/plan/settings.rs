@@ -1,11 +1,9 @@
 //! Converts the configuration to the settings of the lower layers: replica, application half and sockets.
 
-use core::net::SocketAddr;
 use core::time::Duration;
 use std::time::SystemTime;
 
 use dataplane::clock::Clock;
-use dataplane::net::{MacAddress, StackConfig};
 use dataplane::udp::UdpConfig;
 use hovercraft::application::ApplicationSettings;
 use hovercraft::replica;
@@ -13,7 +11,6 @@ use hovercraft::replier;
 use hovercraft::store::StoreSettings;
 use hovercraft::wire::configuration::{GroupConfig, MemberAddress};
 use hovercraft::wire::{ClusterKeys, WrappedHashKey};
-use hovercraft_config::Dpdk;
 use hovercraft_config::{Cluster, Group, Member, Mode, ReplierPolicy};
 use raft_core::config::{Config as RaftConfig, ConfigError as RaftError, Settings as RaftSettings};
 use raft_core::ids::Incarnation;
@@ -182,22 +179,6 @@ fn replier_policy(policy: ReplierPolicy) -> replier::ReplierPolicy {
 /// Counts in the file are below 2^24. A value above 32 bits would saturate.
 fn bounded(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
-}
-
-/// The remedy for [`unreachable()`].
-pub const CORRECT_NETWORK: &str = "correct the group's `dpdk` in cluster.ron";
-
-/// Why a DPDK node with this data address could reach no other host, if that follows from its settings.
-pub fn unreachable(data: SocketAddr, network: &Dpdk) -> Option<String> {
-    let SocketAddr::V4(own) = data else { return None };
-    if network.prefix == 32 && network.gateway.is_none() {
-        return Some(
-            "with `dpdk.prefix: 32`, every other host is behind the router, so set `dpdk.gateway`"
-                .to_owned(),
-        );
-    }
-    let config = StackConfig::new(MacAddress([2, 0, 0, 0, 0, 1]), own, network.prefix);
-    StackConfig { gateway: network.gateway, ..config }.check().err().map(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -98,8 +98,8 @@ pub fn remedy(cause: &io::Error) -> &'static str {
     }
 }
 
-pub(crate) const ADMIN_ON_DPDK: &str =
-    " (with --dpdk, `admin` must be an address on another NIC, which the kernel keeps)";
+pub(crate) const ADMIN_ON_DPDK: &str = ". With --dpdk, `admin` must be an address that the kernel keeps, and `data` \
+    that of the DPDK port. `hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX...` writes such a file";
 
 fn admin_hint(cause: &io::Error) -> &'static str {
     if cause.kind() == io::ErrorKind::AddrNotAvailable { ADMIN_ON_DPDK } else { "" }
@@ -129,4 +129,17 @@ pub enum DpdkStartError {
         next = .0 + 1
     )]
     OneCore(u32),
+    /// The kernel of this machine answers for the node's data address.
+    #[error(
+        "--dpdk: {address}: cannot use this address: this machine's kernel has it on {interface}. The DPDK port needs \
+         an address of its own. Set this member's `data` to an unused address, and keep the kernel's in `admin`. For a \
+         new cluster, `hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX...` writes such a file"
+    )]
+    #[non_exhaustive]
+    KernelAddress {
+        /// The data address.
+        address: core::net::IpAddr,
+        /// The kernel interface that has it.
+        interface: String,
+    },
 }

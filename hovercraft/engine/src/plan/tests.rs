@@ -47,6 +47,7 @@ fn a_node_is_found_by_group_and_id() {
 fn a_node_finds_itself_by_its_address_when_one_alone_is_here() {
     let none = refusal(&two_groups(), None, None);
     assert!(none.starts_with("no members have an address of this machine"), "{none}");
+    assert!(none.contains("`hovercraft-ctl init --dpdk "), "{none}");
     let three = refusal(&cluster(3, ""), None, None);
     assert!(three.starts_with("3 members have an address of this machine"), "{three}");
     let one = text(1, "")

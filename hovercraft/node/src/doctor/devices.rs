@@ -2,13 +2,14 @@
 
 mod drivers;
 mod ports;
+mod routes;
 
 use dataplane::nic::{Access, BOND_FORM, bifurcated_driver, check_interface};
-use hovercraft_engine::plan::settings;
 use hovercraft_host::{Pci, USER_SPACE_DRIVERS};
 
 pub(super) use self::drivers::libraries;
 use self::ports::Choice;
+pub(super) use self::routes::routes;
 use super::memory::nodes_of_cores;
 use super::{Machine, Verdict, network};
 
@@ -179,12 +180,6 @@ fn unusable(machine: &Machine, choice: &Choice) -> Option<Verdict> {
             BOND_FORM,
         ));
     }
-    let member = machine.subject.member.or_else(|| Some(network::local_member(machine)?.0));
-    if let Some((member, group)) = member.zip(machine.subject.group.as_ref())
-        && let Some(cause) = settings::unreachable(member.data, &group.node.dpdk)
-    {
-        return Some(Verdict::fail(cause, settings::CORRECT_NETWORK));
-    }
     let is_unbound_connectx = |device: &Device| {
         Pci::new(&machine.root, &device.address).text("vendor") == MELLANOX
             && device.driver.as_deref().is_some_and(|it| USER_SPACE_DRIVERS.contains(&it))
@@ -222,7 +217,8 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
                         "the node uses {name}, but the kernel also has its data address on {interface}{among}"
                     ),
                     format!(
-                        "remove {address} from {interface}. The node refuses an address for which another host answers"
+                        "remove {address} from {interface}, or give `data` an unused address, as `hovercraft-ctl init \
+                         --dpdk` does. The node refuses an address for which the kernel answers"
                     ),
                 ),
                 None => Verdict::ok(format!("the node uses {name}{among}")),

@@ -3,7 +3,7 @@
 //! | file | checks |
 //! |---|---|
 //! | `memory.rs` | hugepages, the hugetlbfs mount, transparent hugepages, the locked memory limit |
-//! | `devices.rs` | DPDK libraries, VFIO and IOMMU, the driver and NUMA node of each NIC |
+//! | `devices.rs` | DPDK libraries, VFIO and IOMMU, the driver and NUMA node of each NIC, routes on DPDK |
 //! | `cores.rs` | the node's cores, isolation, governor, SMT siblings, idle policy |
 //! | `network.rs` | interface, multicast, MTU, socket buffers, AF_XDP rings |
 //! | `rdma.rs` | RDMA device, port, GID, the locked memory limit |
@@ -36,7 +36,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use hovercraft_config::{Group, Member};
+use hovercraft_config::{Clients, Group, Member};
 use hovercraft_engine::program::WRONG;
 use hovercraft_host::Root;
 use serde::Serialize;
@@ -119,6 +119,7 @@ struct Finding {
 struct Subject {
     group: Option<Group>,
     member: Option<Member>,
+    clients: Option<Clients>,
     /// Cores of its threads, network first.
     cores: Vec<usize>,
     /// Its EAL arguments, on DPDK.
@@ -149,7 +150,7 @@ const fn check(name: &'static str, concerns: Concerns, run: fn(&Machine) -> Verd
 }
 
 /// In the order in which an operator sets a machine up.
-const CHECKS: [Check; 34] = [
+const CHECKS: [Check; 35] = [
     check("virtualisation", Concerns::All, host::virtualisation),
     check("clock", Concerns::All, host::clock),
     check("capabilities", Concerns::Dpdk, host::capabilities),
@@ -164,6 +165,7 @@ const CHECKS: [Check; 34] = [
     check("devices", Concerns::Dpdk, devices::bound),
     check("device access", Concerns::Dpdk, devices::access),
     check("admin address", Concerns::Dpdk, network::admin),
+    check("routes", Concerns::Dpdk, devices::routes),
     check("NUMA", Concerns::Dpdk, devices::numa),
     check("cores", Concerns::All, cores::exist),
     check("isolation", Concerns::All, cores::isolation),

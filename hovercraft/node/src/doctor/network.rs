@@ -21,7 +21,7 @@ const MEMBERSHIPS: &str = "proc/sys/net/ipv4/igmp_max_memberships";
 const UP: u64 = 1;
 const MULTICAST: u64 = 1 << 12;
 
-const UNKNOWN_MEMBER: &str = "the member is not known: give --config and --id";
+pub(super) const UNKNOWN_MEMBER: &str = "the member is not known: give --config and --id";
 
 /// The node's own data address.
 fn own(machine: &Machine) -> Option<IpAddr> {
@@ -117,7 +117,7 @@ pub(super) fn admin(machine: &Machine) -> Verdict {
         Some((member, name)) => Verdict::ok(format!("{} is on {name}", member.admin)),
         None => Verdict::fail(
             "no kernel interface has this node's `admin` address",
-            "set `admin` in cluster.ron to an address on a NIC that the kernel keeps",
+            "set `admin` in cluster.ron to an address on a NIC that the kernel keeps, as `hovercraft-ctl init --dpdk` does",
         ),
     }
 }

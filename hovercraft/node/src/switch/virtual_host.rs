@@ -20,12 +20,14 @@ use dataplane::clock::Clock;
 use dataplane::dpdk::cable::Plug;
 use dataplane::dpdk::forward::Switch;
 use dataplane::dpdk::packet::Pool;
-use dataplane::dpdk::port::{Device, PortConfig, PortError};
+use dataplane::dpdk::port::{Device, PortConfig, PortError, PortOptions};
 use dataplane::dpdk::queue::Pools;
 use dataplane::dpdk::{Dpdk, DpdkConfig, DpdkError, Eal};
+use dataplane::nic::Routing;
 use hovercraft::middlebox::Sent;
 use hovercraft_engine::data_path::board::queue_totals;
 use thiserror::Error;
+use tracing::{info, warn};
 
 use super::groups::{GroupSwitch, Groups};
 
@@ -84,6 +86,21 @@ pub(super) fn open(
     hosts.into_iter().map(host).collect()
 }
 
+/// Decides and logs the routes of the host with this address.
+fn routing(groups: &Groups, own: IpAddr) -> Routing {
+    let served = || groups.iter().filter(|(_, at)| at.ip() == own).map(|(group, _)| group);
+    let subnets = served().next().map(|group| group.subnets_at(own));
+    let routing = Routing::new(own, subnets.unwrap_or_default(), None);
+    info!("routes: {routing}");
+    let members = served().flat_map(|group| group.peers(own)).filter(|peer| peer.id.is_some());
+    for member in members.filter(|member| !routing.reaches(member.address)) {
+        warn!(
+            "no route to {member}. Set the group's `dpdk.prefix` and `dpdk.gateway` in cluster.ron"
+        );
+    }
+    routing
+}
+
 impl VirtualHost {
     fn open(
         eal: &Eal,
@@ -101,7 +118,7 @@ impl VirtualHost {
             .map(|(group, _)| (group.node.dpdk, group.limits.packet_life, group.datagram_max()));
         let mut config = DpdkConfig::new(all[0], 24, Device::Plugged(ours.clone()));
         if let Some((dpdk, packet_life, datagram_max)) = network {
-            (config.prefix, config.gateway, config.vlan) = (dpdk.prefix, dpdk.gateway, dpdk.vlan);
+            config.vlan = dpdk.vlan;
             config.hold_for = packet_life / 2;
             config.datagram_max = datagram_max;
         }
@@ -112,7 +129,9 @@ impl VirtualHost {
         // Its frames go to the ports without a copy, and devices may hold them for a while. The switch's pool allows
         // for that.
         config.pools = Some(Pools { receive: pool.clone(), transmit: pool.clone() });
-        let mut queue = Dpdk::open(eal, config)?;
+        let routing = [routing(groups, all[0].ip())];
+        let mut queue =
+            Dpdk::open_routed(eal, config, PortOptions::default(), None, &routing, None)?;
         let out = queue.transmit_queue()?;
         let group_switch = |(place, &own): (usize, &SocketAddr)| {
             Some((own, groups.group_switch(own, Some(&queue).filter(|_| place == 0))?))

@@ -27,7 +27,7 @@ pub(super) fn is_refused(command: &mut Command, reason: &str) {
 }
 
 /// The arguments of the EAL for virtual devices, which are separated by spaces.
-fn eal(devices: &str) -> String {
+pub(super) fn eal(devices: &str) -> String {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let cores = status.lines().find_map(|it| it.strip_prefix("Cpus_allowed_list:")).unwrap().trim();
     let devices = devices.replace(' ', " --vdev=");

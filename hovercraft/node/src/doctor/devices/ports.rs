@@ -1,6 +1,6 @@
 //! Lists the ports that the EAL would open. [`dataplane::nic`] then chooses and judges one, as it does in the node.
 
-use dataplane::nic::{self, Access, Candidate, Host, Refusal};
+use dataplane::nic::{self, Access, Candidate, Host, Refusal, SharedNic};
 
 use super::{Device, devices};
 use crate::doctor::{Machine, network};
@@ -14,6 +14,7 @@ const NIC_CLASS: &str = "{f8615163-df3e-46c5-913f-f2d2f965ed0e}";
 pub(super) struct Choice {
     pub(super) name: String,
     pub(super) access: Result<Access, Refusal>,
+    pub(super) shared: Option<SharedNic>,
     /// The names of a bond's members.
     pub(super) members: Vec<String>,
     pub(super) bond_error: Option<String>,
@@ -54,5 +55,6 @@ pub(super) fn choice(machine: &Machine) -> Option<Choice> {
     let vlan = subject.group.as_ref().and_then(|group| group.node.dpdk.vlan);
     let members = port.members(&all).map(|member| member.name.clone()).collect();
     let (access, bond_error) = (host.judge(port, &all, vlan), port.bond_error(&all));
-    Some(Choice { name: port.name.clone(), access, members, bond_error })
+    let shared = access.as_ref().ok().and_then(|access| host.shared_nic(access, vlan));
+    Some(Choice { name: port.name.clone(), access, shared, members, bond_error })
 }

@@ -156,3 +156,23 @@ fn the_port_is_chosen_and_judged_as_in_the_node() {
     made.put("sys/bus/vmbus/devices/000d3a/net/eth2", b"");
     says(&devices(&[]), "Ok: the node uses net_failsafe_vsc0", "");
 }
+
+#[test]
+fn a_peer_or_a_listed_client_needs_a_route() {
+    let made = Made::well();
+    let routes = |from, to| {
+        let Finding { state, found, advice, .. } = made.find("routes", from, to);
+        format!("{state:?}: {found} -> {}", advice.unwrap_or_default())
+    };
+    let setting = "`dpdk.gateway` of this member or its group in cluster.ron";
+    says(
+        &routes("10.0.0.3:8100", "10.0.3.3:8100"),
+        "Fail: no route to node 3 at 10.0.3.3:",
+        setting,
+    );
+    let routed = routes(r#"10.0.0.1:8100""#, r#"10.0.1.1:8100", dpdk: (gateway: "10.0.1.9")"#);
+    assert_eq!(routed, "Ok: 10.0.1.1/24 (default), gateway 10.0.1.9 (configured) -> ");
+    let listed =
+        r#"(key_file: "k", clients: (addresses: [(from: "10.0.0.0/20", may: read)]), groups"#;
+    says(&routes("(groups", listed), "Warn: no route to clients in 10.0.0.0/20:", setting);
+}
