@@ -85,7 +85,6 @@ mod with_bindings {
         "rte_eal",
         "rte_bus_vdev",
         "rte_net_ring",
-        "rte_net_bond",
     ];
 
     pub(crate) fn build() -> Result<(), String> {
@@ -97,14 +96,16 @@ mod with_bindings {
         let flags = pkg_config(&["--cflags"])?;
         let flags: Vec<&str> = flags.split_whitespace().collect();
         compile_shim(&flags)?;
-        generate(&flags)?;
+        // The spacing depends on whether rustfmt is installed.
+        let has_bonds = generate(&flags)?.replace(' ', "").contains("SHIM_HAS_BONDS:bool=true");
         for word in pkg_config(&["--libs-only-L"])?.split_whitespace() {
             println!("cargo:rustc-link-search=native={}", word.trim_start_matches("-L"));
         }
         println!("cargo:rustc-link-arg=-Wl,--as-needed");
         // DPDK 23.11 moved logging from librte_eal into a library of its own.
         let has_log = pkg_config(&["--atleast-version=23.11"]).is_ok();
-        for library in LIBRARIES.iter().chain(has_log.then_some(&"rte_log")) {
+        let optional = [has_log.then_some("rte_log"), has_bonds.then_some("rte_net_bond")];
+        for library in LIBRARIES.iter().chain(optional.iter().flatten()) {
             println!("cargo:rustc-link-lib=dylib={library}");
         }
         Ok(())
@@ -132,7 +133,8 @@ mod with_bindings {
         compiler.try_compile("dpdk_sys_shim").map_err(|why| format!("shim.c: {why};\n{REMEDY}"))
     }
 
-    fn generate(flags: &[&str]) -> Result<(), String> {
+    /// Writes the bindings, and returns their text.
+    fn generate(flags: &[&str]) -> Result<String, String> {
         let mut builder = bindgen::Builder::default()
             .header("wrapper.h")
             .clang_args(flags)
@@ -160,6 +162,7 @@ mod with_bindings {
         let text = bindings.to_string();
         let kept = text.lines().filter(|line| !line.trim_start().starts_with("#[allow("));
         let text: String = kept.flat_map(|line| [line, "\n"]).collect();
-        std::fs::write(&out, text).map_err(|why| format!("{}: {why}", out.display()))
+        std::fs::write(&out, &text).map_err(|why| format!("{}: {why}", out.display()))?;
+        Ok(text)
     }
 }

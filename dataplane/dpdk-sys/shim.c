@@ -10,7 +10,6 @@
 #include <rte_devargs.h>
 #include <rte_eal.h>
 #include <rte_errno.h>
-#include <rte_eth_bond.h>
 #include <rte_ethdev.h>
 #include <rte_flow.h>
 #include <rte_lcore.h>
@@ -22,14 +21,6 @@
 
 /* Header and check sequence, as rte_eth_dev_configure counts. */
 #define ETHERNET_OVERHEAD (RTE_ETHER_HDR_LEN + RTE_ETHER_CRC_LEN)
-
-#if RTE_VERSION < RTE_VERSION_NUM(23, 11, 0, 0)
-#define rte_eth_bond_members_get rte_eth_bond_slaves_get
-#define rte_eth_bond_active_members_get rte_eth_bond_active_slaves_get
-#endif
-
-/* Vector drivers receive nothing into a shorter array. */
-#define BURST 32
 
 int shim_errno(void)
 {
@@ -320,6 +311,34 @@ int shim_port_steer(uint16_t port, const struct shim_flow *flow, const char **me
 	return -1;
 }
 
+#ifdef RTE_NET_BOND
+#include <rte_eth_bond.h>
+
+#if RTE_VERSION < RTE_VERSION_NUM(23, 11, 0, 0)
+#define rte_eth_bond_member_add rte_eth_bond_slave_add
+#define rte_eth_bond_member_remove rte_eth_bond_slave_remove
+#define rte_eth_bond_members_get rte_eth_bond_slaves_get
+#define rte_eth_bond_active_members_get rte_eth_bond_active_slaves_get
+#endif
+
+/* Vector drivers receive nothing into a shorter array. */
+#define BURST 32
+
+int shim_bond_members(uint16_t port, uint16_t members[RTE_MAX_ETHPORTS])
+{
+	return rte_eth_bond_members_get(port, members, RTE_MAX_ETHPORTS);
+}
+
+int shim_bond_add(uint16_t port, uint16_t member)
+{
+	return rte_eth_bond_member_add(port, member);
+}
+
+int shim_bond_remove(uint16_t port, uint16_t member)
+{
+	return rte_eth_bond_member_remove(port, member);
+}
+
 int shim_bond_state(uint16_t port, struct shim_bond *bond)
 {
 	uint16_t ports[RTE_MAX_ETHPORTS];
@@ -364,6 +383,37 @@ unsigned int shim_bond_discard(uint16_t port)
 	}
 	return discarded;
 }
+#else
+int shim_bond_members(uint16_t port __rte_unused, uint16_t members[RTE_MAX_ETHPORTS] __rte_unused)
+{
+	return -ENOTSUP;
+}
+
+int shim_bond_add(uint16_t port __rte_unused, uint16_t member __rte_unused)
+{
+	return -ENOTSUP;
+}
+
+int shim_bond_remove(uint16_t port __rte_unused, uint16_t member __rte_unused)
+{
+	return -ENOTSUP;
+}
+
+int shim_bond_state(uint16_t port __rte_unused, struct shim_bond *bond __rte_unused)
+{
+	return -ENOTSUP;
+}
+
+bool shim_bond_uses_lacp(uint16_t port __rte_unused)
+{
+	return false;
+}
+
+unsigned int shim_bond_discard(uint16_t port __rte_unused)
+{
+	return 0;
+}
+#endif
 
 unsigned int shim_ring_put(struct rte_ring *ring, void *const *objects, unsigned int count)
 {

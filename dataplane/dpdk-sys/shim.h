@@ -122,6 +122,10 @@ unsigned int shim_port_interface(uint16_t port);
 int shim_port_isolate(uint16_t port, const char **message);
 int shim_port_steer(uint16_t port, const struct shim_flow *flow, const char **message);
 
+/* Without the bonding driver, these functions treat every port as one that is no bond. */
+int shim_bond_members(uint16_t port, uint16_t members[RTE_MAX_ETHPORTS]);
+int shim_bond_add(uint16_t port, uint16_t member);
+int shim_bond_remove(uint16_t port, uint16_t member);
 int shim_bond_state(uint16_t port, struct shim_bond *bond);
 bool shim_bond_uses_lacp(uint16_t port);
 /* Frees a burst from queue 0 of each member that the bond does not receive from. Returns the number of frames. */

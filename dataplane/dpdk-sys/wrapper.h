@@ -62,3 +62,10 @@ static const uint64_t SHIM_NO_OWNER = RTE_ETH_DEV_NO_OWNER;
 static const uint32_t SHIM_LCORES_MAX = RTE_MAX_LCORE;
 static const uint32_t SHIM_NO_LCORE = LCORE_ID_ANY;
 static const uint32_t SHIM_RING_ONE_EACH = RING_F_SP_ENQ | RING_F_SC_DEQ;
+
+/* Some distributions, such as RHEL, build DPDK without the bonding driver. */
+#ifdef RTE_NET_BOND
+static const bool SHIM_HAS_BONDS = true;
+#else
+static const bool SHIM_HAS_BONDS = false;
+#endif

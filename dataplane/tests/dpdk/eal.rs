@@ -33,6 +33,17 @@ fn eal_starts_once() {
 }
 
 #[test]
+fn e4_a_child_inherits_no_packet_memory() {
+    eal();
+    let has_memory = |process: &str| {
+        let list =
+            std::process::Command::new("ls").args(["-l", &format!("/proc/{process}/fd")]).output();
+        String::from_utf8_lossy(&list.unwrap().stdout).contains("memfd:")
+    };
+    assert!(has_memory(&std::process::id().to_string()) && !has_memory("self"));
+}
+
+#[test]
 fn threads_are_registered_while_their_guard_lives() {
     let eal = eal();
     std::thread::spawn(|| {

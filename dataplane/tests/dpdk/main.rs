@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "functions that only tests call")]
 
+mod bonds;
 mod cables;
 mod eal;
 mod faults;

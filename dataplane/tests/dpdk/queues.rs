@@ -223,6 +223,27 @@ fn o1_a_frame_that_has_waited_too_long_is_dropped() {
 }
 
 #[test]
+fn o1_frames_of_a_second_thread_expire_too_and_are_counted() {
+    let pool = pool(4_096);
+    let mut wire = Wire::new(pool.clone());
+    let short = PlugConfig { outbox: 63, tx_queues: 1, ..PlugConfig::default() };
+    let mut a = host_holding(&mut wire, 1, &pool, short, Duration::from_millis(5));
+    let mut b = host(&mut wire, 2, &pool, PlugConfig::default());
+    acquaint(&mut wire, &mut b, &mut a);
+    let mut application = a.queue.transmit_queue().unwrap();
+    assert_eq!(application.send_all(&[b.own; 100], b"soon", &[]), 100);
+    application.flush();
+    a.received();
+    std::thread::sleep(Duration::from_millis(6));
+    wire.settle();
+    let in_time = b.received().len() as u64;
+    a.received();
+    wire.settle();
+    assert!(in_time <= 63 && b.received().is_empty(), "late frames were sent");
+    assert_eq!(a.queue.counters().dropped_send, 100 - in_time);
+}
+
+#[test]
 fn ports_with_a_large_mtu_exchange_jumbo_frames() {
     let pool = Pool::new(eal(), 2_048, room_for(9_000), None).unwrap();
     let mut wire = Wire::new(pool.clone());

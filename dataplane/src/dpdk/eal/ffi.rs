@@ -26,6 +26,17 @@ pub(crate) fn error_of(status: c_int) -> io::Error {
     io::Error::from_raw_os_error(errno)
 }
 
+/// Whether a descriptor is open, and lacks `FD_CLOEXEC`.
+pub(super) fn is_inheritable(descriptor: c_int) -> bool {
+    // SAFETY: all arguments are integers, and the call changes nothing.
+    unsafe { libc::fcntl(descriptor, libc::F_GETFD) == 0 }
+}
+
+pub(super) fn close_on_exec(descriptor: c_int) {
+    // SAFETY: all arguments are integers. The descriptor stays open for its owner.
+    unsafe { libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC) };
+}
+
 /// Starts the EAL, and returns its log and the result. The calling thread keeps its CPU affinity.
 pub(super) fn start(arguments: &[CString]) -> (String, Result<(), io::Error>) {
     let affinity = Affinity::of_this_thread();

@@ -7,8 +7,10 @@
 //!   node pins its own threads.
 //! - E3. Arguments that need more than the machine has are rejected before the EAL is called. The error suggests
 //!   arguments that work.
+//! - E4. A program that this process starts inherits none of DPDK's file descriptors. See `descriptors.rs`.
 
 mod arguments;
+mod descriptors;
 mod error;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
@@ -21,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(super) use descriptors::CloseOnExec;
 pub use error::EalError;
 pub(super) use ffi::error_of;
 
@@ -105,6 +108,7 @@ impl Eal {
         if WAS_STARTED.swap(true, Ordering::AcqRel) {
             return Err(EalError::AlreadyStarted);
         }
+        let _private = CloseOnExec::begin();
         let (said, result) = ffi::start(&words);
         if let Err(cause) = result {
             let explained =

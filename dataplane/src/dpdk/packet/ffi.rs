@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use dpdk_sys as sys;
 
 use super::{DeviceChecksums, PoolError, Verdict};
-use crate::dpdk::eal::{Eal, error_of};
+use crate::dpdk::eal::{CloseOnExec, Eal, error_of};
 
 /// A pool of packet buffers. Clones refer to the same pool, and any thread may allocate and free.
 #[derive(Clone, Debug)]
@@ -65,6 +65,7 @@ impl Pool {
         let name = CString::new(name).map_err(|why| failed(io::Error::other(why)))?;
         let cache = CACHE.min(count / 4);
         let place = socket.and_then(|socket| i32::try_from(socket).ok()).unwrap_or(ANY_SOCKET);
+        let _private = CloseOnExec::begin();
         // SAFETY: the EAL is started (`eal`), and DPDK copies the name.
         let raw = unsafe {
             sys::rte_pktmbuf_pool_create(name.as_ptr(), count, cache, 0, data_room, place)

@@ -120,6 +120,13 @@ impl Setup {
             fast_free: options.offloads && vectors,
         }
     }
+
+    /// Adds what a member of a bond needs. The bond itself sets its members' MTU and requests their link interrupts. It
+    /// advertises no offloads before it is configured, so none is used.
+    pub(super) fn include(&mut self, member: &Self) {
+        self.vlan_filter = self.vlan_filter.or(member.vlan_filter);
+        self.link_interval = self.link_interval.max(member.link_interval);
+    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use dpdk_sys as sys;
 use super::drivers::Setup;
 use super::sharing::Flow;
 use super::{Abilities, Link, PortStats};
-use crate::dpdk::eal::error_of;
+use crate::dpdk::eal::{CloseOnExec, error_of};
 use crate::dpdk::packet::Pool;
 
 /// A port ID. It is valid while the port exists. The functions here return an error for an invalid ID.
@@ -31,6 +31,7 @@ fn text(text: &str) -> io::Result<CString> {
 /// Adds a device: `net_virtio_user0,path=/run/x`, `0000:01:00.0`.
 pub(super) fn attach(device: &str) -> io::Result<()> {
     let device = text(device)?;
+    let _private = CloseOnExec::begin();
     // SAFETY: DPDK copies the string.
     done(unsafe { sys::rte_dev_probe(device.as_ptr()) })
 }
@@ -256,6 +257,28 @@ pub(super) fn bond(port: PortId) -> io::Result<Bond> {
     // SAFETY: the output variable outlives the call. DPDK rejects a port that is no bond.
     done(unsafe { sys::shim_bond_state(port, &raw mut bond) })?;
     Ok(Bond { members: bond.members, active: bond.active, primary: bond.primary })
+}
+
+/// The members of a bond. It has none before it is configured.
+pub(super) fn members(bond: PortId) -> Vec<PortId> {
+    let mut members = vec![0; sys::SHIM_PORTS_MAX.into()];
+    // SAFETY: the array has the length that the call requires. DPDK rejects a port that is no bond.
+    let count = unsafe { sys::shim_bond_members(bond, members.as_mut_ptr()) };
+    members.truncate(count.try_into().unwrap_or(0));
+    members
+}
+
+/// Adds a port to a running bond, which configures and starts it.
+pub(super) fn add_member(bond: PortId, member: PortId) -> io::Result<()> {
+    let _private = CloseOnExec::begin();
+    // SAFETY: the gate is shut, so no queue is in use.
+    done(unsafe { sys::shim_bond_add(bond, member) })
+}
+
+/// Takes a port out of a running bond, which must have another member.
+pub(super) fn remove_member(bond: PortId, member: PortId) -> io::Result<()> {
+    // SAFETY: the gate is shut, so no queue is in use.
+    done(unsafe { sys::shim_bond_remove(bond, member) })
 }
 
 /// Whether a bond is in mode 802.3ad.

@@ -7,7 +7,9 @@ use super::drivers::Setup;
 use super::ffi::{self, PortId};
 use super::sharing::Sharing;
 use super::{Abilities, Device, Hearing, PortConfig, PortOptions};
+use crate::dpdk::eal::CloseOnExec;
 use crate::dpdk::packet::{Pool, REFILL_MAX};
+use crate::nic::BOND;
 
 /// The driver whose link stays down after its peer exits. The device must be removed and added again.
 pub(super) const FOLLOWS_PEER: &str = "net_virtio_user";
@@ -76,6 +78,7 @@ pub(super) fn bring_up(
     pools: &[Pool],
 ) -> Result<Up, (&'static str, io::Error)> {
     let at = |operation| move |cause| (operation, cause);
+    let _private = CloseOnExec::begin();
     let port = ffi::find(name).map_err(at("find its port"))?;
     let abilities = ffi::abilities(port).map_err(at("query its capabilities"))?;
     if config.mtu > abilities.mtu_max {
@@ -88,6 +91,11 @@ pub(super) fn bring_up(
             "with qpairs above 1 it spreads packets over queues that are not polled; remove qpairs";
         return Err(("use it", io::Error::other(what)));
     }
+    if abilities.driver == BOND && !dpdk_sys::SHIM_HAS_BONDS {
+        let what =
+            "this program was built against a DPDK without the bonding driver; build it again";
+        return Err(("use it", io::Error::other(what)));
+    }
     let pool = pools.first().ok_or(("receive", io::Error::other("no pool was given")))?;
     let mut setup = Setup::new(&abilities, config, options);
     setup.mtu = sharing.map_or(setup.mtu, |sharing| sharing.mtu);
@@ -97,6 +105,17 @@ pub(super) fn bring_up(
     isolate(!setup.isolates_late).map_err(at(ISOLATE))?;
     let configured = ffi::configure(port, &abilities, &setup, pool);
     let (rx_descriptors, _) = configured.map_err(at("configure and start it"))?;
+    let nics = if setup.is_bond { ffi::members(port) } else { vec![port] };
+    if setup.is_bond {
+        for &member in &nics {
+            let member = ffi::abilities(member).map_err(at("query its members"))?;
+            setup.include(&Setup::new(&member, config, options));
+        }
+        // A bond offers its members' VLAN filter only once it has been configured.
+        if setup.vlan_filter.is_some() {
+            ffi::configure(port, &abilities, &setup, pool).map_err(at("enable its VLAN filter"))?;
+        }
+    }
     isolate(setup.isolates_late).map_err(at(ISOLATE))?;
     ffi::start(port).map_err(at("configure and start it"))?;
     let rx_buffers = free.saturating_sub(pool.available());
@@ -106,9 +125,10 @@ pub(super) fn bring_up(
         );
         return Err(("receive", io::Error::other(what)));
     }
-    // Some drivers register the VLAN and still report an error, so the port stays in use.
-    let refusal = setup.vlan_filter.and_then(|vlan| ffi::allow_vlan(port, vlan).err());
-    let vlan_refusal = refusal.map(|error| error.to_string());
+    // Some drivers register the VLAN and still report an error, so the port stays in use. A bond would hide the errors
+    // of its members.
+    let refusals = nics.iter().filter_map(|&nic| ffi::allow_vlan(nic, setup.vlan_filter?).err());
+    let vlan_refusal = refusals.map(|error| error.to_string()).reduce(|a, b| format!("{a}, {b}"));
     let mac = ffi::mac(port).map_err(at("read its MAC address"))?;
     let mut flows = sharing.iter().flat_map(|sharing| &sharing.flows);
     if let Err(cause) = flows.try_for_each(|&flow| ffi::steer(port, mac, options.vlan, flow)) {
@@ -131,7 +151,7 @@ pub(super) fn bring_up(
 }
 
 /// Enables multicast reception with the narrowest filter that the device supports.
-fn hear(port: PortId, config: &PortConfig, filters_groups: bool) -> Hearing {
+pub(super) fn hear(port: PortId, config: &PortConfig, filters_groups: bool) -> Hearing {
     if config.promiscuous {
         return if ffi::enable_promiscuous(port).is_ok() { Hearing::All } else { Hearing::Unasked };
     }

@@ -1,11 +1,14 @@
 //! Supervises a port from a separate thread. It watches the link and the queues, and recovers a lost device or peer.
 
+mod members;
+
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use self::members::Members;
 use super::ffi::{self, Bond, Events, PortId};
 use super::gate::Gate;
 use super::monitor::{Monitor, Sample, Stall, Transmitted};
@@ -223,7 +226,10 @@ impl Shared {
 
     fn bond_has_changed(&self, port: PortId) -> bool {
         let mut known = self.bond.lock().unwrap_or_else(PoisonError::into_inner);
-        ffi::bond(port).is_ok_and(|now| core::mem::replace(&mut *known, now) != now)
+        let Ok(mut now) = ffi::bond(port) else { return false };
+        // A member that was taken out counts as one without a link.
+        now.members = now.members.max(known.members);
+        core::mem::replace(&mut *known, now) != now
     }
 
     /// Stops and removes a lost device.
@@ -243,10 +249,15 @@ impl Shared {
         self.is_up.store(false, Ordering::Relaxed);
         *self.cached_link() = Link::default();
         let port = self.gate.shut()?;
+        self.save_stats(port);
+        Some(port)
+    }
+
+    /// Saves the counters of a port that is about to be closed.
+    fn save_stats(&self, port: PortId) {
         let last = ffi::stats(port).unwrap_or_default();
         let mut before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
         *before = before.and(last);
-        Some(port)
     }
 
     /// Closes the port permanently, and removes the device if this port added it.
@@ -297,6 +308,7 @@ impl Shared {
         // The pause before the next attempt, while the device is lost.
         let mut away = None;
         let mut link = LinkState::default();
+        let mut members = Members::of(self);
         while !ends.load(Ordering::Acquire) {
             away = match away {
                 None if self.check(&mut link, start.elapsed()) => {
@@ -311,6 +323,7 @@ impl Shared {
                 Some(pause) => Some(pause),
             };
             let now = start.elapsed();
+            members.supervise(self, now);
             if now >= sample_at || away.is_some() {
                 sample_at = now + SAMPLE;
                 self.sample(&mut monitor, now);

@@ -11,6 +11,7 @@
 mod config;
 #[allow(unsafe_code, reason = "one call to libc; see its header")]
 mod ffi;
+mod handed;
 mod narrow;
 mod open;
 mod outlet;
@@ -24,8 +25,6 @@ use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
-
-use rtrb::RingBuffer;
 
 pub use config::{Addresses, DpdkConfig, DpdkError, Pools};
 pub use open::{choose_port, choose_port_for, pools_for};
@@ -132,7 +131,7 @@ impl Dpdk {
             network.description.push_str("; another thread has a transmit queue of its own");
             Outlet::Device(queue)
         } else {
-            let (give, take) = RingBuffer::new(HANDED_MAX);
+            let (give, take) = handed::ring(self.clock, self.sender.hold_for());
             network.receiver.take_from(take);
             network.description.push_str(
                 "; the device has no transmit queue left: another thread's frames pass through the network thread",
@@ -373,6 +372,7 @@ impl Queue for Dpdk {
             let stats = network.receiver.port.recent_stats();
             let on_the_wire = network.plug.as_ref().map_or(0, Plug::lost);
             counters.received = network.receiver.received;
+            counters.dropped_send += network.receiver.expired();
             counters.dropped_receive = stats.missed
                 + stats.no_buffer
                 + stats.errors_in

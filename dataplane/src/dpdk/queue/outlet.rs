@@ -11,8 +11,7 @@ use core::time::Duration;
 use std::collections::VecDeque;
 use std::thread;
 
-use rtrb::Producer;
-
+use super::handed::Handing;
 use crate::backend::Instant;
 use crate::dpdk::packet::{BURST, Burst, Mbuf};
 use crate::dpdk::port::TxQueue;
@@ -33,7 +32,7 @@ pub(super) enum Outlet {
     /// The thread's own queue on the device.
     Device(TxQueue),
     /// A ring to the network thread, because the device has too few queues.
-    Handed(Producer<Mbuf>),
+    Handed(Handing),
 }
 
 /// The frames that an outlet has not accepted yet.
@@ -58,7 +57,7 @@ impl Outlet {
     pub(super) fn offer(&mut self, burst: &mut Burst) -> usize {
         match self {
             Self::Device(queue) => queue.transmit(burst),
-            Self::Handed(ring) => hand(ring, burst),
+            Self::Handed(ring) => ring.offer(burst, None),
         }
     }
 
@@ -119,7 +118,10 @@ impl Backlog {
                 self.dropped += self.front.clear() as u64;
                 continue;
             }
-            self.sent += outlet.offer(&mut self.front) as u64;
+            self.sent += match outlet {
+                Outlet::Device(queue) => queue.transmit(&mut self.front),
+                Outlet::Handed(ring) => ring.offer(&mut self.front, Some(self.front_until)),
+            } as u64;
             if !self.front.is_empty() {
                 break;
             }
@@ -157,11 +159,4 @@ fn persist(mut attempt: impl FnMut() -> (bool, bool)) -> bool {
             thread::yield_now();
         }
     }
-}
-
-/// Passes frames to the network thread.
-fn hand(ring: &mut Producer<Mbuf>, burst: &mut Burst) -> usize {
-    let count = ring.slots().min(burst.len());
-    let Ok(slots) = ring.write_chunk_uninit(count) else { return 0 };
-    slots.fill_from_iter(core::iter::from_fn(|| burst.pop()).take(count))
 }

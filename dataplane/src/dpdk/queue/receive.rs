@@ -4,8 +4,7 @@ use core::net::IpAddr;
 use core::time::Duration;
 use std::{io, thread};
 
-use rtrb::Consumer;
-
+use super::handed::Handed;
 use super::narrow::Narrow;
 use super::stacks::Stacks;
 use super::transmit::Sender;
@@ -97,12 +96,6 @@ pub(super) struct Receiver {
     pub(super) port: Port,
 }
 
-#[derive(Debug)]
-struct Handed {
-    ring: Consumer<Mbuf>,
-    burst: Burst,
-}
-
 impl Receiver {
     pub(super) fn new(
         (port, queue): (Port, RxQueue),
@@ -138,8 +131,13 @@ impl Receiver {
     }
 
     /// Adds a ring whose frames this thread transmits.
-    pub(super) fn take_from(&mut self, ring: Consumer<Mbuf>) {
-        self.handed.push(Handed { ring, burst: Burst::default() });
+    pub(super) fn take_from(&mut self, ring: Handed) {
+        self.handed.push(ring);
+    }
+
+    /// The frames that expired in those rings.
+    pub(super) fn expired(&self) -> u64 {
+        self.handed.iter().map(|ring| ring.expired).sum()
     }
 
     /// Reads one burst, unless one is staged already. Returns whether a burst is staged. `now` must be read before the
@@ -150,11 +148,7 @@ impl Receiver {
             return true;
         }
         let read = match self.queue.receive(&mut self.staged) {
-            None => {
-                // HC3c: the frames that other threads queued in the meantime would arrive too late.
-                self.handed.iter_mut().for_each(Handed::forget);
-                Read::Failed
-            }
+            None => Read::Failed,
             Some(0) if !self.pool.has(REFILL_MAX) => Read::Failed,
             Some(0) => Read::Empty,
             Some(count) => {
@@ -261,7 +255,7 @@ impl Receiver {
         self.stacks.poll(now, &mut |frame| *lost += u64::from(!sender.send_frame(now, frame)));
         sender.release(now);
         for handed in self.handed.iter_mut().filter(|it| it.has_frames()) {
-            handed.pass_on(sender);
+            handed.pass_on(now, |burst| sender.send_handed(burst));
         }
     }
 
@@ -281,33 +275,6 @@ impl Receiver {
         self.stacks.leave(now, &mut |frame| {
             sender.send_frame(now, frame);
         });
-    }
-}
-
-impl Handed {
-    #[inline]
-    fn has_frames(&self) -> bool {
-        !self.ring.is_empty() || !self.burst.is_empty()
-    }
-
-    fn forget(&mut self) {
-        while self.burst.pop().is_some() || self.ring.pop().is_ok() {}
-    }
-
-    /// Transmits until the ring is empty or the device accepts no more frames.
-    fn pass_on(&mut self, sender: &mut Sender) {
-        loop {
-            if self.burst.is_empty() {
-                while !self.burst.is_full() {
-                    let Ok(frame) = self.ring.pop() else { break };
-                    let pushed = self.burst.push(frame);
-                    assert!(pushed.is_ok(), "a burst that is not full accepts a frame");
-                }
-            }
-            if self.burst.is_empty() || sender.send_handed(&mut self.burst) == 0 {
-                return;
-            }
-        }
     }
 }
 

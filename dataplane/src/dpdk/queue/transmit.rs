@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - T1. No packet is sent twice. Each accepted packet is counted once, as sent or as dropped. A packet that waits for
-//!   ARP or in the backlog is counted when it is sent or expires.
+//!   ARP or in the backlog is counted when it is sent or expires. `handed.rs` describes the one exception.
 //! - T2. A flush terminates (see `outlet.rs`).
 //! - T3. A buffer has one owner on every code path.
 
@@ -275,6 +275,11 @@ impl Sender {
     #[inline]
     pub(super) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
+    }
+
+    /// How long a frame may wait for the device.
+    pub(super) fn hold_for(&self) -> Duration {
+        self.backlog.hold_for()
     }
 
     /// The number of frames that the device did not accept at once.

@@ -17,9 +17,15 @@ use super::*;
 const CLIENT: u8 = Network::CLIENT;
 const SWITCH: u8 = Network::BRIDGE;
 
-/// A bond of eth0 and eth1 with LACP.
-fn lacp_bond() -> String {
-    format!("{ETH0} {ETH1} net_bonding0,mode=4,{0}=net_af_packet0,{0}=net_af_packet1", member())
+const ACTIVE_BACKUP: u8 = 1;
+const LACP: u8 = 4;
+
+/// A bond of eth0 and eth1.
+fn bond_in(mode: u8) -> String {
+    format!(
+        "{ETH0} {ETH1} net_bonding0,mode={mode},{0}=net_af_packet0,{0}=net_af_packet1",
+        member()
+    )
 }
 
 /// No frame arrives, so only the driver can tell that there is a link.
@@ -195,8 +201,7 @@ fn bond() {
         || run(&mut host.cluster.command_on(SWITCH, "bridge", "fdb show dynamic dev port2"));
     eventually("the announcement", || !learned().stdout.is_empty());
     host.will_log("the bond net_bonding0 has no link on 1 of its members", 1);
-    let metrics = || host.beside("curl", "--silent http://127.0.0.1:9000/metrics").stdout;
-    eventually("the gauge", || metrics().contains("\nhovercraft_bond_members_down 1\n"));
+    host.will_have_members_down(1);
     assert!(host.received() < before + 100, "old frames of the backup were delivered");
     host.serves().links(NODE, "link set tap0 up");
     host.will_log("all members of the bond net_bonding0 have a link", 1).serves().stop();
@@ -204,8 +209,45 @@ fn bond() {
 
 #[test]
 #[ignore = "the step `drivers` runs it"]
+fn bond_of_virtual_functions() {
+    let host = Host::new();
+    let create = |name: &str| std::fs::write(host.cluster.path(name), "").unwrap();
+    host.configure(ADDRESS, "dpdk: (vlan: 7),");
+    host.start("net_iavf", &bond_in(ACTIVE_BACKUP));
+    host.logs("port 0 passes VLAN 7").logs("port 1 passes VLAN 7");
+    create("reset0");
+    create("reset1");
+    host.will_log("port 0 passes VLAN 7", 2).will_log("port 1 passes VLAN 7", 2).stop();
+
+    host.configure(ADDRESS, "");
+    host.start("net_iavf", &bond_in(ACTIVE_BACKUP)).serves();
+    // In the second round, only the recovered member is left.
+    for reset in ["reset0", "reset1"] {
+        create("absent");
+        create(reset);
+        host.will_have_members_down(1).serves();
+        std::fs::remove_file(host.cluster.path("absent")).unwrap();
+        host.will_have_members_down(0);
+    }
+    host.serves().stop();
+}
+
+/// RHEL's DPDK has no bonding driver.
+#[test]
+#[ignore = "the step `drivers` runs it"]
+fn the_shim_compiles_without_the_bonding_driver() {
+    let script = r#"echo '#undef RTE_NET_BOND' >without.h; echo '#error' >rte_eth_bond.h
+        cc -fsyntax-only -Werror=implicit-function-declaration -I. $(pkg-config --cflags libdpdk) -include without.h "$0""#;
+    let shim = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dataplane/dpdk-sys/shim.c");
+    let directory = tempfile::tempdir().unwrap();
+    run(std::process::Command::new("sh").args(["-ec", script, shim]).current_dir(&directory))
+        .succeeds();
+}
+
+#[test]
+#[ignore = "the step `drivers` runs it"]
 fn lacp() {
-    Host::new().start("net_bonding", &lacp_bond()).will_log("empty transmit call", 20);
+    Host::new().start("net_bonding", &bond_in(LACP)).will_log("empty transmit call", 20);
 }
 
 #[test]
@@ -233,7 +275,7 @@ mod in_guest {
         for port in ["port1", "port2"] {
             host.links(SWITCH, &format!("link set {port} down; link set {port} master bond0"));
         }
-        host.start("", &lacp_bond()).answers_ping(ADDRESS);
+        host.start("", &bond_in(LACP)).answers_ping(ADDRESS);
         host.serves().links(CLIENT, "link set eth0 down");
         sleep(Duration::from_secs(8));
         for port in ["port1", "port2"] {

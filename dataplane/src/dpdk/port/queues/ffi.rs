@@ -71,8 +71,8 @@ pub(in crate::dpdk::port) fn queues(
 }
 
 impl RxQueue {
-    /// Receives up to [`BURST`] frames into an empty burst, and returns their number. Returns `None` while the device
-    /// is unavailable, because it is then unknown whether frames are waiting.
+    /// Receives up to [`BURST`] frames into an empty burst, and returns their number. Returns `None` if it is unknown
+    /// whether frames are waiting: the device is unavailable, or only a standby member of a bond had frames.
     #[inline]
     pub fn receive(&mut self, burst: &mut Burst) -> Option<usize> {
         let inside = self.visitor.enter()?;

@@ -176,6 +176,14 @@ impl Host {
     }
 
     #[track_caller]
+    pub(super) fn will_have_members_down(&self, count: u8) -> &Self {
+        let gauge = format!("\nhovercraft_bond_members_down {count}\n");
+        let metrics = || self.beside("curl", "--silent http://127.0.0.1:9000/metrics").stdout;
+        eventually(&gauge, || metrics().contains(&gauge));
+        self
+    }
+
+    #[track_caller]
     pub(super) fn is_healthy(&self) {
         eventually("health", || self.ctl("health").is_success());
     }

@@ -12,11 +12,14 @@
  *   net_mana     takes the host's traffic, and has no flow rules
  *   net_bonding  is the real driver. Transmit calls without a frame are logged. It polls its members' links, because tap
  *                advertises a link interrupt and never raises it
+ *   net_iavf     for the members of a real bond. It has a VLAN filter, and logs each registration. A file `resetN` resets
+ *                port N, and no device can be added while the file `absent` exists
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <rte_ethdev.h>
 #include <rte_flow.h>
@@ -32,6 +35,11 @@ struct rule {
 static struct rule rules[8];
 static unsigned int rule_count;
 static bool has_link_interrupt, knows_mtu, is_isolated, is_started;
+static struct {
+	bool filters_vlans;
+	rte_eth_dev_cb_fn on_reset;
+	void *argument;
+} functions[RTE_MAX_ETHPORTS];
 static eth_rx_burst_t real_receive;
 static eth_tx_burst_t real_transmit;
 
@@ -45,12 +53,26 @@ static bool is_bifurcated(void)
 	return is("mlx5_pci") || is("net_mlx4") || is("net_mana");
 }
 
+static bool is_bond(uint16_t port)
+{
+	char name[RTE_ETH_NAME_MAX_LEN];
+
+	return rte_eth_dev_get_name_by_port(port, name) == 0 && strstr(name, "net_bonding");
+}
+
+static bool is_virtual_function(uint16_t port)
+{
+	return is("net_iavf") && !is_bond(port);
+}
+
 int rte_eth_dev_info_get(uint16_t port, struct rte_eth_dev_info *info)
 {
 	static const uint32_t link_interrupt = RTE_ETH_DEV_INTR_LSC;
 	int status = REAL(rte_eth_dev_info_get)(port, info);
 
-	if (!is("net_bonding"))
+	if (is_virtual_function(port))
+		info->rx_offload_capa |= RTE_ETH_RX_OFFLOAD_VLAN_FILTER;
+	if (!is("net_bonding") && !is_bond(port))
 		info->driver_name = getenv("DRIVER");
 	else if (status == 0)
 		*(uint32_t *)info->dev_flags &= ~RTE_ETH_DEV_INTR_LSC;
@@ -69,6 +91,10 @@ int rte_eth_dev_configure(uint16_t port, uint16_t rx, uint16_t tx, const struct 
 
 	has_link_interrupt = wanted->intr_conf.lsc;
 	possible.intr_conf.lsc = 0;
+	if (is_virtual_function(port)) {
+		functions[port].filters_vlans = wanted->rxmode.offloads & RTE_ETH_RX_OFFLOAD_VLAN_FILTER;
+		possible.rxmode.offloads &= ~RTE_ETH_RX_OFFLOAD_VLAN_FILTER;
+	}
 	if (is_bifurcated()) {
 		SAY("the interface gets the MTU %u\n", wanted->rxmode.mtu);
 		possible.rxmode.mtu = RTE_ETHER_MTU;
@@ -82,12 +108,47 @@ int rte_eth_dev_set_mtu(uint16_t port, uint16_t mtu)
 	return REAL(rte_eth_dev_set_mtu)(port, mtu);
 }
 
+int rte_eth_dev_vlan_filter(uint16_t port, uint16_t vlan, int on)
+{
+	if (!functions[port].filters_vlans || !on)
+		return REAL(rte_eth_dev_vlan_filter)(port, vlan, on);
+	SAY("port %u passes VLAN %u\n", port, vlan);
+	return 0;
+}
+
+int rte_eth_dev_callback_register(uint16_t port, enum rte_eth_event_type event, rte_eth_dev_cb_fn call, void *argument)
+{
+	if (event == RTE_ETH_EVENT_INTR_RESET && port < RTE_MAX_ETHPORTS) {
+		functions[port].on_reset = call;
+		functions[port].argument = argument;
+	}
+	return REAL(rte_eth_dev_callback_register)(port, event, call, argument);
+}
+
+int rte_dev_probe(const char *device)
+{
+	return access("absent", F_OK) == 0 ? -ENODEV : REAL(rte_dev_probe)(device);
+}
+
+static void raise_resets(void)
+{
+	for (uint16_t port = 0; port < RTE_MAX_ETHPORTS; port++) {
+		char file[16];
+
+		snprintf(file, sizeof(file), "reset%u", port);
+		if (functions[port].on_reset != NULL && unlink(file) == 0)
+			functions[port].on_reset(port, RTE_ETH_EVENT_INTR_RESET, functions[port].argument, NULL);
+	}
+}
+
 int rte_eth_link_get_nowait(uint16_t port, struct rte_eth_link *link)
 {
 	int status = REAL(rte_eth_link_get_nowait)(port, link);
 
 	if (is("net_mute") || (is("net_ena") && !has_link_interrupt))
 		link->link_status = RTE_ETH_LINK_DOWN;
+	if (is("net_iavf"))
+		raise_resets();
 	if (is("net_netvsc"))
 		SAY("link query\n");
 	return status;
@@ -162,7 +223,6 @@ static uint16_t transmit_logged(void *queue, struct rte_mbuf **frames, uint16_t 
 int rte_eth_dev_start(uint16_t port)
 {
 	struct rte_eth_fp_ops *calls = &rte_eth_fp_ops[port];
-	char name[RTE_ETH_NAME_MAX_LEN];
 	int status = is("net_gve") && !knows_mtu ? -EINVAL : REAL(rte_eth_dev_start)(port);
 
 	is_started = true;
@@ -172,7 +232,7 @@ int rte_eth_dev_start(uint16_t port)
 		real_receive = calls->rx_pkt_burst;
 		calls->rx_pkt_burst = receive_steered;
 	}
-	if (rte_eth_dev_get_name_by_port(port, name) == 0 && strstr(name, "net_bonding")) {
+	if (is_bond(port)) {
 		real_transmit = calls->tx_pkt_burst;
 		calls->tx_pkt_burst = transmit_logged;
 	}
