@@ -7,7 +7,7 @@
 //! - R1. If the server exits, the node logs the cause and exits. It sends no reply, because the other nodes have
 //!   executed the request.
 //! - R2. Only the node can reach its server. The server's only socket is unlinked once the node has connected. The
-//!   server exits with the node.
+//!   server exits with the node, and holds none of its files.
 //! - R3. An incomplete snapshot never appears complete.
 //! - R4. If the server's flavour or version differs from what the log or a snapshot records, the node logs this and
 //!   exits.

@@ -67,6 +67,21 @@ fn r3_a_failed_snapshot_is_an_error_with_a_remedy() {
     assert!(!log.contains("panicked"), "{log}");
 }
 
+#[test]
+fn r2_the_server_holds_no_file_of_the_node() {
+    testing::needs!("redis-server");
+    let (status, log) = in_child(|| {
+        let (mut reader, writer) = io::pipe().unwrap();
+        // As DPDK opens a device.
+        rustix::io::fcntl_setfd(&writer, rustix::io::FdFlags::empty()).unwrap();
+        rustix::io::ioctl_fionbio(&reader, true).unwrap();
+        let _redis = Redis::start().unwrap();
+        drop(writer);
+        assert_eq!(io::Read::read(&mut reader, &mut [0]).ok(), Some(0), "the pipe has a writer");
+    });
+    assert_eq!(status, Some(0), "{log}");
+}
+
 /// The installed server, which claims this flavour and version.
 fn server(flavour: &str, version: &str) -> Redis {
     let program = env::temp_dir().join(format!("{flavour}-{version}"));

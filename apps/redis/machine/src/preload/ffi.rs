@@ -106,6 +106,27 @@ pub(crate) fn end_with(node: Option<i64>) -> bool {
     node == Some(std::os::unix::process::parent_id().into())
 }
 
+fn open_files() -> Vec<c_int> {
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect()
+}
+
+#[used]
+#[cfg_attr(preloaded, unsafe(link_section = ".init_array"))]
+static BEFORE_MAIN: extern "C" fn() = close_inherited_files;
+
+/// A NIC cannot return from a reset while the server holds the node's descriptor of it.
+extern "C" fn close_inherited_files() {
+    // A server that has not preloaded the library has its own files by now. The node refuses such a server.
+    if std::env::var_os("LD_PRELOAD").is_none_or(|it| it.is_empty()) {
+        return;
+    }
+    for file in open_files().into_iter().filter(|&file| file > 2) {
+        // SAFETY: the server's code has not run yet, so nothing owns the file.
+        unsafe { close(file) };
+    }
+}
+
 /// Runs `work` in a fork that has no open file except `kept`. The server's own fork API allows one child at a time, but
 /// a node may need three. Exited children are reaped at the next fork.
 pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<()> {
@@ -118,10 +139,7 @@ pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<(
         0 => {}
         _ => return Ok(()),
     }
-    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let open: Vec<c_int> =
-        open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
-    for file in open.into_iter().filter(|&file| file != kept.as_raw_fd()) {
+    for file in open_files().into_iter().filter(|&file| file != kept.as_raw_fd()) {
         // SAFETY: this copy never returns to those who own them. The node learns of the server's end by theirs.
         unsafe { close(file) };
     }
