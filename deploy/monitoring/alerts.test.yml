@@ -336,3 +336,67 @@ tests:
                 Check that the switch runs, and that all members reach it. For a P4 switch, write its tables with
                 `hovercraft-ctl switch`.
               docs: docs/operations/health.md, check aggregator
+
+  - name: A NIC and a client fail briefly, and later for good. A certificate nears its expiry
+    interval: 1m
+    input_series:
+      - series: 'hovercraft_link_up{job="hovercraft", instance="one:9000"}'
+        values: '1 0 1x8 0x20'
+      - series: 'hovercraft_bond_members_down{job="hovercraft", instance="one:9000"}'
+        values: '0 1 0x8 1x20'
+      - series: 'hovercraft_nic_queues_stalled{job="hovercraft", instance="one:9000"}'
+        values: '0 1 0x8 1x20'
+      - series: 'hovercraft_packets_refused_total{job="hovercraft", instance="one:9000", reason="client_key"}'
+        values: '0 50x9 60+10x20'
+      - series: 'hovercraft_certificate_expiry_timestamp_seconds{job="hovercraft", instance="one:9000"}'
+        values: '1210200x30'
+    alert_rule_test:
+      - {eval_time: 90s, alertname: HovercraftLinkDown}
+      - eval_time: 20m
+        alertname: HovercraftLinkDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The NIC of member one:9000 of hovercraft has no link, or was removed or reset.
+              description: >-
+                Check the cable, the transceiver and the switch port. The node uses the NIC again when it returns.
+              docs: docs/operations/health.md, check link
+      - {eval_time: 90s, alertname: HovercraftBondDegraded}
+      - eval_time: 20m
+        alertname: HovercraftBondDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The bond of member one:9000 of hovercraft has lost a link.
+              description: Check the cable and the switch port of each NIC in the bond, before its last link fails too.
+              docs: docs/operations/nics.md
+      - {eval_time: 90s, alertname: HovercraftNicQueueStalled}
+      - eval_time: 20m
+        alertname: HovercraftNicQueueStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: A NIC queue of member one:9000 of hovercraft sends or receives nothing.
+              description: Run `hovercraft-ctl health`, which names the queue and the setting to try.
+              docs: docs/operations/health.md, check nic-queue
+      - {eval_time: 9m, alertname: HovercraftClientsRefused}
+      - eval_time: 20m
+        alertname: HovercraftClientsRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft}
+            exp_annotations:
+              summary: The members of hovercraft keep refusing clients that they cannot authenticate.
+              description: >-
+                The label `reason` of hovercraft_packets_refused_total gives the cause. Give each client the current
+                cluster.ron, and a key that `hovercraft-ctl clients list` shows. If all clients fail, run
+                `hovercraft-ctl health`.
+              docs: docs/operations/security.md
+      - {eval_time: 9m, alertname: HovercraftCertificateExpiring}
+      - eval_time: 20m
+        alertname: HovercraftCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The certificate of one:9000 of hovercraft has expired, or expires within 14 days.
+              description: Replace the files of `admin_tls`, and run `hovercraft-ctl reload`. An observer needs SIGHUP.
+              docs: docs/operations/admin-tls.md

@@ -257,6 +257,64 @@ groups:
             networks.md before you restart a node.
           docs: docs/operations/networks.md
 
+      - alert: HovercraftLinkDown
+        expr: hovercraft_link_up == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The NIC of member {{ $labels.instance }} of {{ $labels.job }} has no link, or was removed or reset.
+          description: >-
+            Check the cable, the transceiver and the switch port. The node uses the NIC again when it returns.
+          docs: docs/operations/health.md, check link
+
+      - alert: HovercraftBondDegraded
+        expr: hovercraft_bond_members_down > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The bond of member {{ $labels.instance }} of {{ $labels.job }} has lost a link.
+          description: Check the cable and the switch port of each NIC in the bond, before its last link fails too.
+          docs: docs/operations/nics.md
+
+      - alert: HovercraftNicQueueStalled
+        expr: hovercraft_nic_queues_stalled > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A NIC queue of member {{ $labels.instance }} of {{ $labels.job }} sends or receives nothing.
+          description: Run `hovercraft-ctl health`, which names the queue and the setting to try.
+          docs: docs/operations/health.md, check nic-queue
+
+      - alert: HovercraftClientsRefused
+        expr: |
+          sum by (job) (rate(hovercraft_packets_refused_total{
+            reason=~"no_client_key|client_key|client_not_encrypted|sealed_access_list|needs_upgrade"
+          }[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The members of {{ $labels.job }} keep refusing clients that they cannot authenticate.
+          description: >-
+            The label `reason` of hovercraft_packets_refused_total gives the cause. Give each client the current
+            cluster.ron, and a key that `hovercraft-ctl clients list` shows. If all clients fail, run `hovercraft-ctl
+            health`.
+          docs: docs/operations/security.md
+
+      - alert: HovercraftCertificateExpiring
+        expr: hovercraft_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The certificate of {{ $labels.instance }} of {{ $labels.job }} has expired, or expires within 14 days.
+          description: Replace the files of `admin_tls`, and run `hovercraft-ctl reload`. An observer needs SIGHUP.
+          docs: docs/operations/admin-tls.md
+
       - alert: HovercraftKeysDiffer
         expr: |
           rate(hovercraft_packets_refused_total{reason="mac"}[2m]) > 1

@@ -131,6 +131,11 @@ impl Credentials {
         loaded
     }
 
+    /// See [`Certificate::expiry`]. `None` without `admin_tls`.
+    pub(crate) fn certificate_expiry(&self) -> Option<i64> {
+        self.current().certificate.as_ref().map(Certificate::expiry)
+    }
+
     /// What the node can present in a handshake.
     ///
     /// Until it has learned the client keys, it presents those of cluster.ron. They get a tunnel for probes and for the

@@ -135,10 +135,10 @@ fn a_browser_gets_the_operators_certificate_and_a_reload_replaces_it() {
     testing::needs!("openssl", "curl");
     let cluster = &required(1).create();
     let host = cluster.admin(1).ip();
-    let issue = |name: &str| {
+    let issue = |name: &str, days: u32| {
         let line = format!(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -addext \
-             subjectAltName=IP:{host} -keyout 1.pem -out {name}.crt"
+             subjectAltName=IP:{host} -days {days} -keyout 1.pem -out {name}.crt"
         );
         run(&mut cluster.command("openssl", &line)).succeeds();
         fs::copy(cluster.path(format!("{name}.crt")), cluster.path("1.crt")).unwrap();
@@ -146,7 +146,7 @@ fn a_browser_gets_the_operators_certificate_and_a_reload_replaces_it() {
     let files = r#"admin_tls: (cert_file: "{id}.crt", key_file: "{id}.pem"), encryption:"#;
     cluster.edit("encryption:", files);
     run(&mut cluster.node_command(1, "")).exits(2).warns("admin_tls: certificate file");
-    issue("first");
+    issue("first", 30);
     cluster.start(1);
     let password = cluster.ctl("clients password").succeeds().stdout;
     let browse = |trusted: &str, password: &str, text: &str| {
@@ -157,10 +157,18 @@ fn a_browser_gets_the_operators_certificate_and_a_reload_replaces_it() {
     };
     browse("first", &password, "<title>");
     browse("first", "wrong", "authentication is required");
+    let reports_the_expiry = || {
+        let script = r#"date +%s -d "$(openssl x509 -in 1.crt -noout -enddate | cut -d = -f 2)""#;
+        let time = run(cluster.command("sh", "-c").arg(script)).succeeds().stdout;
+        run(&mut cluster.command("curl", &format!("-sS --noproxy * http://{host}:9200/metrics")))
+            .prints(&format!("\nhovercraft_certificate_expiry_timestamp_seconds {time}"));
+    };
+    reports_the_expiry();
 
-    issue("second");
+    issue("second", 20_000);
     cluster.signal(1, Signal::HUP);
     browse("second", &password, "<title>");
+    reports_the_expiry();
     says(cluster, "operate", "reload", "node 1: certificate reloaded");
     fs::write(cluster.path("1.pem"), "").unwrap();
     says(cluster, "operate", "reload", "it is empty; the node keeps its current certificate")

@@ -14,6 +14,7 @@
 //! - T4. A stream that ends without TLS's closing message ends with an error.
 #![forbid(unsafe_code)]
 
+mod expiry;
 #[doc(hidden)]
 pub mod files;
 mod identity;

@@ -12,7 +12,7 @@ use rustls::sign::SingleCertAndKey;
 
 use crate::identity::{DOMAIN, identity_of, name_of, presenting, server_config};
 use crate::stream::Sender;
-use crate::{Refusal, Stream, files};
+use crate::{Refusal, Stream, expiry, files};
 
 /// Whether a connection with this first byte starts a TLS handshake. No HTTP request does.
 #[must_use]
@@ -22,7 +22,10 @@ pub fn begins_handshake(first: u8) -> bool {
 
 /// An operator's certificate chain and its key.
 #[derive(Clone, Debug)]
-pub struct Certificate(Arc<ServerConfig>);
+pub struct Certificate {
+    config: Arc<ServerConfig>,
+    expiry: i64,
+}
 
 impl Certificate {
     /// Reads both files. They may be the same.
@@ -32,7 +35,17 @@ impl Certificate {
     /// A text that names the file, the cause and the remedy.
     pub fn load(chain_file: &Path, key_file: &Path) -> Result<Self, String> {
         let identity = files::identity(chain_file, key_file).map_err(|why| format!("{why:#}"))?;
-        server_config(SingleCertAndKey::from(identity)).map(Self).map_err(|why| why.to_string())
+        let dates = identity.cert.iter().map(|it| expiry::not_after(it).unwrap_or(0));
+        let expiry = dates.min().unwrap_or(0);
+        let config =
+            server_config(SingleCertAndKey::from(identity)).map_err(|why| why.to_string())?;
+        Ok(Self { config, expiry })
+    }
+
+    /// The earliest expiry in the chain, in seconds since 1970. A malformed date counts as 0.
+    #[must_use]
+    pub fn expiry(&self) -> i64 {
+        self.expiry
     }
 }
 
@@ -51,7 +64,7 @@ pub struct Identities {
 impl Identities {
     fn choose(self, name: Option<&str>) -> io::Result<Arc<ServerConfig>> {
         let Some(name) = name.filter(|name| name.ends_with(DOMAIN)) else {
-            return Ok(self.certificate.ok_or(Refusal::NoIdentity)?.0);
+            return Ok(self.certificate.ok_or(Refusal::NoIdentity)?.config);
         };
         match self.keys.iter().find(|key| name_of(key) == name) {
             Some(key) => identity_of(key).and_then(presenting).map_err(io::Error::other),

@@ -128,11 +128,12 @@ impl Watched {
         let texts = [RULES, DASHBOARD].into_iter();
         let words = texts.flat_map(|it| it.split(|c: char| !c.is_ascii_lowercase() && c != '_'));
         for metric in words.filter_map(|word| word.get(word.find("hovercraft_")?..)) {
-            // This cluster has no disks and no observer. Other tests compare these pages with nodes that have.
+            // This cluster has no disk, certificate or observer. Other tests compare these pages with the code.
             let is_listed = |prefix, path| {
                 metric.starts_with(prefix) && page(path).contains(&format!("\n| `{metric}` |"))
             };
             let is_known = is_listed("hovercraft_disk_", "docs/operations/monitoring.md")
+                || is_listed("hovercraft_certificate_", "docs/operations/monitoring.md")
                 || is_listed("hovercraft_observer_", "docs/operations/observers.md");
             let is_known = is_known || has(metric) || has(&format!("{metric}_bucket"));
             assert!(is_known, "nodes have no {metric}");

@@ -101,5 +101,9 @@ pub(crate) fn encode(
     ] {
         count(&mut refused.encode_family(&[("reason", reason)])?, counter.load(Relaxed))?;
     }
-    Ok(())
+    let help =
+        "Unix time of the earliest expiry in the certificate chain of `admin_tls`, if that is set";
+    let mut expiry =
+        describe(encoder, "certificate_expiry_timestamp_seconds", help, MetricType::Gauge)?;
+    credentials.certificate_expiry().map_or(Ok(()), |time| expiry.encode_gauge(&time))
 }
