@@ -3,11 +3,12 @@
 #
 #   deploy/tests/containers.sh PROGRAMS       the directory of the built programs
 #
-# Needs a Docker engine, `docker compose` or `docker-compose`, and Debian's image. Without them the test reports a skip.
+# Needs a Docker engine, `docker compose` or `docker-compose`, and the base image. Without them the test reports a skip.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 . "$here/../testing/checks.sh"
 . "$here/../testing/skip.sh"
+. "$here/../containers/base.sh"
 programs=$(realpath "${1:?the directory of the built programs}")
 cd "$here/../.."
 
@@ -24,7 +25,8 @@ elif command -v docker-compose >/dev/null; then
 else
     not_run 'compose is not installed'
 fi
-docker image inspect debian:12-slim >/dev/null 2>&1 || docker pull --quiet debian:12-slim >/dev/null 2>&1 || not_run 'no image debian:12-slim'
+base=$(base_image)
+docker image inspect "$base" >/dev/null 2>&1 || docker pull --quiet "$base" >/dev/null 2>&1 || not_run "no image $base"
 
 project=test-$$
 HOVERCRAFT_PROGRAMS=$programs deploy/image.sh >/dev/null
