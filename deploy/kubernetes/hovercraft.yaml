@@ -1,18 +1,27 @@
 # Three members on separate machines: kubectl apply -f deploy/kubernetes/hovercraft.yaml
 #
+# The cluster authenticates its clients, encrypts its traffic and keeps its log on disk. Create the Secret with its keys
+# first. docs/operations/containers.md has the commands, and the steps for a cluster from an earlier manifest.
+#
 # Clients in the same namespace use the ConfigMap's cluster.ron. If a pod restarts with another address, the cluster
-# finds it by name and adopts the new address. The state is in memory, so the PodDisruptionBudget lets only one member
-# stop at a time. A stopping member also waits until the cluster can spare it.
+# finds it by name and adopts the new address.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: hovercraft
+  name: hovercraft-cluster
 data:
   cluster.ron: |
     (
         key_file: "/etc/hovercraft-key/cluster.key",
+        clients: (keys: [
+            (name: "app", may: write, file: "/etc/hovercraft-key/app.key"),
+            (name: "operator", may: operate, file: "/etc/hovercraft-key/operator.key"),
+        ]),
+        encryption: required,
         groups: [(
             service: kv,
+            durability: disk,
+            data_dir: "/var/lib/hovercraft/{id}",
             fan_out: unicast,
             members: [
                 (id: 1, data: "hovercraft-0.hovercraft:8000", admin: "hovercraft-0.hovercraft:9000"),
@@ -22,7 +31,6 @@ data:
         )],
     )
 ---
-# Nodes authenticate each other with a cluster key. Create its Secret first: docs/operations/containers.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -63,7 +71,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9000"
     spec:
-      # Must exceed `stop_wait` (8 s), the time that a stopping member may wait for the others.
+      # Must exceed `stop_wait` (8 s) by ten seconds.
       terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
@@ -75,12 +83,20 @@ spec:
         - name: node
           image: hovercraft
           imagePullPolicy: IfNotPresent
-          command: [/bin/sh, -c, 'exec hovercraft-node --udp -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))']
+          command:
+            - /bin/sh
+            - -c
+            - >-
+              until [ -e "${RESTORE:-/}" ]; do echo "waiting for $RESTORE"; sleep 2; done;
+              exec hovercraft-node --udp -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
+              ${RESTORE:+--restore "$RESTORE"}
+          # This ConfigMap exists only while a backup is restored. It sets RESTORE.
+          envFrom:
+            - configMapRef: { name: hovercraft-restore, optional: true }
           ports:
             - { name: data, containerPort: 8000, protocol: UDP }
             - { name: admin, containerPort: 9000 }
-          # There is no liveness or startup probe. All members could fail it together, and restarting them would lose
-          # the in-memory state.
+          # There is no liveness or startup probe, because all members could fail it together.
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2
@@ -94,8 +110,14 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/hovercraft, readOnly: true }
             - { name: key, mountPath: /etc/hovercraft-key, readOnly: true }
+            - { name: data, mountPath: /var/lib/hovercraft }
       volumes:
         - name: config
-          configMap: { name: hovercraft }
+          configMap: { name: hovercraft-cluster }
         - name: key
-          secret: { secretName: hovercraft-key, defaultMode: 0440 }
+          secret: { secretName: hovercraft-keys, defaultMode: 0440 }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: { requests: { storage: 16Gi } }

@@ -2,13 +2,20 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: hovercraft
+  name: hovercraft-cluster
 data:
   cluster.ron: |
     (
         key_file: "/etc/hovercraft-key/cluster.key",
+        clients: (keys: [
+            (name: "app", may: write, file: "/etc/hovercraft-key/app.key"),
+            (name: "operator", may: operate, file: "/etc/hovercraft-key/operator.key"),
+        ]),
+        encryption: required,
         groups: [(
             service: kv,
+            durability: disk,
+            data_dir: "/var/lib/hovercraft/{id}",
             multicast: "239.10.1.1:8000",
             dpdk: (prefix: 24),
             idle: spin,

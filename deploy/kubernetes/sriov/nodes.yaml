@@ -20,8 +20,10 @@ spec:
             - -c
             - >-
               set -- $(for range in $(grep Cpus_allowed_list /proc/self/status | cut -f2 | tr , ' '); do seq "${range%-*}" "${range#*-}"; done);
+              until [ -e "${RESTORE:-/}" ]; do echo "waiting for $RESTORE"; sleep 2; done;
               exec hovercraft-node --dpdk --lcores "0@$1,1@$2" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
               -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
+              ${RESTORE:+--restore "$RESTORE"}
           # With whole cores and requests equal to limits, the kubelet's static CPU policy gives this pod exclusive
           # cores.
           resources:
