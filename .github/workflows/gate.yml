@@ -5,9 +5,13 @@ on:
   workflow_call:
     inputs:
       only:
-        description: The long steps to run. Without any, this is the ordinary run.
+        description: The long steps to run. Without any, this is .ci/run.
         type: string
         default: ''
+      packages:
+        description: Whether to keep the packages that the steps have built, as the artifact `packages`.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
@@ -29,12 +33,19 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # It runs deploy/test.sh, and then deploy/test.sh --ci.
       - if: inputs.only == ''
         run: .ci/run
       - if: inputs.only != ''
         run: deploy/test.sh --long --only "$ONLY"
         env:
           ONLY: ${{ inputs.only }}
+      - if: inputs.packages
+        uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: target/package/out
+          if-no-files-found: error
       - if: always()
         run: echo "LOGS=logs-$ONLY" | tr -d '*' >>"$GITHUB_ENV"
         env:

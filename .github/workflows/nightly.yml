@@ -33,11 +33,10 @@ jobs:
 
   # This step needs a Docker engine, so it runs outside a container.
   containers:
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: docker pull debian:12-slim
       - run: deploy/test.sh --long --only containers
         env:
           # This machine has no DPDK, which would be an unexpected skip.

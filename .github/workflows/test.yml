@@ -1,4 +1,4 @@
-# The ordinary run of the test gate.
+# Runs .ci/run on each push: deploy/test.sh, and then deploy/test.sh --ci.
 name: test
 
 on:
