@@ -2,6 +2,7 @@
 //!
 //! It overwrites nothing, and a failure leaves nothing behind.
 
+mod dpdk;
 mod hosts;
 mod steps;
 
@@ -32,6 +33,11 @@ pub(super) struct InitArgs {
     /// [IPV6]:PORT chooses the UDP port instead of 8000. The admin port is 1000 higher
     #[arg(required = true, value_name = "HOST")]
     hosts: Vec<String>,
+    /// The nodes run on DPDK. Each HOST is then ADMIN=DATA/PREFIX or ADMIN=DATA/PREFIX,GATEWAY, such as
+    /// db1=10.0.1.5/24,10.0.1.1. ADMIN is the host's name or kernel address. DATA or DATA:PORT is an unused address
+    /// for its second NIC. For a ConnectX that the kernel shares, give only the host's IP address
+    #[arg(long)]
+    dpdk: bool,
     /// Where to write the files. It is created if necessary
     #[arg(long, value_name = "DIR", default_value = ".")]
     directory: PathBuf,
@@ -77,15 +83,20 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
                    `service: server` and the section `server` to cluster.ron (docs/guide/servers.md)";
         return Err((WRONG, why.to_owned()));
     }
-    let hosts = hosts::parse(&args.hosts).map_err(|why| (WRONG, why))?;
+    let parse = if args.dpdk { dpdk::parse } else { hosts::parse };
+    let hosts = parse(&args.hosts).map_err(|why| (WRONG, why))?;
     let directory = path::absolute(&args.directory)
         .map_err(|error| (WRONG, format!("--directory {:?}: {error}", args.directory)))?;
     let check = |setup| {
         let text = config(args, &hosts, setup);
         let cluster = Cluster::from_str_at(&directory.join(CONFIG), &text);
-        Ok((cluster.map_err(|error| (WRONG, explain(&error.problem)))?, text))
+        Ok((cluster.map_err(|error| (WRONG, explain(&error.problem, args)))?, text))
     };
-    let setup = setup_of(&check(Setup::Units)?.0)?;
+    let (resolved, _) = check(Setup::Units)?;
+    if args.dpdk {
+        dpdk::check(&hosts, &resolved.groups[0].members).map_err(|why| (WRONG, why))?;
+    }
+    let setup = setup_of(&resolved)?;
     let (cluster, text) = check(setup)?;
     let keys = KEY_FILES.into_iter().zip(new_keys());
     let keys = keys.map(|(name, key)| (name, hex::digits(&key) + "\n", 0o600));
@@ -102,7 +113,7 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
     if let Some(host) = hosts::shared(&hosts).filter(|_| setup != Setup::Local) {
         eprintln!("warning: several nodes run on {host}, so they fail together");
     }
-    let steps = steps::after(setup, &directory, &hosts, &args.service);
+    let steps = steps::after(setup, &directory, &hosts, args);
     Ok(if json {
         let directory = directory.to_string_lossy();
         format!("{}\n", json!({"directory": directory, "files": names, "steps": steps}))
@@ -117,8 +128,9 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
 }
 
 /// The text of a problem in a file that was never written.
-fn explain(problem: &Problem) -> String {
+fn explain(problem: &Problem, args: &InitArgs) -> String {
     match problem {
+        Problem::Duplicate { found, .. } if args.dpdk => dpdk::repeated(found),
         Problem::Duplicate { found, .. } => {
             format!("two hosts have the address {found}. To repeat a host, spell it the same way")
         }
@@ -155,8 +167,15 @@ fn new_keys() -> [[u8; 32]; 3] {
 
 /// The text of cluster.ron.
 fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setup) -> String {
+    let setting = |host: &Host| host.network.map(|network| network.setting());
+    // The group's setting also applies to `lancet --dpdk`, and to members that are added later.
+    let is_common = hosts.iter().all(|host| setting(host) == setting(&hosts[0]));
+    let common = setting(&hosts[0]).filter(|_| is_common);
+    let common = common.map(|it| format!("    {it},\n")).unwrap_or_default();
     let member = |(id, host): (u8, &Host)| {
-        format!("      (id: {id}, data: {:?}, admin: {:?}),\n", host.data(), host.admin())
+        let own = setting(host).filter(|_| !is_common);
+        let own = own.map(|it| format!(", {it}")).unwrap_or_default();
+        format!("      (id: {id}, data: {:?}, admin: {:?}{own}),\n", host.data(), host.admin())
     };
     let members: String = (1..).zip(hosts).map(member).collect();
     let data = if setup == Setup::Local { LOCAL_DATA } else { "/var/lib/hovercraft" };
@@ -179,7 +198,7 @@ fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setu
     service: "{service}",
     durability: disk,
     data_dir: "{data}/{{id}}",
-
+{common}
     // Clients send a copy of each request to every node. If the network has multicast, this saves the copies:
     // multicast: "239.10.1.1:8000",
 
@@ -226,9 +245,10 @@ mod tests {
     use super::*;
 
     fn init_in(directory: &Path, hosts: &str) -> Result<String, Failure> {
-        let hosts = hosts.split(' ').map(str::to_owned).collect();
+        let dpdk = hosts.starts_with("--dpdk ");
+        let hosts = hosts.split(' ').skip(dpdk.into()).map(str::to_owned).collect();
         let (service, name) = ("kv".to_owned(), "orders".to_owned());
-        init(&InitArgs { hosts, directory: directory.to_owned(), service, name }, false)
+        init(&InitArgs { hosts, dpdk, directory: directory.to_owned(), service, name }, false)
     }
 
     #[test]
@@ -259,6 +279,34 @@ mod tests {
     }
 
     #[test]
+    fn a_dpdk_cluster_gets_both_addresses_and_its_routes() {
+        for (hosts, written, second) in [
+            (
+                "10.1.0.1=10.0.0.1/20 10.1.0.2=10.0.5.2:7000/20",
+                ["\n    dpdk: (prefix: 20),\n", r#""10.0.5.2:7000", admin: "10.1.0.2:8000"),"#],
+                "10.0.5.2",
+            ),
+            (
+                "10.1.0.1=10.0.1.5/32,10.0.1.1 10.0.2.5",
+                [r#"9000", dpdk: (prefix: 32, gateway: "10.0.1.1")),"#, r#""10.0.2.5:9000"),"#],
+                "10.0.2.5",
+            ),
+            (
+                "10.1.0.1=fd00::5/64,fe80::1 [fd00:0:2::5]",
+                [r#"(ipv6_prefix: 64, ipv6_gateway: "fe80::1")),"#, r#"data: "[fd00::5]:8000""#],
+                "fd00:0:2::5",
+            ),
+        ] {
+            let temporary = tempfile::tempdir().unwrap();
+            let steps = init_in(temporary.path(), &format!("--dpdk {hosts}")).unwrap();
+            let text = fs::read_to_string(temporary.path().join(CONFIG)).unwrap();
+            assert!(written.iter().all(|part| text.contains(part)), "{text}");
+            let start = format!("{second} && sudo systemctl enable --now hovercraft-node-dpdk@2\n");
+            assert!(steps.contains(&start), "{steps}");
+        }
+    }
+
+    #[test]
     fn the_umask_does_not_change_a_mode() {
         let temporary = tempfile::tempdir().unwrap();
         write_all(temporary.path(), &[("file", String::new(), 0o666)]).unwrap();
@@ -275,6 +323,23 @@ mod tests {
             ("0.0.0.0", "wildcard"),
             ("127.0.0.1 localhost", "spell it the same way"),
             ("10.0.0.1 fd00::1", "cannot form a cluster"),
+            ("--dpdk db1", "is not an IP address"),
+            ("--dpdk 127.0.0.1", "cannot reach a loopback"),
+            ("--dpdk 10.1.0.1=10.0.0.1", "the prefix is missing"),
+            ("--dpdk 10.1.0.1:9=10.0.0.1/8", "without a port"),
+            ("--dpdk 10.1.0.1=10.0.0.1:65000/8", "must be 1 to 64535"),
+            ("--dpdk 10.1.0.1=10.0.0.1/33", "must be 1 to 32"),
+            ("--dpdk 10.1.0.1=10.0.0.1/32", "add `,GATEWAY`"),
+            ("--dpdk 10.1.0.1=10.0.0.0/24", "cannot have the address"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24,10.0.1.1", "another host in 10.0.0.1/24"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24,fe80::1", "another host in"),
+            ("--dpdk 10.0.0.1=10.0.0.1/24", "both the kernel and DPDK"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24 10.1.0.2=10.0.0.1:7000/24", "listed twice"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24 10.1.0.1=10.0.0.2/24", "listed twice"),
+            ("--dpdk 10.1.0.1=10.0.0.1/16 10.1.0.2=10.0.1.2/24", "=10.0.1.2/24,GATEWAY"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24 10.0.0.255", "broadcast address"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24,10.0.0.2 10.0.0.2", "also given as the gateway"),
+            ("--dpdk 10.1.0.1=10.0.0.1/24 10.1.0.2=fd00::2/64", "cannot form a cluster"),
         ] {
             let (code, why) = init_in(&temporary.path().join("new"), hosts).unwrap_err();
             assert!(code == WRONG && why.contains(said) && count() == 0, "{why}");

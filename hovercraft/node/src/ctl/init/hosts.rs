@@ -1,11 +1,13 @@
 //! Turns the arguments of `init` into the addresses of members.
 
-use core::net::{IpAddr, Ipv6Addr};
+use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use hovercraft_config::VOTERS_MAX;
 
+use super::dpdk::Network;
+
 /// The data port of a host's first node, unless the argument has one.
-const FIRST_PORT: u16 = 8_000;
+pub(super) const FIRST_PORT: u16 = 8_000;
 
 /// The distance from a node's data port to its admin port.
 const ADMIN_OFFSET: u16 = 1_000;
@@ -16,11 +18,22 @@ pub(super) struct Host {
     /// A name in lower case, an IPv4 address, or an IPv6 address in brackets.
     pub(super) name: String,
     pub(super) port: u16,
+    /// The DPDK port, if it does not share the kernel's address.
+    pub(super) network: Option<Network>,
 }
 
 impl Host {
     pub(super) fn data(&self) -> String {
-        format!("{}:{}", self.name, self.port)
+        match self.network {
+            Some(network) => SocketAddr::new(network.address, self.port).to_string(),
+            None => format!("{}:{}", self.name, self.port),
+        }
+    }
+
+    /// The data address without its port and without brackets.
+    pub(super) fn data_host(&self) -> String {
+        let own = self.network.map(|network| network.address.to_string());
+        own.unwrap_or_else(|| self.name.trim_matches(['[', ']']).to_owned())
     }
 
     pub(super) fn admin_port(&self) -> u16 {
@@ -34,12 +47,7 @@ impl Host {
 
 /// A node without a port gets the lowest one from [`FIRST_PORT`] on that no other node of its host has.
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<Host>, String> {
-    if arguments.len() > VOTERS_MAX.into() {
-        return Err(format!(
-            "{} hosts are too many, because at most {VOTERS_MAX} nodes can vote. Three or five are usual",
-            arguments.len()
-        ));
-    }
+    check_count(arguments)?;
     let given: Vec<_> = arguments.iter().map(|text| split(text)).collect::<Result<_, _>>()?;
     let mut hosts: Vec<Host> = Vec::new();
     for (name, port) in &given {
@@ -51,9 +59,19 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<Host>, String> {
                 "{name}:{port} is listed twice. Give each node its own port, or omit the ports"
             ));
         }
-        hosts.push(Host { name: name.clone(), port });
+        hosts.push(Host { name: name.clone(), port, network: None });
     }
     Ok(hosts)
+}
+
+pub(super) fn check_count(arguments: &[String]) -> Result<(), String> {
+    if arguments.len() > VOTERS_MAX.into() {
+        return Err(format!(
+            "{} hosts are too many, because at most {VOTERS_MAX} nodes can vote. Three or five are usual",
+            arguments.len()
+        ));
+    }
+    Ok(())
 }
 
 /// A host that has several nodes.
@@ -62,9 +80,11 @@ pub(super) fn shared(hosts: &[Host]) -> Option<&str> {
     names.find(|&name| hosts.iter().filter(|host| host.name == name).count() > 1)
 }
 
-fn split(text: &str) -> Result<(String, Option<u16>), String> {
+pub(super) fn split(text: &str) -> Result<(String, Option<u16>), String> {
     if let Some(name) = name_of(text) {
         return Ok((name, None));
+    } else if text.contains('=') {
+        return Err(format!("{text:?}: a second address is only for DPDK. Add --dpdk"));
     }
     let parts = text.rsplit_once(':').and_then(|(host, port)| Some((name_of(host)?, port)));
     let is_bare_ipv6 = |name: &str| name.starts_with('[') && !text.starts_with('[');
@@ -85,7 +105,7 @@ fn split(text: &str) -> Result<(String, Option<u16>), String> {
 }
 
 /// The one spelling of a host without a port.
-fn name_of(text: &str) -> Option<String> {
+pub(super) fn name_of(text: &str) -> Option<String> {
     let inner = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     match inner.map_or_else(|| text.parse(), |inner| inner.parse::<Ipv6Addr>().map(IpAddr::V6)) {
         Ok(IpAddr::V4(ip)) => return Some(ip.to_string()),
@@ -137,6 +157,7 @@ mod tests {
             "a..b",
         ];
         let mistakes = [
+            ("a=10.0.0.1/24", "Add --dpdk"),
             ("a:0", "must be 1 to 64535"),
             ("a:64536", "must be 1 to 64535"),
             ("a:http", "must be 1 to 64535"),

@@ -8,7 +8,7 @@ use hovercraft_config::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE};
 use serde::Serialize;
 
 use super::hosts::Host;
-use super::{CONFIG, KEY_FILES, Setup};
+use super::{CONFIG, InitArgs, KEY_FILES, Setup};
 
 /// The services of `hovercraft-node` that need no settings.
 const BUNDLED: [&str; 3] = ["kv", "redis", "synthetic"];
@@ -31,14 +31,18 @@ fn step(text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
     Step { text: text.into(), commands: commands.into_iter().collect() }
 }
 
-pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], service: &str) -> Vec<Step> {
+pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitArgs) -> Vec<Step> {
+    let service = args.service.as_str();
     let (mut steps, program): (_, fn(&str) -> String) = match setup {
         Setup::Local => (vec![local(directory, hosts, service)], beside_this_program),
-        _ => (units(setup, hosts), |name| format!("sudo {name}")),
+        _ => (units(setup, hosts, args.dpdk), |name| format!("sudo {name}")),
     };
     if !BUNDLED.contains(&service) {
         let remedy = match setup {
             Setup::Local => "Replace YOUR_PROGRAM with the program that has it",
+            _ if args.dpdk => {
+                "Override ExecStart with your own program, with `systemctl edit hovercraft-node-dpdk@`"
+            }
             _ => {
                 "Name your own program in ExecStart, with `systemctl edit --full hovercraft-node@`"
             }
@@ -47,11 +51,40 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], service: &st
         steps.insert(0, step(text, []));
     }
     let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
-    let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
     let health = format!("{} health", program("hovercraft-ctl"));
-    let text = "The cluster forms a moment after its last node has started. Try it:";
-    steps.push(step(text, requests.chain([health])));
+    let forms = "The cluster forms a moment after its last node has started.";
+    if args.dpdk {
+        steps.push(step(format!("{forms} Check it on one of the hosts:"), [health]));
+        let requests = requests.map(|request| format!("kvctl --config {CONFIG} {request}"));
+        let load =
+            (service == "kv").then(|| format!("lancet --config {CONFIG} --open 4 --duration 5s"));
+        steps.push(step(dpdk_clients(hosts), requests.chain(load)));
+    } else {
+        let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
+        steps.push(step(format!("{forms} Try it:"), requests.chain([health])));
+    }
     steps
+}
+
+/// Where clients can run. A node's own kernel often has no route to the DPDK port.
+fn dpdk_clients(hosts: &[Host]) -> String {
+    let is_routed = hosts.iter().filter_map(|host| host.network).all(|it| it.gateway.is_some());
+    let place = match is_routed {
+        true => "with a route to the data addresses",
+        false => "in the subnet of the data addresses, because a node has no gateway",
+    };
+    format!("Run clients on another machine {place}. Copy {CONFIG} and app.key there.")
+}
+
+fn start_on_dpdk(id: u8, host: &Host) -> Step {
+    let nic = match host.network {
+        Some(_) => "the spare NIC",
+        None => "the host's NIC, which must be a ConnectX,",
+    };
+    let text =
+        format!("On {}, prepare {nic} and two cores for each boot, and start the node:", host.name);
+    let prepare = format!("sudo hovercraft-host apply --persist --address {}", host.data_host());
+    step(text, [format!("{prepare} && sudo systemctl enable --now hovercraft-node-dpdk@{id}")])
 }
 
 fn local(directory: &Path, hosts: &[Host], service: &str) -> Step {
@@ -65,15 +98,19 @@ fn local(directory: &Path, hosts: &[Host], service: &str) -> Step {
     step("Start the nodes:", [export].into_iter().chain((1..=hosts.len()).map(start)))
 }
 
-fn units(setup: Setup, hosts: &[Host]) -> Vec<Step> {
+fn units(setup: Setup, hosts: &[Host], dpdk: bool) -> Vec<Step> {
     let install = if setup == Setup::UnitsInPlace {
         let keys = KEY_FILES.map(|name| format!("/etc/hovercraft/{name}")).join(" ");
         let text = "Copy these files with their modes to /etc/hovercraft on the other hosts. On each host, run:";
-        step(text, [format!("sudo chown hovercraft:hovercraft {keys}")])
+        let package = if dpdk { "Each host needs the package hovercraft-dpdk. " } else { "" };
+        step(format!("{package}{text}"), [format!("sudo chown hovercraft:hovercraft {keys}")])
     } else {
         let keys = KEY_FILES.join(" ");
-        let text = "Install the package on each host, and copy these files there. In their directory, run these \
-                    commands. They do nothing on a host that already has a cluster.ron:";
+        let packages = if dpdk { "packages hovercraft and hovercraft-dpdk" } else { "package" };
+        let text = format!(
+            "Install the {packages} on each host, and copy these files there. In their directory, run these \
+             commands. They do nothing on a host that already has a cluster.ron:"
+        );
         // cluster.ron comes last, because it ends the guard.
         let files = [format!("600 -o hovercraft -g hovercraft {keys}"), format!("644 {CONFIG}")];
         let guard = format!("sudo test ! -e {CLUSTER_FILE}");
@@ -87,6 +124,9 @@ fn units(setup: Setup, hosts: &[Host]) -> Vec<Step> {
     let firewall =
         step(format!("Firewalls must allow UDP to port {udp}, and TCP to port {tcp}."), []);
     let start = |(id, host): (u8, &Host)| {
+        if dpdk {
+            return start_on_dpdk(id, host);
+        }
         let command = format!("sudo systemctl enable --now hovercraft-node@{id}");
         step(format!("On {}:", host.name), [command])
     };
