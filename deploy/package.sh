@@ -6,12 +6,16 @@
 #   libhovercraft-dev_VERSION_ARCHITECTURE.deb   the C client
 #
 #   deploy/package.sh [--output DIR] [--dpdk] [--plain | --stage NAME]
+#   deploy/package.sh [--output DIR] --from DIR [--dpdk-from DIR]
 #
 #   --output DIR   the output directory (default: target/package/out)
-#   --dpdk         also build hovercraft-dpdk, the node and switch with DPDK, for this machine's Debian release
+#   --dpdk         also build hovercraft-dpdk, the node, switch and lancet with DPDK, for this machine's Debian release
 #   --plain        use the Cargo profile dist without the profile-guided optimization of deploy/release.sh
 #   --stage NAME   run one stage: instrument, profile, optimize, the same three with the prefix dpdk-, or pack.
 #                  Run them in this order
+#   --from DIR     build nothing, and pack the programs in DIR, such as target/release after `cargo build --release --workspace`
+#   --dpdk-from DIR
+#                  also pack hovercraft-dpdk, from the node, switch and lancet in DIR, which were built with DPDK
 #
 # The default build takes about 90 CPU-minutes. The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
 # They are linked against Debian 11's C library, which apt downloads from this machine's mirror. If the mirror lacks it,
@@ -22,10 +26,15 @@ here=$(dirname "$(readlink -f "$0")")
 . "$here/packages.sh"
 . "$here/debian.sh"
 
-output='' dpdk='' plain='' stage=''
-read_options 'dpdk plain output= stage=' "$@"
+output='' dpdk='' plain='' stage='' from='' dpdk_from=''
+read_options 'dpdk plain output= stage= from= dpdk-from=' "$@"
 check_option stage '((dpdk-)?(instrument|profile|optimize)|pack)?' 'the name of a stage'
 [ -z "$output" ] || output=$(realpath -m "$output")
+[ -z "$from" ] || [ -z "$dpdk$plain$stage" ] || wrong '--from builds nothing, so omit --dpdk, --plain and --stage'
+[ -z "$dpdk_from" ] || [ -n "$from" ] || wrong '--dpdk-from needs --from'
+[ -z "$from" ] || from=$(realpath -m "$from")
+[ -z "$dpdk_from" ] || dpdk_from=$(realpath -m "$dpdk_from") dpdk=yes
+[[ $stage != dpdk-* ]] || dpdk=yes
 cd "$here/.."
 
 [ -z "$plain" ] || [ -z "$stage" ] || missing '--stage: not with --plain'
@@ -42,10 +51,16 @@ SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml
 export SOURCE_DATE_EPOCH
 mkdir -p "$target" "$output"
 programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl)
-dpdk_programs=(--bin hovercraft-node --bin hovercraft-switch)
+dpdk_programs=(hovercraft-node hovercraft-switch lancet)
 # The location of the programs inside a target directory.
 built=tuned/release
 [ -z "$plain" ] || built=dist
+main_build=${from:-$target/$built} dpdk_build=${dpdk_from:-$target/dpdk/$built}
+c_client=${from:-$target/dist}/libhovercraft_c.so host=${from:-$target/dist}/hovercraft-host write_manual=${from:-$target/quick}/manual
+
+# These can fail, so they come before the long builds.
+[ -z "$dpdk" ] || drivers=$(deploy/package/dpdk-drivers.sh)
+deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy hovercraft-c >"$target/copyright"
 
 # Unpacks Debian 11's C library into a sysroot.
 get_sysroot() {
@@ -93,10 +108,27 @@ build() {
         CARGO_TARGET_DIR=$target exec deploy/release.sh "${selected[@]}" --stage "$stage"
     fi
     CARGO_TARGET_DIR=$target cargo build --locked --profile dist "${crates[@]}"
-    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy hovercraft-c >"$target/copyright"
     unset CC "$linker"
     # It depends on all programs, and only writes their manual pages, so it is not optimized.
     CARGO_TARGET_DIR=$target CARGO_INCREMENTAL=0 cargo build --locked --profile quick -p manual
+}
+
+links_dpdk() { [[ $(readelf -d "$1") == *'[librte_eal.'* ]]; }
+
+# Checks the directories of --from and --dpdk-from.
+check_built() {
+    local file
+    for file in "${programs[@]/#/$from/}" "$c_client" "$write_manual" ${dpdk:+"$host" "${dpdk_programs[@]/#/$dpdk_from/}"}; do
+        [ -f "$file" ] || missing "$file is missing: build the whole workspace"
+    done
+    for file in "${dpdk_programs[@]}"; do
+        ! links_dpdk "$from/$file" || missing "--from: $file needs DPDK, which the package hovercraft does not install"
+        [ -z "$dpdk" ] || links_dpdk "$dpdk_from/$file" || missing "--dpdk-from: $file was built without DPDK"
+    done
+    for file in "${programs[@]/#/$from/}" ${dpdk:+"$host" "${dpdk_programs[@]/#/$dpdk_from/}"}; do
+        [[ "$("$file" --version) " == *" $version "* ]] || missing "$file does not have the version $version of this checkout"
+    done
+    oldest=$(glibc_of "${programs[@]/#/$from/}")
 }
 
 # put MODE FROM TO: copies a file into a package. packages.sh redefines `install`.
@@ -107,9 +139,9 @@ stage() {
     local root=$1 program page manual
     manual=$target/manual
     rm -rf "$root" "$manual"
-    "$target/quick/manual" "$manual"
+    "$write_manual" "$manual"
     for program in "${programs[@]}"; do
-        put 755 "$target/$built/$program" "$root/usr/bin/$program"
+        put 755 "$main_build/$program" "$root/usr/bin/$program"
         # Symbols stay, for backtraces.
         strip --strip-debug "$root/usr/bin/$program"
         put 644 "$manual/bash/$program.bash" "$root/usr/share/bash-completion/completions/$program"
@@ -151,8 +183,10 @@ pack() {
     dpkg-deb --build --root-owner-group -Zxz "$root" "$output/${name}_${version}_$architecture.deb" >/dev/null
 }
 
-[[ $stage != dpdk-* ]] || CARGO_TARGET_DIR=$target/dpdk exec deploy/release.sh --dpdk "${dpdk_programs[@]}" --stage "${stage#dpdk-}"
-build
+dpdk_selected=()
+for program in "${dpdk_programs[@]}"; do dpdk_selected+=(--bin "$program"); done
+[[ $stage != dpdk-* ]] || CARGO_TARGET_DIR=$target/dpdk exec deploy/release.sh --dpdk "${dpdk_selected[@]}" --stage "${stage#dpdk-}"
+if [ -n "$from" ]; then check_built; else build; fi
 root=$target/root/hovercraft-$version
 stage "$root"
 needed=$(glibc_of "$root"/usr/bin/*)
@@ -176,8 +210,8 @@ Description: low-latency replication for request/reply services
 
 root=$target/root/libhovercraft-dev libdir=/usr/lib/$machine-linux-gnu
 rm -rf "$root"
-soname=$(objdump -p "$target/dist/libhovercraft_c.so" | awk '$1 == "SONAME" { print $2 }')
-put 644 "$target/dist/libhovercraft_c.so" "$root$libdir/$soname"
+soname=$(objdump -p "$c_client" | awk '$1 == "SONAME" { print $2 }')
+put 644 "$c_client" "$root$libdir/$soname"
 strip --strip-unneeded "$root$libdir/$soname"
 # For the linker, and for programs that were linked before the library had a soname.
 ln -s "$soname" "$root$libdir/libhovercraft_c.so"
@@ -192,41 +226,41 @@ Depends: libc6 (>= $(glibc_of "$root$libdir/libhovercraft_c.so")), libgcc-s1
 Description: C client library for HovercRaft
  Library, header and pkg-config file: cc program.c \$(pkg-config --cflags --libs hovercraft)"
 
-# libraries PROGRAM: prints the Debian packages of the program's shared libraries, except libc6.
+# libraries PROGRAM...: prints the Debian packages of the programs' shared libraries, except libc6.
 libraries() {
     local library
-    readelf -d "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p' | while IFS= read -r library; do
+    readelf -d "$@" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p' | sort -u | while IFS= read -r library; do
         dpkg-query -S "*/$library" | sed -n '1s/[:,].*//p'
     done | sort -u | sed '/^libc6$/d' | paste -sd, | sed 's/,/, /g'
 }
 
 if [ -n "$dpdk" ]; then
     if [ -n "$plain" ]; then
-        CARGO_TARGET_DIR=$target/dpdk cargo build --locked --profile dist -p hovercraft-node --features hovercraft-node/dpdk \
-            "${dpdk_programs[@]}"
-    elif [ -z "$stage" ]; then
-        CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk "${dpdk_programs[@]}"
+        CARGO_TARGET_DIR=$target/dpdk cargo build --locked --profile dist -p hovercraft-node -p lancet-rs \
+            --features hovercraft-node/dpdk,lancet-rs/dpdk "${dpdk_selected[@]}"
+    elif [ -z "$stage$from" ]; then
+        CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk "${dpdk_selected[@]}"
     fi
     root=$target/root/hovercraft-dpdk
     rm -rf "$root"
-    for program in hovercraft-node hovercraft-switch; do
-        put 755 "$target/dpdk/$built/$program" "$root/usr/bin/$program-dpdk"
+    for program in "${dpdk_programs[@]}"; do
+        put 755 "$dpdk_build/$program" "$root/usr/bin/$program-dpdk"
         strip --strip-debug "$root/usr/bin/$program-dpdk"
     done
-    put 755 "$target/dist/hovercraft-host" "$root/usr/sbin/hovercraft-host"
+    put 755 "$host" "$root/usr/sbin/hovercraft-host"
     strip --strip-debug "$root/usr/sbin/hovercraft-host"
     deploy/package/stage-dpdk.sh "$root"
     put 755 deploy/package/debian/prerm-dpdk "$root/DEBIAN/prerm"
     put 755 deploy/package/debian/postinst-dpdk "$root/DEBIAN/postinst"
     echo /etc/default/hovercraft-dpdk >"$root/DEBIAN/conffiles"
-    drivers=$(deploy/package/dpdk-drivers.sh)
     pack "$root" "Package: hovercraft-dpdk
-Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/*bin/*)), $(libraries "$root/usr/bin/hovercraft-node-dpdk"),
+Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/*bin/*)), $(libraries "$root"/usr/bin/*),
  $drivers, kmod
 Recommends: dpdk
 Description: HovercRaft nodes and switches on DPDK
- The node and switch of the package hovercraft, built with the DPDK back end.
- Start a node with: hovercraft-node-dpdk --dpdk EAL... --"
+ The node, switch and load generator of the package hovercraft, built with the
+ DPDK back end. Those programs execute these builds when they get --dpdk.
+ Set up a cluster with: hovercraft-ctl init --dpdk"
 fi
 
 printf 'hovercraft needs glibc %s or newer:\n' "$needed"
