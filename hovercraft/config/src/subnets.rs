@@ -180,7 +180,6 @@ fn wrong_gateway(member: &MemberFile) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::{Cluster, Settings};
 
     fn read(group: &str, second: &str) -> Result<Cluster, String> {
