@@ -10,6 +10,8 @@
 #   --no-iommu       leave the IOMMU out
 #   --systemd        boot with systemd
 #   --root DIR       use this root file system instead of this machine's
+#   --disk FILE      boot this ext4 image, which keeps its changes. Its systemd starts all enabled units, and must configure eth0
+#   --pid-file FILE  write QEMU's process ID there. Killing that process is a power cut
 #   --share DIR      the guest can write to this directory; may be repeated
 #   --check          only check the options
 #   --seconds N      end the guest after this time, with status 124 (default 900)
@@ -27,10 +29,12 @@ here=$(dirname "$(readlink -f "$0")")
 . "$here/debian.sh"
 . "$here/guest/image.sh"
 
-nic=() share=() kernel=6.1 netns='' no_iommu='' systemd='' root=/ check='' seconds=900
-read_options 'nic+ share+ kernel= netns= root= seconds= no-iommu systemd check --' "$@"
+nic=() share=() kernel=6.1 netns='' no_iommu='' systemd='' root=/ disk='' pid_file='' check='' seconds=900
+read_options 'nic+ share+ kernel= netns= root= disk= pid-file= seconds= no-iommu systemd check --' "$@"
 check_option nic 'e1000|e1000e|igb|vmxnet3|virtio|virtio-mq' 'e1000, e1000e, igb, vmxnet3, virtio or virtio-mq'
 root=$(realpath -e "$root")
+[ -z "$disk" ] || [ "$root" = / ] || wrong 'give either --root or --disk'
+[ -z "$disk" ] || disk=$(realpath -e "$disk")
 for number in "${!share[@]}"; do share[number]=$(realpath -e "${share[number]}"); done
 [ -z "$check" ] || exit 0
 iommu=yes init=/bin/bash namespace=(unshare --net)
@@ -77,9 +81,15 @@ export_directory() {
     printf '%s %s %s\n' "$tag" "$3" "$2" >>"$work/exports"
 }
 mkdir "$work/control"
-export_directory "$root" / ro
+if [ -n "$disk" ]; then
+    qemu+=(-drive "file=${disk//,/,,},format=raw,if=virtio")
+    touch "$work/control/disk"
+    echo '/dev/vda rw /' >>"$work/exports"
+else
+    export_directory "$root" / ro
+fi
 export_directory "$modules" "/usr/lib/modules/${modules##*/}" ro
-if [ "$root" != / ]; then
+if [ "$root" != / ] || [ -n "$disk" ]; then
     export_directory "$checkout" "$checkout" ro
     [[ $target == "$checkout"/* ]] || export_directory "$target" "$target" ro
 fi
@@ -111,7 +121,7 @@ done
 cp "$here/guest/main.sh" /bin/busybox "$work/control/"
 printf 'cd %q\n%s\n' "$PWD" "$(printf '%q ' "$@")" >"$work/control/command.sh"
 [ ! -t 1 ] || touch "$work/control/terminal"
-make_initramfs "$modules" "$work" "$init"
+make_initramfs "$modules" "$work" "$init" ${disk:+virtio_blk ext4}
 arguments="console=ttyS0 loglevel=1 panic=-1 net.ifnames=0 ${iommu:+intel_iommu=on iommu=pt}"
 # The kernel panics if its timer misses a few ticks during a check at boot, which happens on a busy host.
 arguments+=' no_timer_check'
@@ -119,6 +129,7 @@ arguments+=' no_timer_check'
 arguments+=' mitigations=off tsc=reliable init_on_alloc=0 norandmaps transparent_hugepage=never'
 qemu+=(-kernel "$modules/vmlinuz" -initrd "$work/initramfs" -append "$arguments" -serial stdio)
 qemu+=(-monitor 'tcp:10.1.0.254:4444,server=on,wait=off')
+[ -z "$pid_file" ] || qemu+=(-pidfile "$pid_file")
 
 # A failed boot says nothing about the command, which has not started yet. So it can be repeated.
 for attempt in 1 2 3; do
@@ -128,6 +139,8 @@ for attempt in 1 2 3; do
     timeout "$seconds" "${namespace[@]}" bash -c '{ ip link show tap0 &>/dev/null || ip -batch - <<<"$0"; } && exec "$@"' \
         "$network" "${qemu[@]}" </dev/null &
     qemu_pid=$! deadline=$((SECONDS + 120 * attempt))
+    # A disk's own units start during its boot, so another attempt could hide their failure.
+    [ -z "$disk" ] || break
     until [ -e "$work/control/booted" ] || ! kill -0 "$qemu_pid" 2>/dev/null || ((SECONDS > deadline)); do sleep 0.5; done
     [ ! -e "$work/control/booted" ] || break
     kill "$qemu_pid" 2>/dev/null || true

@@ -60,7 +60,7 @@ unpacked_kernel() (
     echo "$tree"/files/lib/modules/*
 )
 
-# make_initramfs MODULES WORK INIT: writes WORK/initramfs, which mounts the directories in WORK/exports and starts INIT.
+# make_initramfs MODULES WORK INIT [MODULE]...: writes WORK/initramfs, which mounts the directories in WORK/exports and starts INIT.
 make_initramfs() {
     local modules=$1 files=$2/files number=10 module
     mkdir -p "$files/modules"
@@ -69,7 +69,7 @@ make_initramfs() {
     while read -r module; do
         number=$((number + 1))
         xz -dcf "$module" >"$files/modules/$number.ko"
-    done < <(modprobe -d "${modules%/lib/modules/*}" -S "${modules##*/}" --show-depends -a virtio_pci 9pnet_virtio 9p overlay |
+    done < <(modprobe -d "${modules%/lib/modules/*}" -S "${modules##*/}" --show-depends -a virtio_pci 9pnet_virtio 9p overlay "${@:4}" |
         sed -n 's/^insmod \(.*[^ ]\) *$/\1/p' | awk '!seen[$0]++')
     (cd "$files" && find . | cpio --quiet --create --format=newc) >"$2/initramfs"
 }

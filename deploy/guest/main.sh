@@ -7,17 +7,20 @@ stty -onlcr <&1
 interface_of() { basename "$(compgen -G "$1/net/*" || compgen -G "$1/virtio*/net/*")"; }
 
 # Interfaces get their numbers in the order of the PCI addresses, whichever driver was loaded first.
-nics=()
-for device in /sys/bus/pci/devices/*; do
-    [[ $(<"$device/class") != 0x02* ]] || nics+=("$device")
-done
-modprobe virtio_net
-for device in "${nics[@]}"; do [ -e "$device/driver" ] || modprobe "$(<"$device/modalias")"; done
-for number in "${!nics[@]}"; do ip link set "$(interface_of "${nics[number]}")" name "nic$number"; done
-for number in "${!nics[@]}"; do ip link set "nic$number" name "eth$number"; done
-ip link set lo up
-ip address add 10.1.0.1/24 dev eth0
-ip link set eth0 up
+set_up_network() {
+    nics=()
+    for device in /sys/bus/pci/devices/*; do
+        [[ $(<"$device/class") != 0x02* ]] || nics+=("$device")
+    done
+    modprobe virtio_net
+    for device in "${nics[@]}"; do [ -e "$device/driver" ] || modprobe "$(<"$device/modalias")"; done
+    for number in "${!nics[@]}"; do ip link set "$(interface_of "${nics[number]}")" name "nic$number"; done
+    for number in "${!nics[@]}"; do ip link set "nic$number" name "eth$number"; done
+    ip link set lo up
+    ip address add 10.1.0.1/24 dev eth0
+    ip link set eth0 up
+}
+[ -e /.guest/disk ] || set_up_network
 
 touch /.guest/booted
 if [ -e /.guest/terminal ]; then

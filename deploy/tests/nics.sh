@@ -5,13 +5,12 @@
 #
 #   headline      the README's command on virtio with four queues, and the tc programs, on Linux 6.1 (the default)
 #   6.1, 6.12     on that kernel, each of six NICs on DPDK and AF_XDP, as root and under the systemd unit
-#   faults        a link that goes down, stalled queues, a removed NIC, VLANs, kill -9, and doctor for a user
-#   no-iommu      a machine without an IOMMU
+#   faults        a link that goes down, stalled queues, a removed NIC, VLANs, kill -9, doctor for a user, and a NIC in use at boot
+#   no-iommu      a machine without an IOMMU, as root and under the systemd unit
 #   zero-copy     AF_XDP with zero copy on igb, which needs the kernel of Debian 13's backports
 #   clsact        a cluster with its tc programs on Linux 6.1, and the tests of those programs
 #   drivers       a bond of two NICs that loses a link, LACP with the kernel's bond, and flow isolation on the tap driver
 #   all           all of the above
-#   package       the installed package hovercraft-dpdk under its unit, for package-dpdk.sh
 #
 # GUEST_ROOT names the root file system that the programs were built for, if it is not this machine's.
 set -euo pipefail
@@ -41,8 +40,9 @@ for suite; do
     faults)
         guest -- link_down:e1000e ignored_queue:e1000 nothing_received:e1000e no_offloads:e1000e vlan:virtio xdp_vlan:e1000e \
             killed:vmxnet3 user:e1000e removed:e1000e
+        guest --systemd -- busy_at_boot:virtio
         ;;
-    no-iommu) guest --no-iommu -- no_iommu:virtio ;;
+    no-iommu) guest --no-iommu --systemd -- no_iommu{,_unit}:virtio ;;
     zero-copy) guest --kernel trixie-backports -- zero_copy:igb ;;
     clsact)
         tests=$(test_program backend_contract)
@@ -55,7 +55,6 @@ for suite; do
         "$here/../guest.sh" -- env HOVERCRAFT_PROGRAMS="$programs" "$tests" --ignored drivers::in_guest:: --test-threads 1
         guest -- dpdk:virtio-mq bond:virtio
         ;;
-    package) guest --systemd -- package:virtio ;;
     *) missing "unknown suite $suite; see --help" ;;
     esac
 done

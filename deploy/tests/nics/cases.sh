@@ -44,14 +44,21 @@ case_dpdk_unit() {
     succeeds hovercraft-host undo
 }
 
-case_package() {
+# The units refuse a NIC that the host uses at boot, and start the node once the NIC is free.
+case_busy_at_boot() {
     configure
-    succeeds hovercraft-host apply --device "$pci" --user hovercraft --hugepages-2m 32
-    succeeds hovercraft-node-dpdk doctor --for dpdk --config cluster.ron --eal '-l 2-3'
-    said "net_virtio for $pci"
-    start_unit hovercraft-node-dpdk@1
+    install_units
+    unit=hovercraft-node-dpdk@1
+    echo "HOST_ARGUMENTS='--device $pci --user hovercraft --hugepages-2m 32'" >/etc/default/hovercraft-host
+    give_to_kernel
+    systemctl start --no-block "$unit"
+    eventually journalctl -u hovercraft-host --grep "a route is on $interface"
+    eventually journalctl -u "$unit" --grep ERROR
+    take_from_kernel
     serves
-    stop_unit
+    succeeds systemctl stop "$unit" hovercraft-host
+    rm /etc/default/hovercraft-host
+    succeeds hovercraft-host undo
 }
 
 # The other member is the NIC of the case before.
@@ -256,6 +263,16 @@ case_no_iommu() {
     serves
     off_dpdk
     [ -n "$(interface_of_nic)" ] || fail 'the NIC did not get its driver back'
+}
+
+case_no_iommu_unit() {
+    configure
+    install_units
+    succeeds hovercraft-host apply --persist --address 10.0.0.1 --device "$pci" --hugepages-2m 32 --driver uio_pci_generic
+    start_unit hovercraft-node-dpdk@1
+    serves
+    stop_unit
+    succeeds hovercraft-host undo
 }
 
 case_zero_copy() {

@@ -103,6 +103,7 @@ install_units() {
     install -D -m 644 "$checkout/deploy/package/xdp.conf" /etc/systemd/system/hovercraft-node@.service.d/xdp.conf
     ln -sf /opt/programs/hovercraft-node /usr/bin/hovercraft-node
     ln -sf /opt/programs/hovercraft-node /usr/bin/hovercraft-node-dpdk
+    ln -sf /opt/programs/hovercraft-host /usr/sbin/hovercraft-host
     systemd-sysusers "$checkout/deploy/package/sysusers.conf" >/dev/null 2>&1
     systemctl daemon-reload
 }
