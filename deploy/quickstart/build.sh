@@ -39,8 +39,8 @@ cargo_with_progress() {
 # build_for PROFILE OPTION...
 build_for() {
     local profile=$1 options=" ${*:2} " start=$SECONDS word crate overrides=() optimized=() needs=()
-    local crates=(hovercraft-node hovercraft-lab lancet-rs) programs=(hovercraft-node hovercraft-lab lancet)
-    local features=(hovercraft-node/services)
+    local crates=(hovercraft-node hovercraft-lab lancet-rs kvctl) programs=(hovercraft-node hovercraft-lab lancet kvctl)
+    local features=(hovercraft-node/basic-services)
     options=${options%% -- *}
     options="${options//=/ } "
     # A scenario is a file without an option's name. Its faults need the switch.
@@ -52,11 +52,13 @@ build_for() {
 
     ! has_option 'wire (af_packet|vhost|xdp|pci|rdma)|ipv6|faults' || has_namespaces ||
         missing "--${BASH_REMATCH[1]} needs root with the right to create network namespaces. Omit it to use loopback addresses"
-    [ "$profile" = quickstart ] || features+=(hovercraft-node/jemalloc) needs+=(make)
-    ! has_option 'wire xdp|in-kernel' || features+=(hovercraft-node/xdp)
+    # Other commands also use the programs in target/release, so those have all services.
+    [ "$profile" = quickstart ] || features+=(hovercraft-node/{jemalloc,services} hovercraft-lab/default) needs+=(make)
+    ! has_option 'service (redis|memcached[^ ]*|server)' || features+=(hovercraft-node/services)
+    ! has_option 'durability disk' || features+=(hovercraft-lab/simulated-disks)
+    ! has_option 'wire xdp|in-kernel' || features+=(hovercraft-node/xdp hovercraft-lab/xdp)
     ! has_option 'wire inproc' || features+=(hovercraft-lab/dpdk) needs+=(make)
     ! has_option 'wire pci' || crates+=(hovercraft-host) programs+=(hovercraft-host)
-    ! has_option keep || crates+=(kvctl) programs+=(kvctl)
     if has_option 'mode hovercraft[^ ]+|middlebox|switch bmv2|wire vhost|faults|scenario|keep'; then
         features+=(hovercraft-node/tools) programs+=(hovercraft-switch hovercraft-ctl)
     fi

@@ -121,14 +121,16 @@ fn connect(
     let wants_tc = |group: &Group| {
         (group.fan_out, group.mode, group.multicast) == (FanOut::Tc, Mode::Hovercraft, None)
     };
-    if !socket.copies_by_tc()
-        && builder.get_cluster().group(builder.get_group()).is_some_and(wants_tc)
-    {
+    #[cfg(feature = "xdp")]
+    let has_tc = socket.copies_by_tc();
+    #[cfg(not(feature = "xdp"))]
+    let has_tc = false;
+    if !has_tc && builder.get_cluster().group(builder.get_group()).is_some_and(wants_tc) {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
             stdio::eprintln!(
-                "lancet: fan_out: tc needs Linux 6.6, CAP_NET_ADMIN, CAP_BPF, CAP_PERFMON, and at \
-                     most 63 sessions. Sending each copy separately instead"
+                "lancet: fan_out: tc needs Linux 6.6, CAP_NET_ADMIN, CAP_BPF, CAP_PERFMON, the Cargo feature \
+                 `xdp`, and at most 63 sessions. Sending each copy separately instead"
             );
         });
     }

@@ -1,10 +1,5 @@
 //! Sends the load through `AF_XDP`.
 
-use core::net::SocketAddr;
-
-use dataplane::udp::{UdpConfig, interface_of};
-use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
-
 use crate::connections::{Connections, ConnectionsError};
 use crate::run::Opening;
 
@@ -13,7 +8,13 @@ use crate::run::Opening;
 /// # Errors
 ///
 /// [`ConnectionsError`] if the kernel refuses, with a remedy, or if no node responds.
+#[cfg(feature = "xdp")]
 pub(crate) fn connect(card: &str, opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
+    use core::net::SocketAddr;
+
+    use dataplane::udp::{UdpConfig, interface_of};
+    use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
+
     let Opening { plan, tick, .. } = opening;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Xdp(error.to_string());
     let group = &plan.cluster.groups[plan.group];
@@ -33,4 +34,9 @@ pub(crate) fn connect(card: &str, opening: Opening<'_>) -> Result<Connections, C
         Xdp::open_with(XdpConfig::new(&card, sockets), options).map_err(|error| told(&error))?;
     let own = queue.own();
     Connections::on_queue(Box::new(queue), own, &opening.builder(), tick)
+}
+
+#[cfg(not(feature = "xdp"))]
+pub(crate) fn connect(_: &str, _: Opening<'_>) -> Result<Connections, ConnectionsError> {
+    Err(ConnectionsError::Xdp("this program was built without the Cargo feature `xdp`".to_owned()))
 }

@@ -16,10 +16,23 @@ use hovercraft_config::Durability;
 use crate::cluster::{KILL_TIMEOUT, View};
 use crate::process::wait_for_end;
 
+#[cfg(feature = "simulated-disks")]
 mod fuse;
+#[cfg(feature = "simulated-disks")]
 mod node_disk;
 
+#[cfg(feature = "simulated-disks")]
 pub use fuse::serve;
+
+/// Reports that this build has no simulated disks.
+///
+/// # Errors
+///
+/// Always.
+#[cfg(not(feature = "simulated-disks"))]
+pub fn serve(_place: &Path) -> anyhow::Result<()> {
+    anyhow::bail!("this program was built without the Cargo feature `simulated-disks`")
+}
 
 /// The subcommand that serves the simulated disks.
 pub const SERVE: &str = "serve-disks";

@@ -1,38 +1,16 @@
 //! The services that `hovercraft-node` runs.
 
-use std::sync::Arc;
+#[cfg(feature = "services")]
+mod external;
 
-use hovercraft_config::Group;
-use hovercraft_engine::{DataDirs, Services};
+use hovercraft_engine::Services;
 use hovercraft_machine::Runtime;
-use hovercraft_storage::Name;
-use hovercraft_types::steps::Arbiter;
-use server_service::{Server, Storage};
 
 pub(crate) fn add_to(services: Services) -> Services {
-    services
+    let services = services
         .with("kv", |_, _| Runtime::<kv::Store>::default())
-        .with("synthetic", |_, _| synthetic::Synthetic::new(synthetic::Pace::measure()))
-        .with("redis", |_, _| redis_service::Redis::start_or_end().into_machine())
-        .with_steps(server_service::NAME, server_service::STEPS_FROM, make_server)
-}
-
-fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {
-    // `rm DIR/*` leaves the subdirectory, whose hashes would stop the next cluster at their index.
-    let is_ignored =
-        |it: std::fs::DirEntry| it.file_name().to_str().and_then(Name::parse).is_none();
-    if let DataDirs::Own(path) = data_dirs
-        && path.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_ignored)))
-    {
-        Storage::clear(path);
-    }
-    let storage = match data_dirs {
-        DataDirs::Own(path) => Storage::new(path.clone(), |name| match Name::parse(name)? {
-            Name::Snapshot(point) => Some(point.index.to_wire()),
-            _ => None,
-        }),
-        DataDirs::Recovered(paths) => Storage::read_only(paths),
-        _ => Storage::default(),
-    };
-    Runtime::new(Server::with_storage(group, storage).under(arbiter))
+        .with("synthetic", |_, _| synthetic::Synthetic::new(synthetic::Pace::measure()));
+    #[cfg(feature = "services")]
+    let services = external::add_to(services);
+    services
 }

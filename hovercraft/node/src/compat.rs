@@ -86,8 +86,8 @@ impl Services {
         Self(self.0.with(name, move |group, _| make(group)).with_profiles(profiles::of))
     }
 
-    /// Adds the bundled services `kv`, `synthetic`, `redis` and `server`.
-    #[cfg(feature = "services")]
+    /// Adds the bundled services `kv` and `synthetic`. With the feature `services`, it also adds `redis` and `server`.
+    #[cfg(feature = "basic-services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
         Self(crate::bundled::add_to(self.0).with_profiles(profiles::of))

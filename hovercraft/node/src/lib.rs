@@ -27,7 +27,8 @@
 //! | feature | default | provides |
 //! |---|---|---|
 //! | `jemalloc` | yes | the macro `use_jemalloc!` |
-//! | `services` | yes | `kv`, `synthetic`, `redis` and `server` (`Services::with_ours`), and `hovercraft-node` |
+//! | `basic-services` | yes | `kv` and `synthetic` (`Services::with_ours`), and `hovercraft-node` |
+//! | `services` | yes | also `redis` and `server` |
 //! | `ctl` | yes | `hovercraft-ctl`, without its commands `server` and `switch` |
 //! | `tools` | yes | all of `hovercraft-ctl`, `hovercraft-switch` and a node's `doctor` command (implies `xdp`) |
 //! | `xdp` | yes | `--xdp`, and the BPF offloads `fan_out: tc`, `fast_ack` and `kernel_quorum` |
@@ -37,7 +38,7 @@
 //! command. It refuses an option or setting that needs a missing feature, and names the feature.
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "services")]
+#[cfg(feature = "basic-services")]
 mod bundled;
 #[cfg(feature = "tools")]
 mod commands;

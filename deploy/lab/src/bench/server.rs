@@ -10,6 +10,7 @@ use crate::cluster::Plan;
 use crate::floor::FloorReport;
 use crate::{cli, memcached, redis};
 
+#[cfg(feature = "checkpoint-bench")]
 mod pause;
 
 /// Each request's name, and its options for `lancet`. Every read is a hit.
@@ -73,6 +74,10 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         arguments.cluster.wire.is_none() && plan.faults.is_none(),
         "bench-server uses loopback: omit --wire and --faults"
     );
+    ensure!(
+        arguments.checkpoint == 0 || cfg!(feature = "checkpoint-bench"),
+        "this program was built without the Cargo feature `checkpoint-bench`. Give --checkpoint 0"
+    );
     let [later, before] = memcached::SERVICES;
     let mut systems = vec![Target::memcached()?];
     let clusters =
@@ -81,11 +86,12 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         let (lab, service) = (format!("{}-{number}", plan.name), service.to_owned());
         systems.push(Target::replicated(name, &Plan { name: lab, service, ..plan.clone() })?);
     }
-    let mut text = arguments.table(&Vec::from_iter(&systems))?;
+    let text = arguments.table(&Vec::from_iter(&systems))?;
     systems.into_iter().try_for_each(Target::stop)?;
+    #[cfg(feature = "checkpoint-bench")]
     if arguments.checkpoint > 0 {
         eprintln!("checkpoints");
-        text += &pause::measure(arguments.checkpoint, arguments.rounds)?;
+        return Ok(text + &pause::measure(arguments.checkpoint, arguments.rounds)?);
     }
     Ok(text)
 }
