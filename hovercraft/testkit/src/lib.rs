@@ -17,6 +17,7 @@ pub mod backend;
 mod cluster;
 pub mod os;
 pub mod processes;
+mod programs;
 pub mod simulated;
 
 pub use backend::{Backend, Error, Reply, Status};

@@ -16,11 +16,11 @@ use core::fmt::{self, Display};
 use core::ops::{Deref, DerefMut};
 use core::time::Duration;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::mpsc;
+use std::thread;
 use std::time::Instant;
-use std::{env, thread};
 
 pub use rustix::process::Signal;
 use rustix::process::{Pid, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
@@ -28,6 +28,7 @@ use serde_json::Value;
 
 pub use crate::addresses::reserve_network;
 use crate::cluster::{PATIENCE, POLL_INTERVAL};
+pub use crate::programs::built;
 
 /// Fails the test if the operating system has refused something.
 #[track_caller]
@@ -75,22 +76,6 @@ pub fn meanwhile<T>(mut background: impl FnMut() + Send, action: impl FnOnce() -
         let _running = running;
         action()
     })
-}
-
-/// The path of a program or example of the build that this test belongs to, or in `$HOVERCRAFT_PROGRAMS` if that is set.
-#[must_use]
-#[track_caller]
-pub fn built(name: &str) -> PathBuf {
-    // A test is in `deps`, and an example in `examples`.
-    let beside = || {
-        must("find this program", env::current_exe()).ancestors().take(3).last().map(PathBuf::from)
-    };
-    let directory = env::var_os("HOVERCRAFT_PROGRAMS").map(PathBuf::from).or_else(beside);
-    let path =
-        must("find the programs", std::path::absolute(directory.unwrap_or_default().join(name)));
-    let remedy = "Build it, or set HOVERCRAFT_PROGRAMS to the directory of the programs";
-    assert!(path.exists(), "{} is missing. {remedy}", path.display());
-    path
 }
 
 /// A child process, which is killed on drop. If it leads a process group, the whole group is killed.

@@ -11,7 +11,7 @@ use hovercraft_config::Mode;
 use hovercraft_lab::cluster::{Lab, Plan, View};
 use hovercraft_lab::disks::Disks;
 use hovercraft_lab::wire::{self, Wire};
-pub(crate) use hovercraft_testkit::os::{Output, Process, built as program, wait_for, wait_until};
+pub(crate) use hovercraft_testkit::os::{Output, Process, wait_for, wait_until};
 use hovercraft_testkit::{PATIENCE, os};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -159,8 +159,25 @@ pub(crate) fn in_full() -> bool {
     std::env::var_os("HOVERCRAFT_TESTS").is_some_and(|size| size == "long")
 }
 
-/// The directory of the programs under test: `HOVERCRAFT_PROGRAMS`, for example a release build, or else the one that
-/// `cargo nextest run --workspace` or `cargo build` fills.
+/// The path of a program under test. The programs that the lab and the documented commands start are beside it.
+#[track_caller]
+pub(crate) fn program(name: &str) -> PathBuf {
+    const SIBLINGS: [&str; 7] = [
+        "hovercraft-node",
+        "hovercraft-ctl",
+        "hovercraft-switch",
+        "hovercraft-redis",
+        "hovercraft-proxy",
+        "kvctl",
+        "lancet",
+    ];
+    if std::env::var_os("HOVERCRAFT_PROGRAMS").is_none() {
+        let _built = SIBLINGS.map(os::built);
+    }
+    os::built(name)
+}
+
+/// The directory of the programs under test: `HOVERCRAFT_PROGRAMS`, for example a release build, or else this build's.
 pub(crate) fn programs() -> PathBuf {
     program("")
 }
