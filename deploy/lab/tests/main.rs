@@ -15,6 +15,7 @@ mod papers;
 mod quickstart;
 mod redis;
 mod redis_migration;
+mod released;
 mod signals;
 mod soak;
 mod support;

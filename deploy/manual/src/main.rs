@@ -86,6 +86,15 @@ mod tests {
                 assert!(read(place).contains("config"), "{program}");
             }
         }
+        for program in commands() {
+            let name = program.get_name();
+            let script = fs::read_to_string(directory.join(format!("zsh/_{name}"))).unwrap();
+            for command in program.get_subcommands().map(Command::get_name) {
+                let page = directory.join(format!("man1/{name}-{command}.1"));
+                assert!(page.exists(), "{name} {command} has no page");
+                assert!(script.contains(&format!("'{command}:")), "{name} {command}: {script}");
+            }
+        }
         assert!(directory.join("man1/hovercraft-ctl-members-replace.1").exists());
         let script = fs::read_to_string(directory.join("bash/hovercraft-ctl.bash")).unwrap();
         let named: Vec<&str> =
