@@ -47,6 +47,7 @@ impl Apart {
         let script = marked.collect::<Vec<String>>().concat();
         let programs = support::programs().to_str().unwrap().trim_end_matches('/').to_owned();
         let script = script.replace("target/release", &programs);
+        let script = script.replace("$PWD/target/quickstart", &programs);
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1\n{script}")]).env("XDG_RUNTIME_DIR", self.0.path());
         let text = run(shell.stdin(Stdio::null())).stdout;
@@ -123,6 +124,17 @@ fn the_labs_page_can_be_typed() {
         let (said, all) = Apart::new().run(commands);
         assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
     }
+}
+
+#[test]
+fn the_readme_session_reads_its_key_after_the_leader_is_killed() {
+    let _alone = alone();
+    let mut blocks = blocks(&docs().join("../README.md")).into_iter();
+    let commands = blocks.find(|block| block.concat().contains("kill --node leader")).unwrap();
+    let (said, all) = Apart::new().run(&commands);
+    assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
+    let get = commands.iter().position(|line| line.contains(" get ")).unwrap();
+    assert_eq!(said[get].1, "hello\n", "{all}");
 }
 
 /// What a program says of itself, or of one of its commands.
