@@ -48,3 +48,26 @@ APT::Sandbox::User "$(id -un)";
 CONF
     APT_CONFIG=$apt/apt.conf apt-get update -qq >&2
 }
+
+# in_debian_root ROOT DIRECTORY... -- COMMAND...: runs a command in a root file system, with an empty environment. The
+# command sees the directories, the Rust toolchain and the downloaded crates under their own paths.
+in_debian_root() {
+    local toolchain crates=${CARGO_HOME:-$HOME/.cargo}
+    toolchain=$(rustc --print sysroot)
+    cargo fetch --quiet --locked --target host-tuple
+    # After a chroot, a process could create no user namespace, and would leave the root when it enters a mount namespace.
+    # shellcheck disable=SC2016
+    env -i PATH="$toolchain/bin:/usr/sbin:/usr/bin" HOME=/root CARGO_HOME="$crates" CARGO_NET_OFFLINE=true unshare --mount bash -euc '
+        root=$1 && shift
+        mount --bind "$root" "$root"
+        until [ "$1" = -- ]; do
+            mkdir -p "$root$1"
+            mount --rbind "$1" "$root$1"
+            shift
+        done
+        cd "$root"
+        mkdir -p .old-root
+        pivot_root . .old-root
+        umount --lazy /.old-root
+        exec "${@:2}"' bash "$1" /proc /sys /dev "$toolchain" "$crates" "${@:2}"
+}

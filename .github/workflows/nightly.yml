@@ -19,6 +19,8 @@ jobs:
           - only: search-*
           - only: sanitize-*,libfuzzer*,bpf-planted
           - only: quickstart*
+          - only: cargo-test*
+          - only: minimal-debian-*
           - only: lab-*,wheel,redis-*,postgresql-suite,release-instructions
           - only: ops-*,soak
           - only: chaos-*

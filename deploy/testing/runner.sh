@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one test for cargo-nextest, as Cargo's target runner: runner.sh TEST_PROGRAM ARGUMENT...
+# Runs one test for short.sh or cargo-nextest: runner.sh TEST_PROGRAM ARGUMENT...
 #
 # A test that fails is never repeated. A test that passes, but reports a missed time limit (testing::timely!), is run up to
 # three times. Its reports go to the file in HOVERCRAFT_TEST_REPORT, for the summary of deploy/test.sh.

@@ -6,6 +6,7 @@ shopt -s inherit_errexit
 
 . deploy/packages.sh
 . deploy/testing/edited.sh
+. deploy/testing/short.sh
 . deploy/testing/skip.sh
 . deploy/testing/tools.sh
 
@@ -23,6 +24,8 @@ PURE=(--package={r2p2,r2p2-mac,raft-core,hovercraft,hovercraft-types,hovercraft-
 CPU_BOUND='package(/^(api-check|r2p2(-mac)?|raft-core(-peers)?|kv|hovercraft(-(types|machine|streams|fuzz|loom))?)$/)'
 # Incremental compilation pays off only in the steps of --quick.
 export CARGO_INCREMENTAL=0
+# Overrides .cargo/config.toml.
+export HOVERCRAFT_TIME_LIMITS=enforce
 
 # skip_step REASON: ends the step, which counts as skipped.
 skip_step() {
@@ -40,6 +43,23 @@ lower_priority() {
 source_checksum() {
     find . \( -name .git -o -name target -o -name __pycache__ -o -samefile "$TARGET" \) -prune -o -type f -print0 |
         sort -z | xargs -0 cksum | cksum | cut -d' ' -f1
+}
+
+# The one build of the ordinary run. `build_tests debug` reuses it.
+compile_tests() {
+    cargo test --locked "${OTHERS[@]}" --no-run --message-format json-render-diagnostics | list_tests >"$TARGET/gate/tests.tsv"
+}
+
+# plain_cargo_test ARGUMENT...: runs `cargo test` as a user does. Its programs have no DPDK, so they get their own directory.
+plain_cargo_test() { env -u HOVERCRAFT_TIME_LIMITS CARGO_TARGET_DIR="$TARGET/cargo-test" cargo test --locked --no-fail-fast "$@"; }
+
+# test_without_programs CRATE...: tests each crate as on a clean tree, where the programs of other crates are missing.
+test_without_programs() {
+    local crate
+    for crate; do
+        find "$TARGET/cargo-test/debug"/{,examples} -maxdepth 1 -type f -executable -delete
+        plain_cargo_test --package "$crate"
+    done
 }
 
 # build_tests BUILD CARGO_ARGUMENT...: builds tests and examples. `nextest BUILD` then runs them without Cargo and its lock.

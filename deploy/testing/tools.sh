@@ -10,21 +10,29 @@ require() {
     install_listed <<<"$packages"
 }
 
-# Installs the packages of the ordinary run in one call. Each step and test reports its own skip if one is missing.
+# Prints the missing packages of the ordinary run.
+absent_for_tests() {
+    absent_for_dpdk
+    absent redis-server memcached openssl curl ps:procps
+}
+
+# Prints the missing packages that --ci adds.
+absent_for_ci() {
+    absent clang llvm-strip:llvm valgrind jq memcslap:libmemcached-tools shellcheck
+    has_venv || echo python3-venv
+    ! has_namespaces || absent sshd:openssh-server ssh:openssh-client nft:nftables
+}
+
+# install_packages FUNCTION: installs the packages that the function prints. Each step and test reports its own skip if
+# one is missing.
 install_packages() {
     local packages
-    packages=$(
-        absent_for_dpdk
-        absent clang llvm-strip:llvm valgrind curl jq redis-server openssl memcached memcslap:libmemcached-tools shellcheck ps:procps
-        has_venv || echo python3-venv
-        ! has_namespaces || absent sshd:openssh-server ssh:openssh-client nft:nftables
-    )
+    packages=$("$1")
     if [ -n "$packages" ] && may_install; then
         install_listed <<<"$packages"
     elif [ -n "$packages" ]; then
         skip 'Debian packages' "run as root: apt-get update && apt-get install --no-install-recommends ${packages//$'\n'/ }"
     fi
-    has_dpdk || skip 'the lints and tests of the DPDK back end' 'DPDK is not installed'
 }
 
 # from_conda PROGRAM VERSION: succeeds if the program is installed, or if micromamba can get it from conda-forge.

@@ -4,7 +4,8 @@
 //! repeated. A test is repeated only if it passed all its assertions and missed a time limit, which a stalled machine can
 //! cause. [`timely!`] therefore records the miss and lets the test continue to its remaining assertions.
 //!
-//! Without the runner, as under `cargo test`, a missed time limit panics.
+//! Without the runner, a missed time limit panics. Plain `cargo test` only prints it, because that command runs other
+//! tests beside one that measures time. It gets `HOVERCRAFT_TIME_LIMITS=warn` from `.cargo/config.toml`.
 //!
 //! The crate also has what the tests of several crates share: [`scripts`] and [`Random`].
 #![forbid(unsafe_code)]
@@ -65,11 +66,12 @@ macro_rules! timely {
 ///
 /// # Panics
 ///
-/// When the test was not started by the runner.
+/// When the test was not started by the runner, unless `HOVERCRAFT_TIME_LIMITS` is `warn`.
 #[track_caller]
 pub fn late(what: impl Display) {
     let text = format!("{}: {what}", Location::caller());
-    assert!(note("late", &text), "missed a time limit at {text}");
+    let only_warns = std::env::var_os("HOVERCRAFT_TIME_LIMITS").is_some_and(|mode| mode == "warn");
+    assert!(note("late", &text) || only_warns, "missed a time limit at {text}");
 }
 
 /// Returns whether a runner received the note.

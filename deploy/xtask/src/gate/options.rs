@@ -7,11 +7,13 @@ use super::step::{Mode, Step};
 pub(super) const HELP: &str = "\
 Checks the workspace. As root, it installs missing Debian packages. Otherwise it lists the checks that it skipped.
 
-usage: deploy/test.sh [--quick | --long] [OPTION]...
+usage: deploy/test.sh [--quick | --ci | --long] [OPTION]...
 
-Without --quick or --long, this is the ordinary run, which CI starts on each push.
+Without a mode, this is the ordinary run: one build, the unit tests, a sample of the simulator, and one end-to-end test
+for each main feature.
 
   --quick        formatting, the lints of uncommitted changes, and the tests of the pure crates
+  --ci           what CI checks after the ordinary run: lints, released interfaces, all other tests and simulations
   --long         all steps, with new seeds and release builds. It continues after a failure
   --list         show the selected steps and their commands. With no other option, show all steps
   --only NAMES   run these steps and their prerequisites. Separate names with commas. 'chaos-*' selects by prefix
@@ -47,6 +49,7 @@ impl Options {
             match name {
                 "-h" | "--help" => options.help = true,
                 "--quick" => options.mode = Some(Mode::Quick),
+                "--ci" => options.mode = Some(Mode::Ci),
                 "--long" => options.mode = Some(Mode::Long),
                 "--list" => options.list = true,
                 "--keep-going" => options.keep_going = true,

@@ -6,6 +6,8 @@ pub(super) enum Mode {
     Quick,
     #[default]
     Ordinary,
+    /// The checks that CI runs after the ordinary run.
+    Ci,
     Long,
 }
 
@@ -14,6 +16,7 @@ impl Mode {
         match self {
             Self::Quick => "quick",
             Self::Ordinary => "ordinary",
+            Self::Ci => "ci",
             Self::Long => "long",
         }
     }

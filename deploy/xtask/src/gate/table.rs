@@ -2,14 +2,23 @@
 //!
 //! A step should take at most 20 minutes on two cores. A new long step also needs a job in the nightly workflow.
 
-use super::step::Mode::{self, Long, Ordinary, Quick};
+use super::step::Mode::{self, Ci, Long, Quick};
 use super::step::{Condition, DPDK, Lane, PYTHON, ROOT, Step, X86, step};
 
 #[rustfmt::skip]
 pub(super) const STEPS: &[Step] = &[
     // Setup.
-    step("packages", "install_packages").modes(&[]),
-    step("setup", "cargo fetch --locked --target host-tuple; cargo_tool cargo-nextest 0.9.132").after("packages").modes(&[]),
+    step("basic-packages", "install_packages absent_for_tests; has_dpdk || skip 'the checks of the DPDK back end' 'DPDK is not installed'").modes(&[]),
+    step("fetch", "cargo fetch --locked --target host-tuple").after("basic-packages").modes(&[]),
+    step("packages", "install_packages absent_for_ci").after("basic-packages").modes(&[]),
+    step("setup", "cargo_tool cargo-nextest 0.9.132").after("fetch packages").modes(&[]),
+
+    // The ordinary run. deploy/testing/short-tests.txt lists the tests of each step.
+    step("compile", "compile_tests").after("fetch").lane(Lane::Build),
+    step("unit-tests", "short_tests $(($(nproc) * 2))").after("compile"),
+    step("sim-sample", "short_tests $(nproc)").after("compile"),
+    step("feature-tests", "short_tests $(nproc)").after("compile"),
+    step("failover-tests", "short_tests 1").after("compile"),
 
     // Checks of the source text.
     background("format", "cargo fmt --all -- --check").modes(ALL),
@@ -25,8 +34,8 @@ pub(super) const STEPS: &[Step] = &[
     background("quick-tidy", "deploy/tidy.sh --edited").modes(&[Quick]),
 
     // Tests in real time. Most of them wait for their clusters more than they compute.
-    step("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup").lane(Lane::Build),
-    tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND\""),
+    ci("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup compile").lane(Lane::Build),
+    tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND - $(short_filter)\""),
     tested("gate", "deploy/tests/gate.sh").only_with(&[DPDK, PYTHON]),
     tested("stored-data", "nextest debug --run-ignored only -E 'test(operations::services::samples_are_opened)'"),
     tested("p4-bmv2", r#"nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'; deploy/p4-record.sh print bmv2 >"$TARGET/gate/$0.txt""#)
@@ -56,7 +65,8 @@ pub(super) const STEPS: &[Step] = &[
     proof("overload", "sim load --short"),
     proof("model", "exits_with 1 model --states 2000000 --scope figure8 --plant R3"),
     proof("figures", "simulated_figures").after("build build-proofs"),
-    background("unit-tests", r#"nextest debug -P background -E "$CPU_BOUND""#).after("build"),
+    background("protocol-tests", r#"nextest debug -P background -E "$CPU_BOUND - $(short_filter)""#).after("build"),
+    background("short-script", "deploy/tests/short.sh").after("build").programs("jq"),
     background("instructions", "instructions debug reference-debug.json").after("build").programs("valgrind"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
     background("edited-script", "deploy/tests/edited.sh").programs("git"),
@@ -73,6 +83,9 @@ pub(super) const STEPS: &[Step] = &[
     long("full-crates", "package_sdk"),
     long("full-etcd", "cargo clippy --locked -p hovercraft-lab --features etcd --all-targets -- -D warnings; \
         cargo test --locked -p hovercraft-lab --features etcd --lib etcd_client").programs("etcd:etcd-server"),
+    long("cargo-test-build", "plain_cargo_test --workspace --no-run"),
+    long("cargo-test", "plain_cargo_test --workspace").after("cargo-test-build"),
+    long("cargo-test-crates", "test_without_programs hovercraft-c hovercraft-proxy").after("cargo-test-build"),
     long("p4-record", "deploy/p4-record.sh check"),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
 
@@ -94,6 +107,10 @@ pub(super) const STEPS: &[Step] = &[
     long("quickstart-switch", "deploy/quickstart.sh --mode hovercraft++ --wire vhost --seconds 10").only_with(&[ROOT, DPDK]),
     long("quickstart-redis", "deploy/quickstart.sh --service redis --seconds 10").programs("redis-server"),
     long("quickstart-memcached", "deploy/quickstart.sh --service memcached --seconds 10").only_with(&[X86]).programs("memcached"),
+    long("minimal-debian-12-quickstart", "deploy/tests/minimal-debian.sh bookworm deploy/quickstart.sh").only_with(&[ROOT]).programs("git"),
+    long("minimal-debian-12-test", "deploy/tests/minimal-debian.sh bookworm deploy/test.sh").only_with(&[ROOT]).programs("git"),
+    long("minimal-debian-13-quickstart", "deploy/tests/minimal-debian.sh trixie deploy/quickstart.sh").only_with(&[ROOT]).programs("git"),
+    long("minimal-debian-13-test", "deploy/tests/minimal-debian.sh trixie deploy/test.sh").only_with(&[ROOT]).programs("git"),
 
     // Release programs.
     long("build-release", "build_release"),
@@ -111,7 +128,7 @@ pub(super) const STEPS: &[Step] = &[
         .after("build build-release").only_with(&[DPDK]),
     release("release-instructions", "instructions release reference-sessions.json").only_with(&[DPDK]).programs("valgrind"),
     release("containers", r#"deploy/tests/containers.sh "$RELEASE""#),
-    long("ops-manifests", "deploy/tests/manifests.sh").only_with(&[PYTHON]).programs("kubectl:kubernetes-client"),
+    long("ops-manifests", r#"deploy/tests/manifests.sh "$DEBUG""#).after("build").only_with(&[PYTHON]).programs("kubectl:kubernetes-client"),
     release("ops-restart", r#"deploy/tests/restart.sh 1024 32 "$RELEASE""#).only_with(&[DPDK]),
     release("wheel", r#"deploy/tests/wheel.sh "$RELEASE""#).only_with(&[PYTHON]),
     release("redis-clients", r#"deploy/tests/redis-clients.sh "$RELEASE""#).only_with(&[PYTHON]).programs("redis-server"),
@@ -189,7 +206,7 @@ pub(super) const STEPS: &[Step] = &[
     long("package-dpdk-test", r#"deploy/tests/package-dpdk.sh "$TARGET/package/out""#).after("package-pack").only_with(GUEST),
 ];
 
-const ALL: &[Mode] = &[Quick, Ordinary, Long];
+const ALL: &[Mode] = &[Quick, Ci, Long];
 /// A guest runs this machine's programs.
 const GUEST: &[Condition] = &[ROOT, X86, DPDK];
 const BMV2: Condition =
@@ -198,16 +215,20 @@ const TOFINO: Condition = ("hash p4c-barefoot bfas", "p4c-barefoot and bfas are 
 const ACTIONLINT: Condition =
     ("from_conda actionlint 1.7.12", "needs actionlint, or micromamba to install it");
 
+const fn ci(name: &'static str, command: &'static str) -> Step {
+    step(name, command).modes(&[Ci, Long])
+}
+
 const fn tested(name: &'static str, command: &'static str) -> Step {
-    step(name, command).after("build")
+    ci(name, command).after("build")
 }
 
 const fn background(name: &'static str, command: &'static str) -> Step {
-    step(name, command).after("setup").lane(Lane::Background)
+    ci(name, command).after("setup").lane(Lane::Background)
 }
 
 const fn lint(name: &'static str, command: &'static str) -> Step {
-    step(name, command).after("setup").lane(Lane::Lint)
+    ci(name, command).after("setup").lane(Lane::Lint)
 }
 
 const fn proof(name: &'static str, command: &'static str) -> Step {

@@ -149,10 +149,23 @@ fn the_table_is_consistent() {
         assert!(!is_earlier(step.name) && step.prerequisites().all(is_earlier), "{step:?}");
         let is_needed = table::STEPS.iter().flat_map(Step::prerequisites).any(|it| it == step.name);
         assert!(is_needed || !step.modes.is_empty(), "no mode runs {step:?}");
-        assert!(
-            step.modes.contains(&Mode::Long) || !step.modes.contains(&Mode::Ordinary),
-            "{step:?}"
-        );
+        let runs_in_ci = step.modes.contains(&Mode::Ordinary) || step.modes.contains(&Mode::Ci);
+        assert!(step.modes.contains(&Mode::Long) || !runs_in_ci, "{step:?}");
+    }
+}
+
+#[test]
+fn the_ordinary_run_has_the_steps_of_the_short_tests_and_installs_no_tool() {
+    let selected = parse("").unwrap().select(table::STEPS).unwrap();
+    let journal = Journal { seed: 0, records: vec![] };
+    let steps = schedule::pending(table::STEPS, &selected, &journal, "");
+    assert!(steps.iter().all(|step| !step.command.contains("cargo_tool")), "{steps:?}");
+
+    let lines = include_str!("../../../testing/short-tests.txt").lines();
+    let names = lines.filter_map(|line| line.split_whitespace().next());
+    for name in names.filter(|&name| name != "#" && name != "ci") {
+        let runs_them = |step: &Step| step.name == name && step.command.starts_with("short_tests");
+        assert!(steps.iter().any(runs_them), "no step runs the tests of {name}");
     }
 }
 
