@@ -35,11 +35,12 @@ pub struct Cli {
 
 /// Help text on the syntax of links.
 const LINKS: &str = "\
-A link is A-B (both directions), A>B (one direction) or A (all links of A). A and B are node IDs, leader, follower (the
-first node that is not the leader), followers, nodes, clients or all. Join several with commas: 1,2-3.
+A link is A-B (both directions), A>B (one direction) or A (all links of A). A and B are node IDs,
+leader, follower (the first node that is not the leader), followers, nodes, clients or all. Join
+several with commas: 1,2-3.
 
-`hovercraft-lab status` shows how many packets were dropped and delayed. The lab must have been started with --faults or
-with --wire vhost.";
+`hovercraft-lab status` shows how many packets were dropped and delayed. The lab must have been
+started with --faults or with --wire vhost.";
 
 /// Help text on the syntax of scenarios. `scenario.rs` has the full reference.
 const SCENARIOS: &str = "\
@@ -59,11 +60,12 @@ A scenario is a RON file, such as those in deploy/lab/scenarios:
 Steps: kill(node), power_cut(node), restart(node), pause(node), resume(node), transfer(),
 partition(links, multicast: true), loss(per_mille, links), delay(ms, jitter_ms, links), heal(links).
 
-A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\", \"all\" or \"switch\". It is resolved when the step runs.
-restart() applies to all dead nodes, and resume() to all paused nodes.
+A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\", \"all\" or \"switch\". It is
+resolved when the step runs. restart() applies to all dead nodes, and resume() to all paused nodes.
 
-A link is \"A-B\" (both directions), \"A>B\" (one direction) or \"A\" (all links of A). A and B are node IDs joined by
-commas, or leader, follower, followers, nodes, clients or all. A step without links applies to all links.
+A link is \"A-B\" (both directions), \"A>B\" (one direction) or \"A\" (all links of A). A and B are
+node IDs joined by commas, or leader, follower, followers, nodes, clients or all. A step without
+links applies to all links.
 
 After the load, all links are healed, paused nodes are resumed, and the history is checked.";
 

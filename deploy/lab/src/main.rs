@@ -35,8 +35,8 @@ use crate::plan::{SWITCH, load_program, on_nics, plan, sibling_program};
 const EXIT_STATUS: &str = "\
 Exit status:
   0      success
-  1      the command failed, or a check of `run`, `chaos`, `soak` or `bench --failures` did not pass,
-         or an experiment of `figures` failed
+  1      the command failed, or a check of `run`, `chaos`, `soak` or `bench --failures` did not
+         pass, or an experiment of `figures` failed
   2      usage error
   128+N  `run` or `figures` was interrupted by signal N (an interrupted `soak` exits with 130)
 `exec` exits with the status of its command.";

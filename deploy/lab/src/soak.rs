@@ -50,14 +50,16 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 const FILL_ENTRIES: u64 = 700_000;
 
 const HELP: &str = "\
-Two load generators share the load: one uses sessions, the other is a standard R2P2 client. Faults follow one another
-and last 1 to 4 seconds each: packet loss, a link down, a paused node, a killed generator, and on vhost a killed switch.
-At half time the leader is killed and stays dead. Before the test, a closed loop fills the store's watch history.
+Two load generators share the load: one uses sessions, the other is a standard R2P2 client. Faults
+follow one another and last 1 to 4 seconds each: packet loss, a link down, a paused node, a killed
+generator, and on vhost a killed switch. At half time the leader is killed and stays dead. Before
+the test, a closed loop fills the store's watch history.
 
-Nodes are sampled every 10 seconds, or every 2 seconds in a run of under 5 minutes. Slopes are fitted to the last two
-thirds of each half, because bounded tables are still filling in the first third. Nodes run with --small-tables, which
-fill in 90 seconds at the default rate. Memory is judged only if the first third of a half is long enough for that.
-A run of a few minutes has so few samples that it can mistake the effect of a fault for growth.
+Nodes are sampled every 10 seconds, or every 2 seconds in a run of under 5 minutes.
+Slopes are fitted to the last two thirds of each half, because bounded tables are still filling in
+the first third. Nodes run with --small-tables, which fill in 90 seconds at the default rate. Memory
+is judged only if the first third of a half is long enough for that. A run of a few minutes has so
+few samples that it can mistake the effect of a fault for growth.
 
 Needs root, iproute2 and nftables.
 

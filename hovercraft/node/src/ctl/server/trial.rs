@@ -25,7 +25,7 @@ use crate::ctl::{REFUSED, say, span};
 
 pub(super) const EXAMPLE: &str = "\
 Example:
-  hovercraft-ctl server try --client 'redis-benchmark -p $PORT -n 1000 -q' -- redis-server --port 7000
+  hovercraft-ctl server try --client 'redis-benchmark -p $PORT -n 1000' -- redis-server --port 7000
 
 Exit codes: 0 the instances stayed equal; 1 they differ, or the server or the client failed; 2 invalid command line.";
 
