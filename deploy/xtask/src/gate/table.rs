@@ -178,7 +178,9 @@ pub(super) const STEPS: &[Step] = &[
         .after("build-release build-4cce008").only_with(&[X86]).programs("curl jq redis-server memcached"),
     rooted("mixed-4cce008", "mixed 4cce008").after("build-release build-4cce008"),
     rooted("mixed-4cce008-disk", "mixed 4cce008 --durability disk").after("build-release build-4cce008"),
-    long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy").programs("git"),
+    long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
+    long("upgrade-600be66-listings", "HOVERCRAFT_PROGRAMS=$(earlier 600be66) nextest debug -E 'test(/^released::/) - test(/dpdk|of_the_lab|help_pages/)'")
+        .after("build build-600be66").programs("redis-server"),
     rooted("upgrade-600be66-memory", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" memory"#).after("build-release build-600be66"),
     rooted("upgrade-600be66-disk", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" disk"#).after("build-release build-600be66"),
     release("upgrade-600be66-services", r#"deploy/tests/upgrade-services.sh "$(earlier 600be66)" "$RELEASE""#)
