@@ -44,3 +44,25 @@ fn the_printed_commands_start_an_encrypted_cluster() {
     init().exits(1).warns("overwrites nothing");
     assert_eq!(key(), before);
 }
+
+#[test]
+fn likely_mistakes_with_dpdk_are_named() {
+    let site = nodes(1).create();
+    let init = |name: &str, hosts: &str| {
+        let line = format!("init --dpdk {hosts} --directory");
+        run(site.command(CTL, &line).arg(site.path(name)))
+    };
+    init("mixed", "10.1.0.1=10.0.1.5/24 10.0.1.1").succeeds().warns("write a comma");
+    init("subnets", "10.1.0.1=10.0.1.5/16,10.0.1.1 10.1.0.2=10.0.2.5/24,10.0.2.1")
+        .succeeds()
+        .warns("10.0.2.5/24 does not contain 10.0.1.5");
+    let steps = init("own", "10.1.0.1=10.0.1.5/24 --service counter").stdout;
+    assert!(steps.contains("hovercraft-sdk/dpdk") && !steps.contains("Run clients"), "{steps}");
+
+    // No kernel has this data address, which is reserved for documentation.
+    let (file, admin) = (site.path("dpdk.ron"), site.admin(1));
+    let member = format!(r#"(id: 1, data: "203.0.113.5:8000", admin: "{admin}")"#);
+    fs::write(&file, format!("(groups: [(service: kv, members: [{member}])])")).unwrap();
+    let mut node = site.command(env!("CARGO_BIN_EXE_hovercraft-node"), "--id 1 --config");
+    run(node.arg(file)).exits(1).warns("hovercraft-node-dpdk@N");
+}

@@ -38,7 +38,7 @@ use crate::http::Admin;
 use crate::os::predecessor::{listen, take};
 use crate::os::threads::{self, Started};
 use crate::plan::Plan;
-use crate::plan::start_error::{StartError, StartFailure};
+use crate::plan::start_error::{StartError, StartFailure, with_dpdk_hint};
 use crate::service::Make;
 use crate::service::execution::Watched;
 
@@ -149,7 +149,8 @@ impl Node {
     fn start_on_udp(plan: Plan, service: Make<Watched>) -> Result<Self, StartFailure> {
         let device = rdma::open(&plan)?;
         let mut network =
-            take(|| Udp::open_with(plan.udp.clone(), UdpOptions::new(plan.secondary())))?;
+            take(|| Udp::open_with(plan.udp.clone(), UdpOptions::new(plan.secondary())))
+                .map_err(with_dpdk_hint)?;
         // The BPF offloads would not see the packets in the rings.
         let kernel = Kernel::start(&plan.group, device.is_none().then_some(&mut network));
         let memberships = network.memberships()?;

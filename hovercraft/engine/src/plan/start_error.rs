@@ -98,6 +98,15 @@ pub fn remedy(cause: &io::Error) -> &'static str {
     }
 }
 
+/// Mentions DPDK if the kernel lacks the data address, as it does with a cluster.ron for DPDK.
+pub(crate) fn with_dpdk_hint(mut error: BackendError) -> BackendError {
+    if error.cause.kind() == io::ErrorKind::AddrNotAvailable && !error.address.ip().is_multicast() {
+        error.remedy = "give an address that this machine has (see `ip address`). If this is the address of a DPDK \
+                        port, start the node with `--dpdk EAL… --`, or as the unit hovercraft-node-dpdk@N";
+    }
+    error
+}
+
 pub(crate) const ADMIN_ON_DPDK: &str = ". With --dpdk, `admin` must be an address that the kernel keeps, and `data` \
     that of the DPDK port. `hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX...` writes such a file";
 

@@ -127,7 +127,10 @@ pub enum CliError {
     /// The switch has no RDMA back end.
     #[error("--rdma: only nodes use RDMA. Run the switch with --udp, --xdp or --dpdk")]
     RdmaSwitch,
-    /// A back end's argument without `--`.
+    /// The command line starts with a back end, and has no `--`. This holds the corrected command.
+    #[error("`--` is missing after the back end's arguments. Use {0} -- --config FILE")]
+    MissingSeparator(String),
+    /// A back end among the program's own arguments.
     #[error("{0}: back end arguments must come before `--`. Use {1} {0} -- --config FILE")]
     NoSeparator(String, String),
 }
@@ -170,7 +173,7 @@ pub(crate) fn parse(
     args: impl IntoIterator<Item = OsString>,
 ) -> Result<(BackEnd, NodeArgs), CliError> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let (first, own) = split(program, &args)?;
+    let (first, own) = split::<NodeArgs>(program, &args)?;
     let back_end = back_end(first)?;
     let args: NodeArgs = read(program, USAGE, BEHIND, own)?;
     if !matches!(back_end, BackEnd::Dpdk(_)) && args.pcap.is_some() {
@@ -203,25 +206,52 @@ pub fn described(
     command.name(program).override_usage(format!("{program} {usage}")).after_help(behind)
 }
 
-/// Splits the arguments at `--`.
-pub fn split<'a>(
+/// Splits the arguments at `--`, which a request for help may omit. `A` has the program's own options on DPDK.
+pub fn split<'a, A: CommandFactory>(
     program: &str,
     args: &'a [OsString],
 ) -> Result<(&'a [OsString], &'a [OsString]), CliError> {
-    let separator = args.iter().position(|arg| arg == "--");
-    let (first, own) = match separator {
+    let is_back_end =
+        |arg: &OsString| ["--udp", "--xdp", "--dpdk", "--rdma"].iter().any(|name| arg == name);
+    let (first, own) = match args.iter().position(|arg| arg == "--") {
         Some(place) => (&args[..place], &args[place + 1..]),
+        None if args.first().is_some_and(is_back_end) => {
+            let help = args.iter().position(|arg| arg == "--help" || arg == "-h");
+            let help = help.ok_or_else(|| missing_separator(program, &A::command(), args))?;
+            // A build without this back end prints its general help.
+            let first = if back_end(&args[..1]).is_ok() { &args[..1] } else { &[] };
+            (first, &args[help..=help])
+        }
         None => (&[][..], args),
     };
-    match own
-        .iter()
-        .find(|arg| ["--udp", "--xdp", "--dpdk", "--rdma"].iter().any(|name| *arg == name))
-    {
+    match own.iter().find(|arg| is_back_end(arg)) {
         Some(stray) => {
             let stray = stray.to_string_lossy().into_owned();
             Err(CliError::NoSeparator(stray, program.to_owned()))
         }
         None => Ok((first, own)),
+    }
+}
+
+/// Suggests `--` before the first of the program's own options. `args` starts with a back end.
+fn missing_separator(program: &str, own: &Command, args: &[OsString]) -> CliError {
+    let is_own = |word: &str| {
+        let name = word.strip_prefix("--").and_then(|rest| rest.split('=').next());
+        name.is_some()
+            && (args[0] != "--dpdk" || own.get_arguments().any(|it| it.get_long() == name))
+    };
+    let words = args[1..].iter().map(|arg| arg.to_string_lossy()).take_while(|word| !is_own(word));
+    let words: String = words.map(|word| format!(" {}", shell_word(&word))).collect();
+    CliError::MissingSeparator(format!("{program} {}{words}", args[0].to_string_lossy()))
+}
+
+/// Quotes text, if necessary, so that a shell reads it as one word.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-,:".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

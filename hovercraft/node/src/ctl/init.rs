@@ -34,7 +34,8 @@ pub(super) struct InitArgs {
     #[arg(required = true, value_name = "HOST")]
     hosts: Vec<String>,
     /// The nodes run on DPDK. Each HOST is then ADMIN=DATA/PREFIX or ADMIN=DATA/PREFIX,GATEWAY, such as
-    /// db1=10.0.1.5/24,10.0.1.1. ADMIN is the host's name or kernel address. DATA or DATA:PORT is an unused address
+    /// 10.1.0.1=10.0.1.5/24,10.0.1.1. ADMIN is the host's kernel address or name. A name must not resolve to
+    /// loopback, as a host's own name does in Debian's /etc/hosts. DATA or DATA:PORT is an unused address
     /// for its second NIC. For a ConnectX that the kernel shares, give only the host's IP address
     #[arg(long)]
     dpdk: bool,
@@ -110,6 +111,7 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
     }
     write_all(&directory, &files).map_err(|why| (REFUSED, why))?;
     cluster.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    dpdk::warnings(&hosts).iter().for_each(|warning| eprintln!("warning: {warning}"));
     if let Some(host) = hosts::shared(&hosts).filter(|_| setup != Setup::Local) {
         eprintln!("warning: several nodes run on {host}, so they fail together");
     }
@@ -323,6 +325,7 @@ mod tests {
             ("0.0.0.0", "wildcard"),
             ("127.0.0.1 localhost", "spell it the same way"),
             ("10.0.0.1 fd00::1", "cannot form a cluster"),
+            ("--dpdk a=10.0.1.5/24 A=10.0.1.6/24", "a is listed twice"),
             ("--dpdk db1", "is not an IP address"),
             ("--dpdk 127.0.0.1", "cannot reach a loopback"),
             ("--dpdk 10.1.0.1=10.0.0.1", "the prefix is missing"),

@@ -114,7 +114,7 @@ pub(crate) fn command() -> Command {
 /// [`CliError`] with the problem, or with the text of `--help` or `--version`.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Operation, CliError> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let (first, own) = split(PROGRAM, &args)?;
+    let (first, own) = split::<SwitchArgs>(PROGRAM, &args)?;
     let aggregate = |nic| -> Result<Operation, CliError> {
         let args: AggregateArgs = read(PROGRAM, USAGE_UDP, AFTER_HELP_UDP, own)?;
         Ok(Operation::Aggregate(AggregateArgs { nic, ..args }))

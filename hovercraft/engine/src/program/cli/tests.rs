@@ -113,3 +113,13 @@ fn the_help_shows_both_halves_and_is_no_error() {
     assert!(help.contains("hovercraft-node [BACK_END --] [--config <FILE>] [OPTIONS]"), "{help}");
     assert!(help.contains("--check-config") && help.contains("Exit codes"), "{help}");
 }
+
+#[test]
+fn a_missing_separator_is_named_and_help_needs_none() {
+    let refused = refusal("--dpdk -l 0 --lcores (0,1)@2 --config=c.ron --id 1");
+    assert!(refused.starts_with("`--` is missing"), "{refused}");
+    assert!(refused.ends_with("--dpdk -l 0 --lcores '(0,1)@2' -- --config FILE"), "{refused}");
+    for words in ["--dpdk --help", "--dpdk -l 0 -h", "--xdp eth0 --help"] {
+        assert!(refusal(words).contains("Back ends, before `--`"), "{words}");
+    }
+}

@@ -8,7 +8,7 @@ use hovercraft_config::Member;
 
 use super::hosts::{self, FIRST_PORT, Host};
 
-const FORMAT: &str = "Write ADMIN=DATA/PREFIX or ADMIN=DATA/PREFIX,GATEWAY, like db1=10.0.1.5/24,10.0.1.1. \
+const FORMAT: &str = "Write ADMIN=DATA/PREFIX or ADMIN=DATA/PREFIX,GATEWAY, like 10.1.0.1=10.0.1.5/24,10.0.1.1. \
                       For a ConnectX that the kernel shares, write only the host's IP address";
 
 /// The network settings of a DPDK port.
@@ -84,7 +84,33 @@ impl Network {
 
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<Host>, String> {
     hosts::check_count(arguments)?;
-    arguments.iter().map(|text| host(text).map_err(|why| format!("{text:?}: {why}"))).collect()
+    let hosts = arguments.iter().map(|text| host(text).map_err(|why| format!("{text:?}: {why}")));
+    let hosts: Vec<Host> = hosts.collect::<Result<_, _>>()?;
+    // `check` compares addresses, so it misses a repeated name that does not resolve.
+    match hosts::shared(&hosts) {
+        Some(name) => Err(repeated(name)),
+        None => Ok(hosts),
+    }
+}
+
+/// Describes arguments that are valid, but probably mistyped.
+pub(super) fn warnings(hosts: &[Host]) -> Vec<String> {
+    let networks = Vec::from_iter(hosts.iter().filter_map(|host| host.network));
+    let bare = hosts.iter().filter(|host| host.network.is_none() && !networks.is_empty());
+    let mixed = bare.map(|Host { name, .. }| {
+        format!(
+            "{name} has no `=DATA/PREFIX`, so it is a member on a ConnectX that the kernel shares. If it is a \
+             gateway, write a comma before it instead of a space"
+        )
+    });
+    let overlap = networks.iter().find_map(|wide| {
+        let narrow = networks.iter().find(|it| wide.contains(it.address) && !it.contains(wide.address))?;
+        Some(format!(
+            "the subnets are inconsistent: {0}/{1} contains {2}, but {2}/{3} does not contain {0}. Check the prefixes",
+            wide.address, wide.prefix, narrow.address, narrow.prefix
+        ))
+    });
+    mixed.chain(overlap).collect()
 }
 
 fn host(text: &str) -> Result<Host, String> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use hovercraft_config::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE};
+use hovercraft_engine::program::cli::shell_word;
 use serde::Serialize;
 
 use super::hosts::Host;
@@ -41,7 +42,8 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
         let remedy = match setup {
             Setup::Local => "Replace YOUR_PROGRAM with the program that has it",
             _ if args.dpdk => {
-                "Override ExecStart with your own program, with `systemctl edit hovercraft-node-dpdk@`"
+                "Build your own program with `--features hovercraft-sdk/dpdk`. Name it in ExecStart, with \
+                 `systemctl edit hovercraft-node-dpdk@`"
             }
             _ => {
                 "Name your own program in ExecStart, with `systemctl edit --full hovercraft-node@`"
@@ -58,7 +60,7 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
         let requests = requests.map(|request| format!("kvctl --config {CONFIG} {request}"));
         let load =
             (service == "kv").then(|| format!("lancet --config {CONFIG} --open 4 --duration 5s"));
-        steps.push(step(dpdk_clients(hosts), requests.chain(load)));
+        steps.push(step(dpdk_clients(hosts, service), requests.chain(load)));
     } else {
         let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
         steps.push(step(format!("{forms} Try it:"), requests.chain([health])));
@@ -67,13 +69,16 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
 }
 
 /// Where clients can run. A node's own kernel often has no route to the DPDK port.
-fn dpdk_clients(hosts: &[Host]) -> String {
+fn dpdk_clients(hosts: &[Host], service: &str) -> String {
     let is_routed = hosts.iter().filter_map(|host| host.network).all(|it| it.gateway.is_some());
     let place = match is_routed {
         true => "with a route to the data addresses",
         false => "in the subnet of the data addresses, because a node has no gateway",
     };
-    format!("Run clients on another machine {place}. Copy {CONFIG} and app.key there.")
+    match service {
+        "kv" => format!("Run clients on another machine {place}. Copy {CONFIG} and app.key there."),
+        _ => format!("Clients of {service} need {CONFIG}, app.key, and another machine {place}."),
+    }
 }
 
 fn start_on_dpdk(id: u8, host: &Host) -> Step {
@@ -140,9 +145,5 @@ fn beside_this_program(name: &str) -> String {
 
 /// A path as one word of a shell.
 fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    shell_word(&path.to_string_lossy())
 }
