@@ -97,4 +97,5 @@ fn it_looks_at_this_machine() {
     let checks = json["checks"].as_array().unwrap();
     let cores = checks.iter().find(|check| check["name"] == "cores").unwrap();
     assert!(cores["found"].as_str().unwrap().contains("this machine has 0"), "{cores}");
+    assert_eq!(out.contains("built without DPDK"), !cfg!(feature = "dpdk"), "{out}");
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser};
 use hovercraft_config::{Cluster, ConfigError, cluster_file};
 use hovercraft_engine::os::threads;
+use hovercraft_engine::program::cli;
 use hovercraft_host::Root;
 use thiserror::Error;
 
@@ -106,13 +107,25 @@ pub(super) fn read(
 ) -> Result<Options, ArgsError> {
     let command = command(program).no_binary_name(true);
     let args = DoctorArgs::from_arg_matches(&command.try_get_matches_from(args)?)?;
-    let subject = subject(&args)?;
-    let machine = Machine { root: Root::new(args.root), subject };
+    let root = Root::new(args.root.clone());
+    // Another machine has its own programs.
+    let lacks_dpdk = root.is_live() && !has_dpdk(program);
+    let machine = Machine { root, subject: Subject { lacks_dpdk, ..subject(&args)? } };
     Ok(Options {
         machine,
         only: args.back_end.or((!args.rdma.is_empty()).then_some(BackEnd::Rdma)),
         json: args.json,
     })
+}
+
+/// Whether this program accepts `--dpdk`. Only the bundled node executes a DPDK build that is installed beside it.
+fn has_dpdk(program: &str) -> bool {
+    let has_sibling = |mut path: PathBuf| {
+        path.as_mut_os_string().push("-dpdk");
+        path.is_file()
+    };
+    cli::back_end(&["--dpdk".into()]).is_ok()
+        || (program == "hovercraft-node" && std::env::current_exe().is_ok_and(has_sibling))
 }
 
 /// The configuration file. It is required if a member or group is given. Otherwise it is used if it exists.

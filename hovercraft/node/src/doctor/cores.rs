@@ -10,7 +10,8 @@ use super::{Machine, Verdict, list};
 
 const CPUS: &str = "sys/devices/system/cpu";
 
-const UNKNOWN: &str = "the node's cores are not known: give --config or --cores";
+const UNKNOWN: &str =
+    "the node's cores are not known: give --cores or -l in --eal, or set `cores` in cluster.ron";
 
 /// The online cores that this process may use.
 fn online(machine: &Machine) -> Option<BTreeSet<usize>> {

@@ -128,7 +128,7 @@ pub(super) fn access(machine: &Machine) -> Verdict {
     }
     Verdict::fail(
         format!("this user cannot open {file}"),
-        format!("as root: deploy/host.sh apply --device {address} --user NAME"),
+        format!("as root: hovercraft-host apply --device {address} --user NAME"),
     )
 }
 
@@ -159,7 +159,7 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
         (0, false, _) => Verdict::warn(
             "no IOMMU groups",
             "add intel_iommu=on iommu=pt (AMD: iommu=pt) to the kernel command line, then reboot. Without an IOMMU: \
-             deploy/host.sh apply --device … --driver uio_pci_generic",
+             hovercraft-host apply --device … --driver uio_pci_generic",
         ),
         (_, _, false) => Verdict::warn(
             format!("{groups} IOMMU groups, vfio-pci not loaded"),
@@ -255,7 +255,7 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
         return Verdict::fail(
             found,
             format!(
-                "deploy/host.sh apply --device {address}   (`undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
+                "hovercraft-host apply --device {address}   (deploy/host.sh in a checkout; `undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
             ),
         );
     }
@@ -265,7 +265,7 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
         found,
         format!(
             "the kernel uses these NICs, so share one: {}. An unused NIC can be bound for DPDK: \
-             deploy/host.sh --device … shows what a NIC is used for",
+             hovercraft-host --device … shows what a NIC is used for",
             virtual_device(shared)
         ),
     )

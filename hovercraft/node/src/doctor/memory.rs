@@ -114,15 +114,16 @@ pub(super) fn mount(machine: &Machine) -> Verdict {
         return Verdict::unreadable("proc/mounts");
     }
     let (places, _): (Vec<String>, Vec<_>) = machine.root.huge_page_mounts().into_iter().unzip();
+    let unit = "The unit hovercraft-node-dpdk@ needs no mount: check it with --eal=--in-memory";
     if places.is_empty() {
         let advice = "mkdir -p /dev/hugepages && mount -t hugetlbfs nodev /dev/hugepages   (or start with --in-memory)";
-        return Verdict::fail("not mounted", advice);
+        return Verdict::fail("not mounted", format!("{advice}. {unit}"));
     }
     if !places.iter().any(|place| machine.root.may_write(place)) {
-        let advice = "start with --in-memory, or as root: deploy/host.sh apply --user NAME";
+        let advice = "start with --in-memory, or as root: hovercraft-host apply --user NAME";
         return Verdict::fail(
             format!("this user cannot create files in {}", places.join(", ")),
-            advice,
+            format!("{advice}. {unit}"),
         );
     }
     Verdict::ok(format!("mounted on {}", places.join(", ")))

@@ -124,6 +124,8 @@ struct Subject {
     cores: Vec<usize>,
     /// Its EAL arguments, on DPDK.
     eal: Eal,
+    /// Whether its program would refuse `--dpdk`.
+    lacks_dpdk: bool,
     /// Its argument of `--port`.
     port: Option<String>,
     /// Its argument of `--rdma`.

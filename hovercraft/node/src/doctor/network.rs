@@ -247,7 +247,8 @@ pub(super) fn accept_local(machine: &Machine) -> Verdict {
 
 /// Checks that the largest packet fits the MTU.
 pub(super) fn mtu(machine: &Machine) -> Verdict {
-    let Some(own) = own(machine) else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
+    let own = own(machine).or_else(|| Some(local_member(machine)?.0.data.ip()));
+    let Some(own) = own else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     let Some(name) = towards(machine, own) else {
         return Verdict::not_applicable(format!(
             "the kernel has no interface in the network of {own}"

@@ -153,6 +153,13 @@ impl Plugins<'_> {
 
 /// Checks that DPDK is installed, with a mempool driver and a driver for the NIC's PCI ID.
 pub(in crate::doctor) fn libraries(machine: &Machine) -> Verdict {
+    if machine.subject.lacks_dpdk {
+        return Verdict::fail(
+            "this program was built without DPDK",
+            "install the package hovercraft-dpdk, or build with `--features dpdk`   (your own service: \
+             `--features hovercraft-sdk/dpdk`)",
+        );
+    }
     let root = &machine.root;
     let mut places: Vec<String> = Vec::new();
     for library in LIBRARIES {

@@ -176,3 +176,25 @@ fn a_peer_or_a_listed_client_needs_a_route() {
         r#"(key_file: "k", clients: (addresses: [(from: "10.0.0.0/20", may: read)]), groups"#;
     says(&routes("(groups", listed), "Warn: no route to clients in 10.0.0.0/20:", setting);
 }
+
+#[test]
+fn the_advice_fits_the_packages_and_the_given_options() {
+    let made = Made::well();
+    made.put("proc/mounts", b"proc /proc proc rw 0 0\n");
+    let mut machine = made.asked(&CLUSTER.replace("cores: [2, 3], ", ""), &[]).machine;
+    machine.subject.lacks_dpdk = true;
+    let text = report::text("node", &examine(&machine, Some(BackEnd::Dpdk)), BackEnd::Dpdk);
+    for part in [
+        "package hovercraft-dpdk",
+        "--eal=--in-memory",
+        "1500 on eth1",
+        "set `cores`",
+        "2 must be fixed",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert_eq!(
+        memory::mount(&made.asked(CLUSTER, &["--eal=--in-memory"]).machine).state,
+        State::NotApplicable
+    );
+}
