@@ -29,6 +29,7 @@ fn commands() -> Vec<Command> {
     commands.push(lancet_rs::program::command());
     commands.push(hovercraft_redis::arguments::CommandLine::command());
     commands.push(hovercraft_proxy::arguments::Arguments::command());
+    commands.push(hovercraft_host::Options::command());
     commands.push(kvctl::cli::command());
     commands
 }
@@ -95,6 +96,7 @@ mod tests {
                 assert!(script.contains(&format!("'{command}:")), "{name} {command}: {script}");
             }
         }
+        assert!(directory.join("man1/hovercraft-host.1").exists());
         assert!(directory.join("man1/hovercraft-ctl-members-replace.1").exists());
         let script = fs::read_to_string(directory.join("bash/hovercraft-ctl.bash")).unwrap();
         let named: Vec<&str> =
