@@ -80,7 +80,8 @@ Exit codes:
   2  invalid command line or configuration
   3  some members did not respond
   4  there is no leader, or no member responded
-  5  accepted, but timed out: the operation continues in the cluster
+  5  started, but timed out: the operation continues in the cluster (a membership change that
+     is still pending gives 1, because the leader soon drops it)
 
 Options may come before or after the command. With --json, a failure prints one JSON object with `error` and \
 `message` on standard output. The message also goes to standard error.";
