@@ -96,7 +96,7 @@ pub use igmp::macs_of_groups;
 pub use membership::IgmpVersion;
 pub use paths::NarrowPaths;
 pub use receive::{Checksum, DeviceSays};
-pub use routes::{Route, Routes, Unrouted};
+pub use routes::{NextHops, Route, Routes, Unrouted};
 pub use stack::{Datagram, Stack};
 pub use table::NeighbourReader;
 #[cfg(feature = "xdp")]

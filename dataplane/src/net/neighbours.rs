@@ -43,9 +43,9 @@ use super::table::{Address, Pinned, TableReader, TableWriter};
 use crate::backend::Instant;
 
 /// The time between ARP requests for one neighbour.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of unanswered requests.
-const TRIES: u8 = 3;
+pub(super) const TRIES: u8 = 3;
 /// How long an ARP reply is valid without revalidation.
 const REACHABLE: Duration = Duration::from_secs(30);
 /// An unused entry expires this long after its last confirmation.

@@ -1,11 +1,16 @@
-//! Routes besides a stack's subnet and gateway, and reports of destinations that have no route.
+//! Routes besides a stack's subnet and gateway, and reports of destinations that cannot be reached.
 
 use core::cmp::Reverse;
 use core::fmt;
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use core::time::Duration;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use hovercraft_address::in_same_subnet;
+
+use super::neighbours::{REQUEST_INTERVAL, TRIES};
+use super::table::{Address, TableReader};
+use super::{Stack, ipv6};
 
 /// A route to a network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -56,6 +61,40 @@ impl Unrouted {
     }
 }
 
+/// Lets another thread check whether next hops answer ARP or neighbour discovery.
+#[derive(Clone, Debug, Default)]
+pub struct NextHops {
+    ipv4: Option<TableReader<Ipv4Addr>>,
+    ipv6: Option<TableReader<Ipv6Addr>>,
+}
+
+impl NextHops {
+    /// The time after which a stack gives up a resolution.
+    pub const TIMEOUT: Duration = REQUEST_INTERVAL.saturating_mul(TRIES as u32);
+
+    /// Shares the neighbour tables of these stacks.
+    #[must_use]
+    pub fn new(ipv4: Option<&Stack>, ipv6: Option<&ipv6::Stack>) -> Self {
+        Self { ipv4: ipv4.map(|it| it.neighbours().0), ipv6: ipv6.map(ipv6::Stack::neighbours) }
+    }
+
+    /// Returns whether the hop's MAC address is known, and requests it otherwise.
+    #[must_use]
+    pub fn resolve(&self, hop: IpAddr) -> bool {
+        fn resolve<A: Address>(table: &TableReader<A>, hop: A) -> bool {
+            let is_known = table.find(hop).is_some();
+            if !is_known {
+                table.ask(hop);
+            }
+            is_known
+        }
+        match hop {
+            IpAddr::V4(hop) => self.ipv4.as_ref().is_some_and(|table| resolve(table, hop)),
+            IpAddr::V6(hop) => self.ipv6.as_ref().is_some_and(|table| resolve(table, hop)),
+        }
+    }
+}
+
 /// The routes for destinations outside a stack's subnet. The longest prefix wins, and the gateway gets the rest.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
@@ -78,7 +117,7 @@ impl Routes {
     }
 
     #[inline(never)]
-    pub(super) fn next_hop(&self, to: IpAddr) -> Option<IpAddr> {
+    pub(crate) fn next_hop(&self, to: IpAddr) -> Option<IpAddr> {
         self.all.iter().find(|route| route.covers(to)).map(|route| route.via.unwrap_or(to))
     }
 

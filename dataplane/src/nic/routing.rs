@@ -10,7 +10,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, SocketAddrV6};
 
 use hovercraft_address::{Subnets, in_same_subnet};
 
-use crate::net::{MacAddress, Route, StackConfig, ipv6};
+use crate::net::{MacAddress, Route, Routes, StackConfig, ipv6};
 
 /// The most routes that are taken from the host, besides the gateway. A packet that leaves the subnet searches them.
 const ROUTES_MAX: usize = 64;
@@ -154,6 +154,21 @@ impl Routing {
     #[must_use]
     pub fn own(&self) -> IpAddr {
         self.own
+    }
+
+    /// The gateway, unless it was taken from the host.
+    #[must_use]
+    pub fn configured_gateway(&self) -> Option<IpAddr> {
+        self.gateway.filter(|_| self.routes_source == Source::Configured)
+    }
+
+    /// The router for this host, or the host itself if it is on the link.
+    #[must_use]
+    pub fn next_hop(&self, to: IpAddr) -> Option<IpAddr> {
+        if in_same_subnet(self.own, to, self.prefix) {
+            return Some(to);
+        }
+        Routes::new(self.routes.clone(), None).next_hop(to).or(self.gateway)
     }
 
     /// Whether there is a route to this host.

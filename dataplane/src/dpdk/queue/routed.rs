@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 use super::{Addresses, Dpdk, DpdkConfig, DpdkError, open};
 use crate::dpdk::eal::Eal;
 use crate::dpdk::port::PortOptions;
-use crate::net::{Routes, Unrouted};
+use crate::net::{NextHops, Routes, Unrouted};
 use crate::nic::Routing;
 
 impl Dpdk {
@@ -36,5 +36,11 @@ impl Dpdk {
                 stacks.set_routes(it.own, Routes::new(it.routes.clone(), unrouted.cloned()));
             }
         })
+    }
+
+    /// Access to the port's neighbour tables. That of a transmit-only queue resolves nothing.
+    #[must_use]
+    pub fn next_hops(&self) -> NextHops {
+        self.network.as_ref().map(|it| it.receiver.stacks.next_hops()).unwrap_or_default()
     }
 }

@@ -8,7 +8,7 @@ use crate::backend::Instant;
 use crate::dpdk::port::PortError;
 use crate::net::{
     Addressing, AddressingCounters, Datagram, DeviceSays, Duplicate, MacAddress, NarrowPaths,
-    Offload, Routes, Stack, StackConfig, StackCounters, families, ipv6, macs_of_groups,
+    NextHops, Offload, Routes, Stack, StackConfig, StackCounters, families, ipv6, macs_of_groups,
 };
 
 /// At least one of the two is set.
@@ -142,6 +142,10 @@ impl Stacks {
             (IpAddr::V6(_), _, Some(stack)) => stack.set_routes(routes),
             _ => {}
         }
+    }
+
+    pub(super) fn next_hops(&self) -> NextHops {
+        NextHops::new(self.ipv4.as_ref(), self.ipv6.as_deref())
     }
 
     pub(super) fn writers(&self, offload: Offload) -> Writers {

@@ -15,6 +15,7 @@ use crate::net::membership::Membership;
 use crate::net::neighbours::Neighbours;
 use crate::net::outbox::{Outbox, Resolvable as _};
 use crate::net::receive::untag;
+use crate::net::table::TableReader;
 use crate::net::wire::{TYPE_IPV6, TYPE_VLAN};
 use crate::net::{
     Datagram, DeviceSays, MacAddress, NarrowPaths, Routes, StackCounters, StackEvent,
@@ -75,6 +76,10 @@ impl Stack {
     #[must_use]
     pub fn addressing(&self) -> Addressing {
         Addressing::new(&self.config, self.link.clone(), self.neighbours.reader())
+    }
+
+    pub(in crate::net) fn neighbours(&self) -> TableReader<Ipv6Addr> {
+        self.neighbours.reader()
     }
 
     /// Processes a received frame, and returns its datagram if that is for this node.

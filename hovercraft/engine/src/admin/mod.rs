@@ -115,6 +115,7 @@ impl Admin {
 }
 #[cfg(test)]
 mod tests;
+mod unresolved;
 mod unrouted;
 mod upgrade;
 mod upkeep;

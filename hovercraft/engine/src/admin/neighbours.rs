@@ -9,6 +9,7 @@ use std::time::Instant;
 use dataplane::net::MacAddress;
 use tracing::warn;
 
+use super::unresolved::UnresolvedHops;
 use super::unrouted::MissingRoutes;
 use crate::admin_client::responses::Problem;
 use crate::control_plane::handle::Handle;
@@ -21,6 +22,7 @@ pub(super) const REPORTED_FOR: Duration = Duration::from_secs(30);
 pub(super) struct Neighbours {
     found: Vec<Problem>,
     routes: MissingRoutes,
+    hops: UnresolvedHops,
     conflicts: Recent,
     own_full: Recent,
     /// For ARP and for neighbour discovery.
@@ -48,7 +50,12 @@ impl Neighbours {
             let numbers = handle.boards().network.read();
             let totals = ["duplicate_address", "neighbours_full"].map(|name| numbers.get(name));
             let other = plan.duplicates.iter().find_map(|(own, other)| Some((*own, other.get()?)));
-            [self.routes.poll(handle, now), self.of_stack(totals, other, now)].concat()
+            [
+                self.routes.poll(handle, now),
+                self.hops.poll(handle, now),
+                self.of_stack(totals, other, now),
+            ]
+            .concat()
         } else {
             // Only the host's first network namespace has these files.
             let read = |name| fs::read_to_string(format!("/proc/net/stat/{name}_cache"));

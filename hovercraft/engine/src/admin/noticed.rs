@@ -106,7 +106,8 @@ impl Notices {
             wrong_address: suspicions.wrong_address.map(|(id, from)| (id.number(), from)),
             namesake: view.and_then(|view| view.namesake),
             disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
-            nic: handle.boards().nic.all().iter().chain(&notes.neighbours).cloned().collect(),
+            // A wrong route can be the reason why a queue receives nothing, so it comes first.
+            nic: notes.neighbours.iter().chain(handle.boards().nic.all().iter()).cloned().collect(),
             service_versions: handle.boards().service_versions,
             machine: service.as_ref().and_then(|service| service.machine.clone()),
             slow_entry: super::abort::slow_entry(handle),

@@ -68,7 +68,7 @@ fn problem(trouble: String, routing: &Routing) -> Problem {
 }
 
 /// The group with the members in the log, and one that is being added. Before the node joins, it has those of the file.
-fn current_group(handle: &Handle) -> Group {
+pub(super) fn current_group(handle: &Handle) -> Group {
     let mut group = handle.plan().group.clone();
     if let Some(known) = handle.members().ok().filter(|known| !known.members.is_empty()) {
         let member = |id, data, admin| Some(Member { id: NodeId::new(id)?, data, admin });

@@ -110,7 +110,8 @@ fn open_port(plan: &Plan, eal: &Eal, config: DpdkConfig) -> Result<(Dpdk, PortRo
     let (reporter, unrouted) = Unrouted::channel(is_for_admitted_client);
     let queue =
         Dpdk::open_routed(eal, config, options, plan.secondary(), &routing, Some(&reporter))?;
-    Ok((queue, PortRoutes { routing, unrouted: unrouted.into() }))
+    let next_hops = queue.next_hops();
+    Ok((queue, PortRoutes { routing, unrouted: unrouted.into(), next_hops }))
 }
 
 /// A sender that fails authentication gets at most a refusal, or the answer to a coalescing probe.

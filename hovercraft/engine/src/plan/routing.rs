@@ -4,6 +4,7 @@ use core::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::mpsc::Receiver;
 
+use dataplane::net::NextHops;
 use dataplane::nic::{Routing, SharedNic};
 use hovercraft_config::{Group, Member, Mode};
 
@@ -18,6 +19,7 @@ pub(crate) struct PortRoutes {
     pub(crate) routing: Vec<Routing>,
     /// The admitted clients whose replies had no route.
     pub(crate) unrouted: Mutex<Receiver<IpAddr>>,
+    pub(crate) next_hops: NextHops,
 }
 
 /// The routing of a member's data address, followed by that of its secondary address.

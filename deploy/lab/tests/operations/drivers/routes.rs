@@ -144,3 +144,35 @@ fn clients_and_added_members() {
     run(&mut put()).succeeds();
     healthy(&cluster);
 }
+
+/// Node 1 has a gateway that does not exist. Node 2 has a prefix that includes node 1. Node 3 is stopped.
+#[test]
+#[ignore = "the step `drivers` runs it"]
+fn unresolved_before_joining() {
+    let cluster = in_own_subnets(3);
+    (1..=2).for_each(|node| set_gateway(&cluster, node));
+    cluster.edit("10.78.1.1", "10.78.1.254");
+    cluster.edit(r#"24, gateway: "10.78.2.1""#, r#"16, gateway: "10.78.2.1""#);
+    (1..=2).for_each(|node| start(&cluster, node));
+    let gateway = "the gateway 10.78.1.254 does not answer ARP";
+    reports(&cluster, 1, gateway);
+    reports(&cluster, 2, "node 1 at 10.78.1.5 is running but does not answer ARP");
+    cluster.network().run(ROUTER, "ip address add 10.78.1.254/24 dev data1");
+    cluster.ctl_until("health", |it| !it.stdout.contains(gateway));
+    let log = cluster.log(2);
+    assert!(!log.contains("node 3 at") && !log.contains("the gateway"), "{log}");
+}
+
+#[test]
+#[ignore = "the step `drivers` runs it"]
+fn unresolved_ipv6_gateway_of_a_leader() {
+    let cluster = in_own_subnets(1);
+    let member = r#"data: "[fd78::5]:8000", dpdk: (ipv6_gateway: "fd78::1")"#;
+    cluster.variant("cluster.ron", &[(&data(NODE), member), ("239.77.0.7", "[ff15::7]")]);
+    start(&cluster, NODE);
+    let trouble = "the gateway fd78::1 does not answer neighbour discovery";
+    cluster.wait_for_log(NODE, trouble);
+    cluster.ctl_until("health", |it| it.stdout.contains(trouble)).prints("`dpdk.ipv6_gateway`");
+    cluster.network().run(ROUTER, "ip address add fd78::1/64 dev data1 nodad");
+    healthy(&cluster);
+}
