@@ -63,6 +63,7 @@ interrupt() {
 card() {
     local folder=$1/sys/bus/pci/devices/$2
     mkdir -p "$folder/net/$4" "$1/sys/class/net/$4" "$1/sys/kernel/iommu_groups/$5/devices"
+    echo "02:00:00:00:00:$5" >"$1/sys/class/net/$4/address"
     echo 0x020000 >"$folder/class"
     echo 0x8086 >"$folder/vendor"
     echo 1 >"$folder/numa_node"
@@ -100,6 +101,7 @@ END
     cat >"$1/bin/systemctl" <<'END'
 #!/bin/sh
 file=${0%/bin/systemctl}/etc/irqbalance-runs
+case $* in *hovercraft-node*) file=${file%/*}/node-runs ;; esac
 case $1 in
 is-active) [ -e "$file" ] ;;
 start) : >"$file" ;;

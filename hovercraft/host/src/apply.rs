@@ -294,7 +294,7 @@ fn give_to_user(host: &mut Host<'_>, user: &str, nics: &[Pci<'_>]) -> io::Result
         .try_for_each(|it| host.set_owner(&it, id))
 }
 
-fn user_id(root: &Root, user: &str) -> Option<u32> {
+pub(crate) fn user_id(root: &Root, user: &str) -> Option<u32> {
     // `id` also knows the users of a directory service.
     if root.is_live() {
         let output = Command::new(root.program("id")?).args(["-u", user]).output().ok()?;

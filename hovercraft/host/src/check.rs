@@ -14,6 +14,7 @@ pub(crate) fn all<'a>(root: &'a Root, options: &Options) -> Result<Vec<Pci<'a>>,
     let isolated = &options.cores;
     check_cores(root, isolated)
         .map_err(|why| format!("--cores {}: {why}", cores::list(isolated)))?;
+    options.identities.iter().try_for_each(|identity| identity.check(root))?;
     let mut nics = Vec::new();
     for address in &options.devices {
         let nic = Pci::new(root, address);

@@ -13,6 +13,7 @@ use crate::{Options, Pci, Root, Route, check, journal, routes};
 pub(crate) fn complete(root: &Root, options: &Options) -> Result<Options, String> {
     let mut options = options.clone();
     let Some(address) = options.address else { return Ok(options) };
+    check_address(root, address, &options.devices)?;
     if options.devices.is_empty() {
         let nic = nic(root, address)?;
         println!("chose the NIC {}. --device selects another", describe(&nic));
@@ -33,29 +34,51 @@ fn describe(nic: &Pci<'_>) -> String {
     format!("{} ({})", nic.address(), [nic.interfaces(), vec![driver]].concat().join(", "))
 }
 
-fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
-    let all = Vec::from_iter(Pci::nics(root).filter(|nic| nic.text("class").starts_with("0x0200")));
-    let those = |test: &dyn Fn(&Pci<'_>) -> bool| Vec::from_iter(all.iter().filter(|it| test(it)));
-    let (routes, is_local) = (Route::all(root), routes::is_local(root, address));
-    let shared = those(&|nic| {
-        let mut routes = Route::towards(&routes, address).filter(|it| is_local || it.prefix > 0);
-        let interfaces = check::interfaces(root, nic);
-        nic.is_bifurcated() && routes.any(|route| interfaces.contains(&route.interface))
+fn ethernet_nics(root: &Root) -> impl Iterator<Item = Pci<'_>> {
+    Pci::nics(root).filter(|nic| nic.text("class").starts_with("0x0200"))
+}
+
+/// Whether the NIC is in the subnet of the address. For an address of the kernel any route counts, because it can be a /32.
+fn is_in_subnet(root: &Root, nic: &Pci<'_>, address: IpAddr) -> bool {
+    let (routes, interfaces) = (Route::all(root), check::interfaces(root, nic));
+    let is_local = routes::is_local(root, address);
+    Route::towards(&routes, address)
+        .filter(|route| is_local || (route.prefix > 0 && !route.has_gateway))
+        .any(|route| interfaces.contains(&route.interface))
+}
+
+/// Fails if the kernel would answer for the address on another NIC than the node.
+fn check_address(root: &Root, address: IpAddr, devices: &[String]) -> Result<(), String> {
+    let mut candidates = ethernet_nics(root).filter(|nic| match devices {
+        [] => nic.is_bifurcated(),
+        _ => devices.iter().any(|device| device == nic.address()),
     });
-    if is_local && shared.is_empty() {
+    if routes::is_local(root, address) && !candidates.any(|nic| is_in_subnet(root, &nic, address)) {
         return Err(format!(
             "the kernel has the address {address}, and only a ConnectX can share an address with DPDK. If it is on a \
              second NIC, remove it there and from the network configuration. Otherwise give the node another \
              address: hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX"
         ));
     }
+    Ok(())
+}
+
+/// The only unused NIC, if it is down.
+pub(crate) fn only_spare(root: &Root) -> Option<Pci<'_>> {
+    let mut spare = ethernet_nics(root).filter(|nic| obstacle(root, nic).is_none());
+    spare.next().filter(|nic| spare.next().is_none() && is_down(root, nic))
+}
+
+fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
+    let (all, is_local) = (Vec::from_iter(ethernet_nics(root)), routes::is_local(root, address));
+    let those = |test: &dyn Fn(&Pci<'_>) -> bool| Vec::from_iter(all.iter().filter(|it| test(it)));
+    let shared = those(&|nic| nic.is_bifurcated() && is_in_subnet(root, nic, address));
     // Another NIC on vfio-pci may belong to a virtual machine.
     let bound =
         those(&|nic| !is_local && nic.is_bound() && journal::has_bound(root, nic.address()));
-    let spare = those(&|nic| obstacle(root, nic).is_none());
-    match (&bound[..], &shared[..], &spare[..]) {
+    match (&bound[..], &shared[..], only_spare(root)) {
         ([nic], ..) | ([], [nic], _) => Ok((*nic).clone()),
-        ([], [], [nic]) if is_down(root, nic) => Ok((*nic).clone()),
+        ([], [], Some(nic)) => Ok(nic),
         _ => {
             let line = |nic: &Pci<'_>| {
                 let state = if is_down(root, nic) { "unused" } else { "up, but without a route" };
@@ -91,6 +114,8 @@ fn obstacle(root: &Root, nic: &Pci<'_>) -> Option<String> {
         Some(why)
     } else if nic.is_bound() {
         Some("it is already bound, possibly for another program".to_owned())
+    } else if own.is_empty() {
+        Some("it has no kernel interface".to_owned())
     } else if let Some(upper) = check::interfaces(root, nic).get(own.len()) {
         Some(format!("it carries {upper}"))
     } else if root.number(&nic.path("sriov_numvfs")) > Some(0) {

@@ -14,6 +14,7 @@ mod change;
 mod check;
 mod choose;
 mod cores;
+mod identity;
 mod journal;
 mod options;
 mod pci;
@@ -43,17 +44,18 @@ pub fn run(options: &Options) -> Result<usize, String> {
         return undo(root);
     }
     if options.persist {
-        persist::check(root)?;
+        persist::check(root, options)?;
     }
     let options = &choose::complete(root, options)?;
     let nics = check::all(root, options)?;
+    let saved = options.persist.then(|| persist::with_identities(root, options, &nics));
     let journal = (mode == Mode::Apply).then(|| Journal::open(root, "apply")).transpose()?;
     let mut host = Host { root, journal, problems: 0 };
     if let Err(error) = apply::all(&mut host, options, &nics) {
         host.problem(error);
     }
-    if options.persist
-        && let Err(error) = persist::all(&mut host, options)
+    if let Some(saved) = &saved
+        && let Err(error) = persist::all(&mut host, saved)
     {
         host.problem(error);
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Parser, ValueEnum, value_parser};
 
 use crate::cores::{self, Cores};
+use crate::identity::Identity;
 use crate::pci::VFIO;
 
 const AFTER_HELP: &str = "\
@@ -43,13 +44,16 @@ pub struct Options {
     /// Choose the NIC and two cores for a node with this data address, unless --device and --cores name them
     #[arg(long, value_name = "IP")]
     pub(crate) address: Option<IpAddr>,
-    /// Repeat the changes at each boot, and give the NIC and the cores to hovercraft-node-dpdk@.service. --user then
-    /// defaults to hovercraft
+    /// Repeat the changes at each boot, and give the NIC and the cores to hovercraft-node-dpdk@.service. It needs
+    /// --address, or both --device and --cores. --user then defaults to hovercraft
     #[arg(long)]
     pub(crate) persist: bool,
     /// Bind this NIC (such as 0000:03:00.0) to vfio-pci for DPDK. May be repeated
     #[arg(long = "device", value_name = "PCI", value_parser = pci_address)]
     pub(crate) devices: Vec<String>,
+    /// Refuse this NIC if it has another MAC address, unless it is the only unused one. --persist adds this option
+    #[arg(long = "mac", value_name = "PCI=MAC")]
+    pub(crate) identities: Vec<Identity>,
     /// Cores for the node's threads (such as 2-3). Moves interrupts away and isolates them at boot
     #[arg(long, value_name = "LIST", default_value = "", hide_default_value = true)]
     #[arg(value_parser = |list: &str| cores::parse(list).ok_or("not a list of cores, such as 2-3,6"))]
@@ -90,9 +94,8 @@ impl Options {
     /// The options that repeat the changes which a reboot loses. No value needs quotes.
     pub(crate) fn at_boot(&self) -> String {
         let mut words = Vec::from_iter(self.devices.iter().map(|it| format!("--device {it}")));
-        if !self.cores.is_empty() {
-            words.push(format!("--cores {}", cores::list(&self.cores)));
-        }
+        words.extend(self.identities.iter().map(|identity| format!("--mac {identity}")));
+        words.push(format!("--cores {}", cores::list(&self.cores)));
         words.extend(self.user.iter().map(|user| format!("--user {user}")));
         words.push(format!("--driver {}", self.driver));
         words.push(format!("--hugepages-2m {}", self.hugepages_2m));
@@ -104,7 +107,7 @@ impl Options {
 }
 
 /// Completes an address to the form in sysfs.
-fn pci_address(text: &str) -> Result<String, &'static str> {
+pub(crate) fn pci_address(text: &str) -> Result<String, &'static str> {
     let address = if text.len() == 7 { format!("0000:{text}") } else { text.to_owned() };
     let shape = address.replace(|digit: char| digit.is_ascii_hexdigit(), "0");
     if shape != "0000:00:00.0" || !address.ends_with(|function| ('0'..='7').contains(&function)) {

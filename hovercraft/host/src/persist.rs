@@ -8,25 +8,57 @@ use std::io;
 use stdio::println;
 
 use crate::change::{Host, hash, would};
+use crate::identity::Identity;
 use crate::journal::{Kind, NONE, has_written};
 use crate::pci::VFIO;
-use crate::{Options, Pci, Root, cores};
+use crate::{Options, Pci, Root, apply, cores};
 
 const UNIT: &str = "hovercraft-host.service";
 const HOST_ARGUMENTS: &str = "/etc/default/hovercraft-host";
 const EAL_ARGUMENTS: &str = "/etc/default/hovercraft-dpdk";
 /// The setting in that file as the package installs it.
 const PACKAGED: &str = r#"EAL_ARGUMENTS="-l 2-3""#;
-const DROP_INS: &str = "/etc/systemd/system/hovercraft-node-dpdk@.service.d";
+pub(crate) const DROP_INS: &str = "/etc/systemd/system/hovercraft-node-dpdk@.service.d";
 const HEADER: &str = "# Written by `hovercraft-host apply --persist`.";
 
 /// The EAL's option `-l` takes only lower CPU numbers.
 const LCORES_MAX: usize = 128;
 
-pub(crate) fn check(root: &Root) -> Result<(), String> {
-    let is_installed = root.has(&format!("/usr/lib/systemd/system/{UNIT}"));
-    let refusal = || format!("--persist: {UNIT} is missing. Install the package hovercraft-dpdk");
-    is_installed.then_some(()).ok_or_else(refusal)
+pub(crate) fn check(root: &Root, options: &Options) -> Result<(), String> {
+    if !root.has(&format!("/usr/lib/systemd/system/{UNIT}")) {
+        return Err(format!("--persist: {UNIT} is missing. Install the package hovercraft-dpdk"));
+    }
+    if options.address.is_none() && (options.devices.is_empty() || options.cores.is_empty()) {
+        let remedy = "Add --address, or both --device and --cores";
+        return Err(format!("--persist replaces all saved options. {remedy}"));
+    }
+    if let Some(user) = options.user.as_ref().filter(|user| *user != "hovercraft") {
+        if apply::user_id(root, user).is_none() {
+            return Err(format!("--user {user}: no such user"));
+        }
+        println!("note: set User={user} with `systemctl edit hovercraft-node-dpdk@`");
+    }
+    Ok(())
+}
+
+/// The options to save. Call it before the NICs are bound. A bound NIC keeps the MAC address that was saved earlier.
+pub(crate) fn with_identities(root: &Root, options: &Options, nics: &[Pci<'_>]) -> Options {
+    let earlier = root.text(HOST_ARGUMENTS).unwrap_or_default();
+    let mut known = options.identities.clone();
+    known.extend(earlier.split([' ', '"']).filter_map(|word| word.parse().ok()));
+    let mut identities = Vec::new();
+    for device in nics.iter().map(Pci::address) {
+        let known = known.iter().find(|identity| identity.device == device).cloned();
+        match Identity::read(root, device).or(known) {
+            Some(identity) => identities.push(identity),
+            None => println!(
+                "note: the MAC address of {device} cannot be read. Add --mac, so that each boot checks it"
+            ),
+        }
+    }
+    let mut saved = options.clone();
+    saved.identities = identities;
+    saved
 }
 
 pub(crate) fn all(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
@@ -66,9 +98,7 @@ fn eal_arguments(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     let now = host.root.text(EAL_ARGUMENTS).unwrap_or_default();
     let is_packaged = now.lines().all(|line| line.starts_with('#') || line == PACKAGED);
     let is_own = has_written(host.root, EAL_ARGUMENTS, &hash(format!("{now}\n").as_bytes()));
-    if used.is_empty() {
-        println!("  note: without --cores, {EAL_ARGUMENTS} stays as it is");
-    } else if is_packaged || is_own {
+    if is_packaged || is_own {
         host.set_file(EAL_ARGUMENTS, &format!("{HEADER}\n{setting}"))?;
     } else {
         println!("  note: {EAL_ARGUMENTS} was edited, so it stays. It should agree with {setting}");

@@ -4,6 +4,8 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::Root;
 
+/// The flag of a route through a router.
+const GATEWAY: u32 = 0x2;
 /// The flag of a route that leads nowhere.
 const REJECT: u32 = 0x200;
 const ESTABLISHED: &str = "01";
@@ -16,6 +18,7 @@ pub struct Route {
     pub interface: String,
     pub(crate) network: IpAddr,
     pub(crate) prefix: u32,
+    pub(crate) has_gateway: bool,
     /// The kernel prefers the lowest metric.
     pub metric: u32,
 }
@@ -43,11 +46,12 @@ impl Route {
     }
 
     fn ipv4(line: &[String]) -> Option<Self> {
-        let [interface, network, _, _, _, _, metric, mask, ..] = line else { return None };
+        let [interface, network, _, flags, _, _, metric, mask, ..] = line else { return None };
         let (network, prefix) = (address(network)?, hex(mask)?.count_ones());
         // Some kernels print a metric above 2^31 as a negative number.
         let metric = metric.parse().unwrap_or(u32::MAX);
-        Some(Self { interface: interface.clone(), network, prefix, metric })
+        let has_gateway = hex(flags)? & GATEWAY != 0;
+        Some(Self { interface: interface.clone(), network, prefix, has_gateway, metric })
     }
 
     fn ipv6(line: &[String]) -> Option<Self> {
@@ -60,6 +64,7 @@ impl Route {
             interface: interface.clone(),
             network,
             prefix: hex(prefix)?,
+            has_gateway: hex(flags)? & GATEWAY != 0,
             metric: hex(metric)?,
         })
     }

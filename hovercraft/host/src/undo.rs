@@ -9,7 +9,10 @@ use stdio::println;
 use crate::change::{already, hash, problem, would};
 use crate::journal::{Change, Journal, Kind, NONE};
 use crate::pci::DRIVERS;
+use crate::persist::DROP_INS;
 use crate::{Pci, Root};
+
+const NODE_UNITS: &str = "hovercraft-node-dpdk@*.service";
 
 /// Why a change was not reverted.
 type Undone = Result<(), String>;
@@ -25,6 +28,11 @@ pub(crate) fn all(root: &Root, journal: &mut Journal<'_>) -> usize {
             problem(format!("{}: {why}", nic.path));
             return 1;
         }
+    }
+    // A node on a shared NIC has no bound device, but needs the huge pages.
+    if !journal.changes.is_empty() && root.is_active(NODE_UNITS) {
+        problem(format!("a node is running. Run `systemctl stop '{NODE_UNITS}'`, then undo again"));
+        return 1;
     }
     if journal.changes.iter().any(|change| change.path.contains("hugepages")) {
         remove_unused_page_files(root);
@@ -63,6 +71,9 @@ fn revert(root: &Root, Change { kind, path, old, new, .. }: &Change) -> Undone {
             would(format!("chown {old} {path}"), "");
             let changed = old.parse().is_ok_and(|id| chown(root.at(path), Some(id), None).is_ok());
             ensure(changed, "its owner cannot be changed")?;
+        }
+        Kind::Folder if path == DROP_INS && !root.names(path).is_empty() => {
+            println!("  note: {path} stays, because it has other files");
         }
         Kind::Folder => {
             would(format!("rmdir {path}"), "");
@@ -149,8 +160,11 @@ fn file(root: &Root, path: &str, encoded: &str, new_hash: &str) -> Undone {
             ));
         }
         // An interrupted write leaves an empty file.
-        (_, Some(now)) if !now.is_empty() && hash(&now) != new_hash => {
-            let remedy = "Remove it or restore it manually, then run undo again";
+        (old, Some(now)) if !now.is_empty() && hash(&now) != new_hash => {
+            let remedy = match old {
+                Some(_) => format!("Restore it with `{print_old} > {path}`, then run undo again"),
+                None => "Remove it, then run undo again".to_owned(),
+            };
             return Err(format!("edited after apply, so it was left alone. {remedy}"));
         }
         (None, _) => {

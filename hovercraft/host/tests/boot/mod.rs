@@ -7,6 +7,8 @@ const PERSIST: &str = "apply --persist --address 10.0.0.1";
 const EAL: &str = "etc/default/hovercraft-dpdk";
 const SAVED: &str = "etc/default/hovercraft-host";
 const DROP_IN: &str = "etc/systemd/system/hovercraft-node-dpdk@.service.d/60-hovercraft-host.conf";
+const IDENTITY: &str = "--mac 0000:03:00.0=02:00:00:00:00:12";
+const CONNECTX: &str = "echo 0x15b3 >sys/bus/pci/devices/0000:01:00.0/vendor";
 const OWN_ADDRESS: &str = r"printf ' |-- 192.168.1.2\n /32 host LOCAL\n' >proc/net/fib_trie";
 
 /// A machine with the package's files.
@@ -38,6 +40,7 @@ fn the_saved_options_prepare_each_boot() {
     }
     tree.run(0, &format!("{PERSIST} --cores 1"));
     assert!(tree.text(EAL).contains("-l 1 -a"));
+    assert!(tree.text(SAVED).contains(IDENTITY), "a bound NIC keeps its MAC address");
     tree.undoes();
 }
 
@@ -59,6 +62,7 @@ fn h4_a_nic_is_not_guessed() {
         ("mkdir sys/class/net/eth1/upper_br0", "it carries br0"),
         ("echo 2 >sys/bus/pci/devices/0000:03:00.0/sriov_numvfs", "it has virtual functions"),
         ("ln -sfn vfio-pci sys/bus/pci/devices/0000:03:00.0/driver", "for another program"),
+        ("rm -r sys/bus/pci/devices/0000:03:00.0/{driver,net}", "no kernel interface"),
         (OWN_ADDRESS, "only a ConnectX can share"),
     ] {
         Tree::new(setup).refuses("--address 192.168.1.2", refusal);
@@ -66,9 +70,58 @@ fn h4_a_nic_is_not_guessed() {
 }
 
 #[test]
+fn h4_a_boot_does_not_bind_another_nic_at_the_saved_pci_address() {
+    let saved = format!("--device 03:00.0 {IDENTITY} --force");
+    let renumbered = installed(
+        "sed -i '2,$d' proc/net/{route,tcp}; cd sys/bus/pci/devices
+        mv 0000:03:00.0/net/eth{1,0}; mv 0000:01:00.0/net/eth{0,1}",
+    );
+    renumbered.refuses(&saved, "has the MAC address 02:00:00:00:00:11, not 02:00:00:00:00:12");
+    renumbered.shell("touch dev/vfio/11");
+    renumbered.run(0, &format!("{PERSIST} --device 01:00.0"));
+    assert!(renumbered.text(SAVED).contains("--mac 0000:01:00.0=02:00:00:00:00:12"));
+
+    let replaced = Tree::new("echo 02:00:00:00:00:99 >sys/class/net/eth1/address");
+    replaced.run(0, &format!("apply {saved}")).said("the only unused NIC");
+    assert_eq!(replaced.driver(), "vfio-pci");
+}
+
+#[test]
+fn options_that_would_break_the_next_boot_are_refused() {
+    let tree = installed(OWN_ADDRESS);
+    tree.refuses("--persist --hugepages-2m 1024", "Add --address");
+    tree.refuses("--persist --device 03:00.0", "Add --address");
+    tree.refuses("--persist --address 10.0.0.1 --user typo", "no such user");
+    tree.refuses("--persist --address 192.168.1.2 --device 03:00.0", "the kernel has the address");
+}
+
+#[test]
+fn a_connectx_is_chosen_only_for_its_own_subnet() {
+    let route = "echo eth0 0000000A 0101A8C0 0003 0 0 0 000000FF 0 0 0 >>proc/net/route";
+    let tree = Tree::new(&format!("{CONNECTX}; {route}"));
+    tree.run(0, "--address 10.0.0.1").said("chose the NIC 0000:03:00.0");
+    tree.run(0, "--address 192.168.1.7").said("chose the NIC 0000:01:00.0");
+}
+
+#[test]
+fn undo_respects_a_running_node_and_the_files_of_the_operator() {
+    let mut tree = installed(CONNECTX);
+    tree.run(0, "apply --persist --address 192.168.1.7");
+    let own_drop_in = DROP_IN.replace("60-hovercraft-host", "override");
+    tree.shell(&format!("touch etc/node-runs {own_drop_in}; echo '# mine' >>{EAL}"));
+    tree.before = tree.files();
+    tree.run(1, "undo").said("a node is running");
+    tree.is_unchanged();
+    tree.shell("rm etc/node-runs");
+    let refused = tree.run(1, "undo");
+    tree.shell(&refused.output.split('`').nth(1).unwrap().replace("> /", "> "));
+    tree.run(0, "undo");
+    assert!(tree.at(&own_drop_in).exists() && !tree.at(DROP_IN).exists());
+}
+
+#[test]
 fn the_unit_gets_only_the_privileges_that_its_nic_needs() {
-    let connectx = "echo 0x15b3 >sys/bus/pci/devices/0000:01:00.0/vendor";
-    let tree = installed(&format!("{connectx}; {OWN_ADDRESS}; {NO_GROUP}"));
+    let tree = installed(&format!("{CONNECTX}; {OWN_ADDRESS}; {NO_GROUP}"));
     let has = || ["CAP_NET_RAW", "CAP_SYS_ADMIN"].map(|it| tree.text(DROP_IN).contains(it));
     tree.run(0, "apply --persist --address 192.168.1.2").said("0000:01:00.0 keeps its driver");
     assert_eq!((tree.driver().as_str(), has()), ("ixgbe", [true, false]));

@@ -23,7 +23,7 @@ pub(crate) struct Tree {
 }
 
 pub(crate) struct Run {
-    output: String,
+    pub(crate) output: String,
     /// How many writes the kernel has seen, if it had orders.
     pub(crate) writes: u32,
 }
