@@ -252,6 +252,7 @@ if [ -n "$dpdk" ]; then
     deploy/package/stage-dpdk.sh "$root"
     put 755 deploy/package/debian/prerm-dpdk "$root/DEBIAN/prerm"
     put 755 deploy/package/debian/postinst-dpdk "$root/DEBIAN/postinst"
+    put 755 deploy/package/debian/postrm-dpdk "$root/DEBIAN/postrm"
     echo /etc/default/hovercraft-dpdk >"$root/DEBIAN/conffiles"
     pack "$root" "Package: hovercraft-dpdk
 Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/*bin/*)), $(libraries "$root"/usr/bin/*),

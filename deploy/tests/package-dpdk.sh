@@ -158,6 +158,8 @@ succeeds "${client[@]}" "$(printed '^lancet')"
 # The node must have found its NIC at the first attempt.
 succeeds guest 'systemctl show --property NRestarts hovercraft-node-dpdk@1'
 said NRestarts=0
+succeeds guest 'cat /etc/default/hovercraft-host'
+said 'mac 0000:01:00.0='
 passed 'after a power cut, the node serves the same data without an operator'
 
 succeeds guest "systemctl stop hovercraft-node-dpdk@1; hovercraft-node doctor --for dpdk --config cluster.ron --eal '-l 2-3'"
@@ -175,4 +177,5 @@ succeeds guest 'systemctl stop hovercraft-readme; hovercraft-host undo; ! system
 succeeds guest 'dpkg --verify hovercraft-dpdk; dpkg --purge hovercraft-dpdk; readlink /sys/bus/pci/devices/0000:01:00.0/driver'
 said virtio-pci
 ! grep /etc/default "$work/said" || fail 'undo has not restored the configuration file'
-passed 'undo returns the NIC to the kernel'
+fails guest 'ls /etc/systemd/system/*.wants/hovercraft-*'
+passed 'undo returns the NIC to the kernel, and a purge disables the units'
