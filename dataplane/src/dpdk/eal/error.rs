@@ -26,9 +26,13 @@ pub enum EalError {
     },
     /// Too few huge pages are free.
     #[error(
-        "{free} MB of huge pages are free, but the EAL arguments request {asked} MB (0 means as much as needed); \
+        "{free} MB of huge pages are free, but {}; \
          add `--no-huge -m {needed}` to run without huge pages, or reserve them: \
-         echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages"
+         echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages",
+        match asked {
+            0 => "DPDK needs more".to_owned(),
+            _ => format!("the EAL arguments request {asked} MB"),
+        }
     )]
     HugePages {
         /// The megabytes requested with `-m`, or 0 without that option.
