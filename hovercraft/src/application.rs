@@ -22,6 +22,7 @@ use r2p2::opening::OpeningReply;
 use r2p2::pacing::{self, LongSends};
 use r2p2::refusal::Reason;
 use r2p2::service::{ChangesState, Context, Outcome, Service};
+use r2p2::signed;
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Completion, Execute, Install, Tell, Told};
@@ -332,7 +333,7 @@ impl<S: Service + 'static> Application<S> {
         }
         if execute.read {
             self.counters.reads += 1;
-            return self.read(&context, &execute.body, execute.reply_max);
+            return self.read(&context, &execute.body, execute.reply_max, execute.answer.as_ref());
         }
         let mut reply = self.reply.begin(execute.reply_max as usize);
         self.counters.executed += 1;
@@ -352,8 +353,17 @@ impl<S: Service + 'static> Application<S> {
     /// Queries the service and leaves the reply in the buffer. A read runs on only one node. Its panic must fail only
     /// that request, and not stop one replier after another (HC13). A read changes nothing, so the state stays
     /// consistent.
-    fn read(&mut self, context: &Context, body: &[u8], reply_max: u32) -> Ended {
-        let mut reply = self.reply.begin(reply_max as usize);
+    fn read(
+        &mut self,
+        context: &Context,
+        body: &[u8],
+        reply_max: u32,
+        to: Option<&AnswerTo>,
+    ) -> Ended {
+        // A scan fills the space that it gets, and signed packets carry less.
+        let is_signed = to.is_some_and(|to| to.client.key().is_some());
+        let deliverable = if is_signed { signed::REPLY_MAX } else { usize::MAX };
+        let mut reply = self.reply.begin(deliverable.min(reply_max as usize));
         let service = &self.service;
         match catch_unwind(AssertUnwindSafe(|| service.query(context, body, &mut reply))) {
             Ok(Ok(outcome)) => self.counters.ended(&reply, outcome),
@@ -444,7 +454,7 @@ impl<S: Service + 'static> Application<S> {
             Ended::Refused(Reason::Failed)
         } else {
             self.name_caller(&context, 0, to);
-            self.read(&context, body, self.settings.reply_max)
+            self.read(&context, body, self.settings.reply_max, Some(to))
         };
         if refuse || ended != Ended::Refused(Reason::ChangesState) {
             self.send(now, to, self.until(to), ended, 0, transmit);

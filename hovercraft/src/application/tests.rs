@@ -3,7 +3,7 @@ use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
 
 use super::*;
 
-/// Panics when told to.
+/// Panics, or fills the reply to a read, when told to.
 #[derive(Debug)]
 struct Frail;
 
@@ -22,6 +22,9 @@ impl Service for Frail {
     ) -> Result<Outcome, ChangesState> {
         assert!(request != b"panic", "asked to");
         reply.write(request);
+        if request == b"fill" {
+            reply.write(&vec![0; reply.room()]);
+        }
         Ok(Outcome::Done)
     }
 
@@ -113,6 +116,18 @@ fn answers(application: &mut Application<Frail>, command: Command) -> usize {
     let mut sent = 0;
     application.handle_command(Duration::ZERO, 0, command, &mut |_, _, _| sent += 1);
     sent
+}
+
+#[test]
+fn a_read_that_fills_its_reply_reaches_a_client_with_a_key() {
+    let mut application = application();
+    let Command::Execute(mut read) = entry(1, true, b"fill") else { unreachable!() };
+    read.reply_max = 1_432 << 10;
+    let to = read.answer.as_mut().unwrap();
+    to.client = to.client.with_key(signed::ClientKey::new([7; 16]).id());
+    answers(&mut application, Command::Execute(read));
+    assert_eq!(application.reply.bytes().len(), signed::REPLY_MAX);
+    assert!(application.refusals.iter().all(|(_, count)| count == 0));
 }
 
 #[test]
