@@ -53,6 +53,11 @@ compile_tests() {
 # plain_cargo_test ARGUMENT...: runs `cargo test` as a user does. Its programs have no DPDK, so they get their own directory.
 plain_cargo_test() { env -u HOVERCRAFT_TIME_LIMITS CARGO_TARGET_DIR="$TARGET/cargo-test" cargo test --locked --no-fail-fast "$@"; }
 
+# workspace_tests PATTERN: the part of `cargo test --workspace` whose test programs match the extended glob.
+workspace_tests() {
+    plain_cargo_test --workspace --config "target.'cfg(unix)'.runner = ['$PWD/deploy/testing/select-programs.sh', '$1']"
+}
+
 # test_without_programs CRATE...: tests each crate as on a clean tree, where the programs of other crates are missing.
 test_without_programs() {
     local crate

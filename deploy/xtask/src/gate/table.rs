@@ -84,7 +84,9 @@ pub(super) const STEPS: &[Step] = &[
     long("full-etcd", "cargo clippy --locked -p hovercraft-lab --features etcd --all-targets -- -D warnings; \
         cargo test --locked -p hovercraft-lab --features etcd --lib etcd_client").programs("etcd:etcd-server"),
     long("cargo-test-build", "plain_cargo_test --workspace --no-run"),
-    long("cargo-test", "plain_cargo_test --workspace").after("cargo-test-build"),
+    long("cargo-test", "workspace_tests '!(nodes|sim)'").after("cargo-test-build"),
+    long("cargo-test-nodes", "workspace_tests nodes").after("cargo-test-build"),
+    long("cargo-test-sim", "workspace_tests sim").after("cargo-test-build"),
     long("cargo-test-crates", "test_without_programs hovercraft-c hovercraft-proxy").after("cargo-test-build"),
     long("p4-record", "deploy/p4-record.sh check"),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
