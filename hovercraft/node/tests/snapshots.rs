@@ -5,6 +5,8 @@ use std::process::Command;
 
 use crate::support::*;
 
+mod faults;
+
 #[test]
 fn a_backup_is_whole_or_not_there() {
     let cluster = plain_nodes(3).steady().start();

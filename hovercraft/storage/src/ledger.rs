@@ -6,6 +6,8 @@
 //! - L2. A file is released only when a durable snapshot covers all entries before a later file's mark.
 //! - L3. The log's size limit applies only while a snapshot is in progress or lacks space. Otherwise a write that must
 //!   precede any commit could wait for a snapshot that covers it.
+//! - L4. The limit does not apply from the start of a snapshot's check, or from a panic of its reader, until a snapshot
+//!   is accepted. The log may then be the only way to restore the state.
 
 use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -53,6 +55,8 @@ pub(crate) struct Accounts {
     /// The writer waits for a snapshot that covers this index.
     pub(crate) awaited: LogIndex,
     pub(crate) saving: bool,
+    /// L4.
+    pub(crate) is_unbounded: bool,
     /// Which operations found the disk full at their last attempt.
     pub(crate) no_file: bool,
     pub(crate) no_snapshot: bool,
@@ -70,6 +74,7 @@ impl Ledger {
             snapshot: survey.snapshot,
             awaited: LogIndex::ZERO,
             saving: false,
+            is_unbounded: false,
             no_file: false,
             no_snapshot: false,
             no_write: false,
@@ -166,9 +171,10 @@ impl Accounts {
         self.ahead() > 2 * AHEAD + self.due_after() / self.file_bytes
     }
 
-    /// Whether the log's size limit blocks writes (L3).
+    /// Whether the log's size limit blocks writes (L3, L4).
     fn is_at_bound(&self) -> bool {
-        (self.saving || self.no_snapshot) && self.needed_bytes() >= BOUND * self.due_after()
+        ((self.saving && !self.is_unbounded) || self.no_snapshot)
+            && self.needed_bytes() >= BOUND * self.due_after()
     }
 
     pub(crate) fn wants_file(&self) -> bool {

@@ -49,23 +49,46 @@ impl<F: Files> Saver<F> {
     /// # Errors
     ///
     /// Any I/O error except a full disk. The directory must not be written afterwards.
+    ///
+    /// # Panics
+    ///
+    /// If `bytes` panics.
     pub fn save(
         &mut self,
         point: Point,
         bytes: &mut dyn Snapshot,
         go_on: impl Fn() -> bool,
     ) -> Result<Saved, StorageError> {
+        let saved = self.save_checked(point, bytes, go_on, |_| true)?;
+        Ok(saved.unwrap_or_else(|| resume_unwind(Box::new("the snapshot's reader panicked"))))
+    }
+
+    /// Like [`Self::save`], but lets `check` read the written file before it replaces anything. Returns `None` if `check`
+    /// returns false or `bytes` panics. The directory then keeps its snapshot and its log.
+    ///
+    /// A snapshot that the writer waits for is not checked, because the stored log does not lead to its state.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::save`].
+    pub fn save_checked(
+        &mut self,
+        point: Point,
+        bytes: &mut dyn Snapshot,
+        go_on: impl Fn() -> bool,
+        check: impl FnOnce(&mut dyn Snapshot) -> bool,
+    ) -> Result<Option<Saved>, StorageError> {
         let (covered, _) = self.ledger.accounts().snapshot.unwrap_or_default();
         self.ledger.accounts().saving = true;
         let saved = if point.index <= covered.index {
-            Saved::Unwanted
+            Some(Saved::Unwanted)
         } else {
-            match self.write(point, bytes, go_on) {
-                Err(error) if error.is_full() => Saved::NoRoom,
+            match self.write(point, bytes, go_on, check) {
+                Err(error) if error.is_full() => Some(Saved::NoRoom),
                 saved => saved?,
             }
         };
-        if let Saved::Written(len) = saved {
+        if let Some(Saved::Written(len)) = saved {
             self.files.sync_folder()?;
             self.ledger.accounts().snapshot = Some((point, len));
             self.files.remove(Name::Snapshot(covered))?;
@@ -74,8 +97,19 @@ impl<F: Files> Saver<F> {
             self.files.remove(Name::NewSnapshot)?;
         }
         let mut accounts = self.ledger.accounts();
-        (accounts.saving, accounts.no_snapshot) = (false, saved == Saved::NoRoom);
+        (accounts.saving, accounts.no_snapshot) = (false, saved == Some(Saved::NoRoom));
+        accounts.is_unbounded = saved.is_none();
         Ok(saved)
+    }
+
+    fn passes(&self, check: impl FnOnce(&mut dyn Snapshot) -> bool) -> Result<bool, StorageError> {
+        let mut accounts = self.ledger.accounts();
+        if accounts.awaited > accounts.covered() {
+            return Ok(true);
+        }
+        accounts.is_unbounded = true;
+        drop(accounts);
+        read_file(&self.files, Name::NewSnapshot, |bytes| Ok(check(bytes)))
     }
 
     fn write(
@@ -83,7 +117,8 @@ impl<F: Files> Saver<F> {
         point: Point,
         bytes: &mut dyn Snapshot,
         go_on: impl Fn() -> bool,
-    ) -> Result<Saved, StorageError> {
+        check: impl FnOnce(&mut dyn Snapshot) -> bool,
+    ) -> Result<Option<Saved>, StorageError> {
         self.files.create(Name::NewSnapshot)?;
         let (mut piece, mut written, mut synced) = (vec![0; CHUNK], 0, 0);
         loop {
@@ -91,11 +126,11 @@ impl<F: Files> Saver<F> {
                 Ok(0) => break,
                 Ok(len) => len,
                 // `Snapshot::read` cannot otherwise report that the service lacks space for its snapshot.
-                Err(cause) if cause.is::<std::io::Error>() => return Ok(Saved::NoRoom),
-                Err(panic) => resume_unwind(panic),
+                Err(cause) if cause.is::<std::io::Error>() => return Ok(Some(Saved::NoRoom)),
+                Err(_) => return Ok(None),
             };
             if !go_on() {
-                return Ok(Saved::Unwanted);
+                return Ok(Some(Saved::Unwanted));
             }
             self.files.write(Name::NewSnapshot, written, &piece[..len])?;
             written += len as u64;
@@ -107,8 +142,11 @@ impl<F: Files> Saver<F> {
         if !planted::is(Plant::Hc15Rename) {
             self.files.sync(Name::NewSnapshot)?;
         }
+        if !self.passes(check)? {
+            return Ok(None);
+        }
         self.files.rename(Name::NewSnapshot, Name::Snapshot(point))?;
-        Ok(Saved::Written(written))
+        Ok(Some(Saved::Written(written)))
     }
 }
 
@@ -147,7 +185,14 @@ pub fn read_snapshot<T>(
     point: Point,
     read: impl FnOnce(&mut dyn Snapshot) -> Result<T, SnapshotError>,
 ) -> Result<T, StorageError> {
-    let name = Name::Snapshot(point);
+    read_file(files, Name::Snapshot(point), read)
+}
+
+fn read_file<T>(
+    files: &impl Files,
+    name: Name,
+    read: impl FnOnce(&mut dyn Snapshot) -> Result<T, SnapshotError>,
+) -> Result<T, StorageError> {
     let mut bytes = Bytes {
         files: files.clone(),
         name,

@@ -286,3 +286,21 @@ fn real_files_have_the_same_bytes_past_the_page_cache_and_through_it() {
         }
     }
 }
+
+#[test]
+fn l4_a_rejected_snapshot_replaces_nothing_and_blocks_no_write() {
+    let (disk, mut running) = bootstrapped();
+    assert!(write(&mut running, [entry(1, 1, 24), entry(2, 1, 24)]).unwrap());
+    save(&mut running, point(1, 1)).unwrap();
+    let mut saver = Saver { files: disk.clone(), ledger: running.ledger.clone() };
+    let reject = |file: &mut dyn r2p2::service::Snapshot| {
+        assert_eq!(file.read(&mut [0; 100]), 30);
+        // These exceed the log's size limit.
+        (3..50).for_each(|index| assert!(write(&mut running, [entry(index, 1, FILE)]).unwrap()));
+        false
+    };
+    let bytes = &mut SnapshotBytes::new(vec![9; 30]);
+    assert_eq!(saver.save_checked(point(2, 1), bytes, || true, reject).unwrap(), None);
+    while running.keeper.step().unwrap() {}
+    assert_eq!(replayed(&disk), Vec::from_iter((2..50).map(|index| (index, 1))));
+}

@@ -90,6 +90,7 @@ impl Collector for Snapshot {
             .encode_gauge(&u64::from(is_watched))?;
         self.handle.boards().divergence.encode(&mut encoder)?;
         self.handle.service_view().iter().try_for_each(|service| service.encode(&mut encoder))?;
+        self.handle.plan().execution.snapshots.encode(&mut encoder)?;
         super::abort::encode(&self.handle, &mut encoder)?;
         if self.handle.boards().service_versions.is_some() {
             self.handle.boards().gateway.encode(&mut encoder)?;

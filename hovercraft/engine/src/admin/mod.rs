@@ -89,6 +89,7 @@ mod reconfigure;
 mod routes;
 mod service;
 pub(crate) mod snapshot;
+mod snapshot_probe;
 mod startup;
 impl Admin {
     /// Serves `listener` on a new thread.

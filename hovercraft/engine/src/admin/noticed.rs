@@ -64,6 +64,7 @@ impl Notices {
         if handle.boards().divergence.repairs_itself() {
             checker::start(handle.clone(), ended.clone())?;
         }
+        super::snapshot_probe::start(handle.clone(), ended.clone())?;
         let monitor = Monitor {
             handle,
             notes: Arc::clone(&notes),
@@ -116,6 +117,7 @@ impl Notices {
             stale_observers: shipping.stale_observers.list(),
             encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
             is_encryption_overruled: handle.plan().credentials.is_overruled(),
+            snapshot_fault: handle.plan().execution.snapshots.open(),
             ..Noticed::default()
         };
         if let Some(service) = service {

@@ -16,6 +16,7 @@ use super::hashes::Hashing;
 use super::log_source::MemberSource;
 use super::noticed::Notices;
 use super::overview::{self, Overview};
+use super::snapshot::from_snapshot;
 use super::{log, members, metrics};
 use crate::admin_client::hex;
 use crate::admin_client::trace::{self, REQUESTS_MAX};
@@ -124,7 +125,7 @@ impl Respond for Routes {
                 return log::answer((self.guard(), &self.shipping, group), request, out);
             }
             "/status" => self.handle.status().map_or_else(unavailable, |status| json(&status)),
-            "/state" => self.state(request).unwrap_or_else(|refused| refused),
+            "/state" => from_snapshot(|| self.state(request)),
             "/progress" => self.progress(request).unwrap_or_else(|refused| refused),
             "/config" => self.config(),
             "/limits" => self.limits(),
@@ -142,7 +143,7 @@ impl Respond for Routes {
                 let challenge = hex::digits(&self.challenges.issue(Instant::now()));
                 json(&crate::report::Challenge { challenge })
             }
-            "/hash" => self.hash(request).unwrap_or_else(|refused| refused),
+            "/hash" => from_snapshot(|| self.hash(request)),
             "/output-hash" => self.output_hash(request).unwrap_or_else(|refused| refused),
             "/noticed" => json(&self.notices.read(&self.handle, &self.shipping)),
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),

@@ -3,13 +3,21 @@
 use std::io::{self, Write};
 
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
-use r2p2::service::Snapshot as _;
 
 use super::routes::Routes;
 use crate::control_plane::snapshots::Saved;
 use crate::data_path::questions::NetworkQuestion;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
 use crate::os::ffi;
+use crate::service::snapshot_faults::{caught, read};
+
+/// The response of a route that reads a snapshot.
+pub(super) fn from_snapshot(route: impl FnOnce() -> Result<Answer, Answer>) -> Answer {
+    match caught(route) {
+        Ok(Ok(answer) | Err(answer)) => answer,
+        Err(why) => Answer::text(Status::ServiceUnavailable, why),
+    }
+}
 
 impl Routes {
     fn take(&self, request: &Request<'_>) -> Result<Saved<'_>, String> {
@@ -45,12 +53,17 @@ pub(crate) fn stream(taken: &mut Taken, out: &mut impl Write) -> io::Result<()> 
     tracing::info!("a snapshot is being saved for the operator");
     // Lowering the priority is safe, because the thread ends with this request.
     ffi::lower_priority();
-    write_head(out, Status::Ok, Content::Bytes, &[])?;
     let mut block = vec![0; BLOCK_LEN];
-    loop {
-        match taken.read(&mut block) {
-            0 => return Ok(()),
-            len => out.write_all(&block[..len])?,
+    let mut len = match read(taken, &mut block) {
+        Ok(len) => len,
+        Err(error) => {
+            return write(out, &Answer::text(Status::ServiceUnavailable, &error.to_string()));
         }
+    };
+    write_head(out, Status::Ok, Content::Bytes, &[])?;
+    while len > 0 {
+        out.write_all(&block[..len])?;
+        len = read(taken, &mut block)?;
     }
+    Ok(())
 }

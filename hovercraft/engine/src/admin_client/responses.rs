@@ -64,6 +64,8 @@ pub struct Noticed {
     /// Whether the cluster's state has raised it above the node's cluster.ron.
     #[serde(default)]
     pub is_encryption_overruled: bool,
+    /// How the service's snapshots fail. Earlier releases do not send it.
+    pub snapshot_fault: Option<String>,
 }
 
 /// A value of the setting `encryption`, as cluster.ron spells it.

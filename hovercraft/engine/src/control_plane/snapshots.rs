@@ -34,9 +34,7 @@ pub(crate) enum NotSaved {
          `hovercraft-ctl snapshot save FILE --after-panic`"
     )]
     Panicked,
-    #[error(
-        "the service panicked while taking the snapshot, or has just stopped. Try again, or use another node"
-    )]
+    #[error("the service has just stopped. Try again, or use another node")]
     NotTaken,
     #[error(
         "this node has not applied any log entry. Use a node that `hovercraft-ctl status` shows as a follower or leader"

@@ -14,6 +14,7 @@
 
 use core::any::Any;
 use core::fmt;
+use core::time::Duration;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -32,12 +33,15 @@ use tracing::{info, warn};
 
 use super::sync::{AtomicU64, Ordering};
 use crate::os::ffi;
-use crate::service::Make;
+use crate::service::{Make, snapshot_faults};
 
 /// Capacity of the channels for blocks and parts.
 const WAITING: usize = 16;
 /// Capacity of the job channel. The worker only starts threads, so the channel never fills.
 const JOBS: usize = 16;
+
+/// A receiver asks again as soon as a transfer has failed. This delay limits the rate of such attempts.
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
 /// A job for the snapshot worker.
 enum Job {
@@ -267,7 +271,11 @@ impl<S: Service + Send + 'static> Worker<S> {
         let body = move || {
             loop {
                 let mut bytes = vec![0; BLOCK_LEN];
-                let len = taken.read(&mut bytes);
+                // The receiver rejects a truncated stream, and asks another member.
+                let len = snapshot_faults::read(&mut *taken, &mut bytes).unwrap_or_else(|_| {
+                    thread::sleep(FAILURE_DELAY);
+                    0
+                });
                 bytes.truncate(len);
                 let last = len < BLOCK_LEN;
                 let sent = blocks.send(Block { stream, bytes, last });

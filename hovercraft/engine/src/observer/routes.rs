@@ -20,6 +20,7 @@ use crate::http::probes::health;
 use crate::http::{Answer, Request, Respond, Status, Upgrade, clear_text, json, write};
 use crate::observer::{Observer, ObserverStatus};
 use crate::report::Challenge;
+use crate::service::execution::Execution;
 use crate::shipping::Shipping;
 
 const QUERIES: [&str; 5] = ["/status", "/livez", "/readyz", "/metrics", "/challenge"];
@@ -89,13 +90,15 @@ impl Respond for ObserverRoutes {
             }
             "/livez" => health("livez", &[], request),
             "/readyz" => health("readyz", &observer.ready_checks(), request),
-            "/metrics" => {
-                let credentials = Arc::clone(&observer.plan.credentials);
-                text_of(
-                    "hovercraft",
-                    Metrics(observer.status(), Arc::clone(&self.statistics), credentials),
-                )
-            }
+            "/metrics" => text_of(
+                "hovercraft",
+                Metrics {
+                    status: observer.status(),
+                    gateway: Arc::clone(&self.statistics),
+                    credentials: Arc::clone(&observer.plan.credentials),
+                    execution: Arc::clone(&observer.plan.execution),
+                },
+            ),
             "/challenge" => {
                 json(&Challenge { challenge: hex::digits(&self.challenges.issue(Instant::now())) })
             }
@@ -109,11 +112,16 @@ impl Respond for ObserverRoutes {
 }
 
 #[derive(Debug)]
-struct Metrics(ObserverStatus, Arc<Statistics>, Arc<Credentials>);
+struct Metrics {
+    status: ObserverStatus,
+    gateway: Arc<Statistics>,
+    credentials: Arc<Credentials>,
+    execution: Arc<Execution>,
+}
 
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self(status, gateway, credentials) = self;
+        let Self { status, gateway, credentials, execution } = self;
         let gauges = [
             ("observer_applied_index", "The last applied entry", status.applied),
             (
@@ -149,6 +157,7 @@ impl Collector for Metrics {
                 .encode_counter::<[(&str, &str); 0], _, u64>(&value, None)?;
         }
         clear_text::encode(credentials, &mut encoder)?;
+        execution.snapshots.encode(&mut encoder)?;
         gateway.encode(&mut encoder)
     }
 }

@@ -6,6 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use hovercraft::disk::{self, Membership, Write};
 use hovercraft::snapshot::{Built, SnapshotError, SnapshotHead, Taken};
@@ -21,8 +22,9 @@ use raft_core::ids::{LogIndex, NodeId, Seq, Term};
 use super::migration::{self, OldDirectory};
 use super::start::spawn;
 use crate::plan::Plan;
+use crate::service::snapshot_faults::caught;
 use crate::shipping::frames::Record;
-use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY};
+use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, retry_pause};
 
 /// The ID in the directory's identity. It has no meaning, because no configuration names the incarnation.
 const MEMBER: NodeId = NodeId::new(1).unwrap();
@@ -168,12 +170,22 @@ impl Contents<'_> {
         let running = self.opened.start(self.directory.snapshot_after);
         let Running { writer, keeper, saver, ledger } =
             running.map_err(|error| failure(&path, &error))?;
-        Ok(Store { path, writer, keeper, saver: Some(saver), checkpoint: None, ledger, last, term })
+        Ok(Store {
+            path,
+            writer,
+            keeper,
+            saver: Some(saver),
+            checkpoint: None,
+            attempt_at: Instant::now(),
+            ledger,
+            last,
+            term,
+        })
     }
 }
 
 /// The thread that writes a checkpoint. It returns the saver.
-type Checkpoint = JoinHandle<(Saver<Folder>, Result<Saved, StorageError>)>;
+type Checkpoint = JoinHandle<(Saver<Folder>, Result<Option<Saved>, StorageError>)>;
 
 /// Writes a directory. It must not be used after an error.
 pub(super) struct Store {
@@ -183,6 +195,8 @@ pub(super) struct Store {
     /// `None` while `checkpoint` has it.
     saver: Option<Saver<Folder>>,
     checkpoint: Option<Checkpoint>,
+    /// When the running checkpoint began, or else the earliest time for the next one.
+    attempt_at: Instant,
     ledger: Ledger,
     /// The last entry, and the highest term, that the writer was given.
     last: LogIndex,
@@ -221,11 +235,8 @@ impl Store {
         self.raise_term(head.point.known_in)?;
         self.flush()?;
         self.finish_checkpoint()?;
-        let saved = self.saver.as_mut().ok_or("an earlier checkpoint has failed")?.save(
-            point,
-            bytes,
-            || true,
-        );
+        let saver = self.saver.as_mut().ok_or("an earlier checkpoint has failed")?;
+        let saved = caught(|| saver.save(point, bytes, || true))?;
         self.check_saved(saved)?;
         if self.last == LogIndex::ZERO {
             let (epoch, outgoing, learners) = Default::default();
@@ -289,6 +300,7 @@ impl Store {
             while self.manage_files()? {}
         }
         Ok(self.checkpoint.is_none()
+            && Instant::now() >= self.attempt_at
             && self.ledger.wants_snapshot()
             && self.last > self.ledger.usage().covered)
     }
@@ -296,8 +308,10 @@ impl Store {
     /// Writes a snapshot at the last stored entry, on another thread.
     pub(super) fn start_checkpoint(&mut self, mut taken: Box<Taken>) -> Result<(), String> {
         let Some(mut saver) = self.saver.take() else { return Ok(()) };
+        self.attempt_at = Instant::now();
         self.checkpoint = Some(spawn("hc-checkpoint", move || {
-            let saved = saver.save(Point::from(taken.head()), &mut *taken, || true);
+            let saved =
+                saver.save_checked(Point::from(taken.head()), &mut *taken, || true, |_| true);
             (saver, saved)
         })?);
         Ok(())
@@ -308,7 +322,11 @@ impl Store {
         let Some(thread) = self.checkpoint.take() else { return Ok(false) };
         let (saver, saved) = thread.join().map_err(|_| "the service panicked in its snapshot")?;
         self.saver = Some(saver);
-        self.check_saved(saved).map(|()| true)
+        match saved.transpose() {
+            Some(saved) => self.check_saved(saved)?,
+            None => self.attempt_at = Instant::now() + retry_pause(self.attempt_at.elapsed()),
+        }
+        Ok(true)
     }
 
     fn check_saved(&self, saved: Result<Saved, StorageError>) -> Result<(), String> {

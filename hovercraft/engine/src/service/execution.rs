@@ -18,6 +18,7 @@ use r2p2::service::{
 };
 
 use super::Make;
+use super::snapshot_faults::SnapshotFaults;
 use super::steps::Steps;
 
 const FILE: &str = "executing";
@@ -44,6 +45,7 @@ pub(crate) struct Execution {
     /// The skipped entries that have reached the service, and whether each is a write.
     skips: Mutex<BTreeMap<u64, bool>>,
     pub(crate) steps: Arc<Steps>,
+    pub(crate) snapshots: Arc<SnapshotFaults>,
 }
 
 #[derive(Debug)]
@@ -190,7 +192,7 @@ impl Service for Watched {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        self.service.snapshot()
+        self.execution.snapshots.watch(|| self.service.snapshot())
     }
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {

@@ -4,6 +4,7 @@ pub(crate) mod by_name;
 pub mod execution;
 pub(crate) mod machine;
 pub mod profile;
+pub(crate) mod snapshot_faults;
 pub(crate) mod steps;
 
 use std::sync::Arc;

@@ -32,13 +32,13 @@ use std::time::Instant;
 
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
 use hovercraft::wire::ClusterKeys;
-use r2p2::service::Snapshot as _;
 use tracing::info;
 
 use self::backlog::{Backlog, Unavailable};
 use self::frames::{Frame, FrameWriter, Position};
 use self::stale::StaleObservers;
 use self::tap::{Tap, TapReader};
+use crate::service::snapshot_faults;
 
 /// How often a stream reports its source's position.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -267,7 +267,7 @@ impl Stream<'_> {
         self.shipping.source.snapshot(&mut |taken| {
             next = taken.head().point.index.to_wire() + 1;
             let mut block = vec![0; BLOCK_LEN];
-            while let len @ 1.. = taken.read(&mut block) {
+            while let len @ 1.. = snapshot_faults::read(taken, &mut block)? {
                 self.check_key(out)?;
                 out.write(Frame::Snapshot(&block[..len]))?;
                 let end = self.backlog.held().end;

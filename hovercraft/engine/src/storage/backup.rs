@@ -15,6 +15,7 @@ use stdio::eprintln;
 
 use self::destination::{Destination, Kept};
 use super::file_bytes::FileBytes;
+use crate::service::snapshot_faults;
 
 /// The exit code when the backup cannot be written, or is corrupt.
 const REFUSED: u8 = 1;
@@ -49,7 +50,7 @@ impl Output {
         let part = self.0.part().to_owned();
         let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
         let (file, mut block) = (self.0.begin().map_err(here)?, vec![0; BLOCK_LEN]);
-        while let len @ 1.. = snapshot.read(&mut block) {
+        while let len @ 1.. = snapshot_faults::read(snapshot, &mut block).map_err(here)? {
             file.write_all(&block[..len]).map_err(here)?;
         }
         let summary = read(self.0.whole().map_err(here)?, &part)?;

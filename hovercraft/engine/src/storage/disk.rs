@@ -61,6 +61,11 @@ pub const OBSERVER_REMEDY: &str = "If the members serve, move the directory asid
 /// The file that marks an observer's directory of release 0.2.0, until its conversion is complete.
 pub(crate) const OLD_OBSERVER_SNAPSHOT: &str = "observer.snapshot";
 
+/// The pause after an attempt at a checkpoint that took this long, and that failed because of the service.
+pub(crate) fn retry_pause(took: Duration) -> Duration {
+    Duration::from_secs(1) + 10 * took
+}
+
 /// Fails for a directory that has data which only an observer can read.
 pub fn refuse_unconverted(path: &Path) -> Result<(), StorageError> {
     // A member may keep a backup of that name in its own directory.

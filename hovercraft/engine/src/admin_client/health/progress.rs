@@ -195,6 +195,9 @@ pub(super) fn stale_observers(members: &[Verdict]) -> impl Iterator<Item = Findi
     let noticed = members.iter().filter_map(|member| member.noticed.as_ref());
     let observers = BTreeMap::from_iter(noticed.flat_map(|it| it.stale_observers.iter().cloned()));
     observers.into_iter().map(|(address, why)| {
+        if why.starts_with(super::snapshots::FAULT) {
+            return super::snapshots::finding(&format!("the observer at {address}"), &why);
+        }
         let remedy = "Its state and its backups are out of date. Check its disk and its log \
             (docs/operations/observers.md), or stop it if it is no longer needed";
         Finding::new("observer", &format!("the observer at {address} is stale: {why}"), remedy)

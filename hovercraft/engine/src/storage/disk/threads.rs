@@ -16,8 +16,8 @@ use raft_core::ids::LogIndex;
 use rtrb::{Consumer, RingBuffer};
 use tracing::{debug, error, info, warn};
 
-use super::Meter;
 use super::port::{DiskPort, News};
+use super::{Meter, retry_pause};
 
 /// Capacity of the ring between the network half and the writer.
 const RING: usize = 4_096;
@@ -202,10 +202,10 @@ impl Crew {
             let Some(mut taken) = self.ask(needs, taken) else { continue };
             let (began, point) = (Instant::now(), taken.head().into());
             let work = self.meter.steps.state().work;
-            let saved = saver.save(point, &mut *taken, || self.goes_on())?;
+            let saved = saver.save_checked(point, &mut *taken, || self.goes_on(), |_| true)?;
             drop(taken);
             self.wake(WRITER);
-            if let Saved::Written(bytes) = saved {
+            if let Some(Saved::Written(bytes)) = saved {
                 self.meter.saved(bytes, work, began.elapsed());
                 debug!(
                     index = point.index.to_wire(),
@@ -213,6 +213,8 @@ impl Crew {
                     took_ms = began.elapsed().as_millis(),
                     "snapshot written to disk"
                 );
+            } else if saved.is_none() {
+                self.rest(retry_pause(began.elapsed()));
             } else {
                 // Each attempt briefly uses all the free space.
                 self.rest(REST + 4 * began.elapsed());

@@ -1,0 +1,24 @@
+//! Findings about snapshots that the service cannot write or restore.
+
+use super::{Finding, Verdict};
+
+/// The start of each fault's description. It tells an observer's fault from its reasons for being stale.
+pub(crate) const FAULT: &str = "its service cannot";
+
+pub(crate) const REMEDY: &str = "Backups, log compaction and catching up depend on snapshots. Keep all data \
+    directories, and restart no node in memory mode. Find the cause in the node's log. Then remove the offending data \
+    with a request, or correct the service or its machine (docs/operations/snapshots.md)";
+
+pub(super) fn finding(who: &str, fault: &str) -> Finding {
+    Finding::new("snapshot", &format!("{who}: {fault}"), REMEDY)
+}
+
+/// These are findings of the cluster, because such a member still serves and counts towards a majority.
+pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
+    members.iter().filter_map(|member| {
+        Some(finding(
+            &format!("node {}", member.id),
+            member.noticed.as_ref()?.snapshot_fault.as_ref()?,
+        ))
+    })
+}

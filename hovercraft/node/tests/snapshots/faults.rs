@@ -1,0 +1,144 @@
+//! A service whose snapshots fail, as docs/operations/snapshots.md describes it.
+
+use std::panic::resume_unwind;
+
+use hovercraft_node::Services;
+use hovercraft_testkit::processes::OBSERVER;
+use r2p2::service::{
+    Context, NextPiece, Outcome, Pieces, Reply, RestoreError, Service, Snapshot, SnapshotReader,
+};
+
+use crate::support::*;
+
+const SOUND: u8 = 0;
+const PANIC_IN_SNAPSHOT: u8 = 1;
+const PANIC_IN_PIECE: u8 = 2;
+
+const FAILING: &str = "snapshot_failing";
+
+/// Counts its writes. The first byte of the last one selects a fault.
+#[derive(Clone, Copy, Default)]
+struct Flawed {
+    fault: u8,
+    writes: u8,
+}
+
+impl Flawed {
+    /// This prints no backtrace, which would be slow.
+    fn panic_at(self, fault: u8) {
+        if self.fault == fault {
+            resume_unwind(Box::new("as asked"));
+        }
+    }
+}
+
+struct Unwritten(Option<Flawed>);
+
+impl NextPiece for Unwritten {
+    fn next_piece(&mut self, piece: &mut Vec<u8>) -> bool {
+        let Some(state) = self.0.take() else { return false };
+        state.panic_at(PANIC_IN_PIECE);
+        piece.extend([state.fault, state.writes]);
+        true
+    }
+}
+
+impl Service for Flawed {
+    fn execute(&mut self, _: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        (self.fault, self.writes) = (request[0], self.writes.wrapping_add(1));
+        reply.write(&[self.writes]);
+        Outcome::Done
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        self.panic_at(PANIC_IN_SNAPSHOT);
+        Box::new(Pieces::new(Unwritten(Some(*self))))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let mut reader = SnapshotReader::new(snapshot);
+        [self.fault, self.writes] = reader.array()?;
+        reader.end()
+    }
+}
+
+#[test]
+#[ignore = "a node's process, which other tests start"]
+fn node() {
+    let services = Services::new().with("flawed", |_| Flawed::default());
+    run_as_node(|words| hovercraft_node::follow("test", &services, words));
+}
+
+fn program() -> Program {
+    Program::test("snapshots::faults::node")
+}
+
+fn flawed(count: u8) -> Builder {
+    TestCluster::processes(program()).service("flawed").nodes(count)
+}
+
+/// Returns the number of writes so far.
+fn write(cluster: &TestCluster, fault: u8) -> u8 {
+    cluster.client().call(Kind::Write, &[fault]).unwrap().body[0]
+}
+
+/// Makes a checkpoint due, with 20 writes.
+fn fill_log(cluster: &TestCluster, fault: u8) {
+    let mut client = cluster.client();
+    (0..20).for_each(|_| drop(client.call(Kind::Write, &vec![fault; 60_000]).unwrap()));
+}
+
+/// Checks that a member and an observer report the fault, restart with all writes, and recover without it.
+fn checkpoints_survive(fault: u8, trouble: &str, meanwhile: impl Fn(&TestCluster)) {
+    let cluster = flawed(1).on_disk().config(EARLY_SNAPSHOTS).start();
+    write(&cluster, SOUND);
+    cluster.start(OBSERVER);
+    cluster.wait_until_ready(OBSERVER);
+    fill_log(&cluster, fault);
+    for who in ["node 1".to_owned(), format!("the observer at {}", cluster.admin(OBSERVER))] {
+        health_says(&cluster, &format!("{who}: its service {trouble}")).exits(1);
+    }
+    meanwhile(&cluster);
+    assert_eq!(write(&cluster, fault), 22);
+    assert_eq!(cluster.metric(1, "disk_snapshots_total"), Some(0.0));
+    // The observer is first, because it needs a snapshot after a restart of its only source.
+    for id in [OBSERVER, 1] {
+        cluster.restart(id);
+        cluster.wait_until_ready(id);
+        cluster.wait_for_metric(id, FAILING, |it| it > 0.0);
+    }
+    assert_eq!(write(&cluster, SOUND), 23);
+    cluster.wait_for_metric(1, "disk_snapshots_total", |it| it > 0.0);
+    cluster.wait_for_metric(OBSERVER, FAILING, |it| it == 0.0);
+    cluster.ctl_until("health", Output::is_success);
+}
+
+#[test]
+fn a_panic_in_a_snapshot_is_a_finding_and_ends_no_node() {
+    concurrently([PANIC_IN_SNAPSHOT, PANIC_IN_PIECE], |fault| {
+        checkpoints_survive(fault, "cannot write a snapshot", |cluster| {
+            let why = "failed to write its snapshot";
+            assert!(cluster.try_get(1, "/state").unwrap_err().contains(why));
+            cluster.ctl_until("snapshot save backup", |it| it.stderr.contains(why)).exits(1);
+        });
+    });
+}
+
+/// Restarts a follower in memory mode, and checks that it catches up once the fault is gone.
+fn transfers_resume(fault: u8, trouble: &str) {
+    let cluster = flawed(3).config(SHORT_LOG).steady().start();
+    let (victim, mut client) = (cluster.followers()[0], cluster.client());
+    cluster.kill(victim);
+    (0..1_100).for_each(|_| drop(client.call(Kind::Write, &[fault]).unwrap()));
+    cluster.start(victim);
+    cluster.wait_for_log(victim, "could not load a received snapshot");
+    health_says(&cluster, trouble);
+    write(&cluster, SOUND);
+    cluster.ctl_until("health", Output::is_success);
+    cluster.assert_equal_states();
+}
+
+#[test]
+fn a_transfer_that_the_service_fails_is_a_finding_until_the_cause_is_gone() {
+    transfers_resume(PANIC_IN_PIECE, "cannot write a snapshot");
+}
