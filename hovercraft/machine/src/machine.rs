@@ -74,6 +74,8 @@ pub trait Machine {
 
     /// The version or the settings have changed, or were set for the first time. Migrate the state here if
     /// [`Env::version`] is above `previous_version`.
+    ///
+    /// The leader first tries an operator's change on a copy of its state, and refuses the change if this panics.
     fn on_configure(&mut self, _env: &mut Env<Self::Settings>, _previous_version: u16) {}
 
     /// `hovercraft-node recover --skip` leaves out this entry, because it hangs or kills the machine. This is called

@@ -41,6 +41,8 @@ pub struct Runtime<M: Machine> {
     timers_fired: u64,
     callback_panics: u64,
     settings_rejected: u64,
+    /// Whether this instance's last call of `on_configure` has panicked.
+    has_configure_failed: bool,
 }
 
 impl<M: Machine> Runtime<M> {
@@ -68,6 +70,7 @@ impl<M: Machine> Runtime<M> {
             timers_fired: 0,
             callback_panics: 0,
             settings_rejected: 0,
+            has_configure_failed: false,
         }
     }
 
@@ -180,7 +183,11 @@ impl<M: Machine> Runtime<M> {
         }
         let Ok(settings) = parse(version, &text) else { return self.settings_rejected += 1 };
         (self.env.version, self.env.settings, self.settings) = (version, settings, text);
+        // HC23a: the change stands even after a panic. A corrected program may replay this entry without one.
+        let panics = self.callback_panics;
+        self.has_configure_failed = true; // It stays set if the panic stops the service.
         self.notify(|machine, env| machine.on_configure(env, previous));
+        self.has_configure_failed = self.callback_panics > panics;
     }
 
     #[cold]
@@ -308,6 +315,8 @@ impl<M: Machine> Service for Runtime<M> {
         let help =
             "Changes of version or settings that it ignored, because it rejects the settings";
         report(Metric::counter("settings_rejected", help, self.settings_rejected));
+        let help = "1 if the last change of version or settings has panicked";
+        report(Metric::gauge("configure_panicked", help, self.has_configure_failed.into()));
         self.machine.export_metrics(report);
     }
 

@@ -9,6 +9,7 @@ use super::routes::Routes;
 use crate::admin_client::hex;
 use crate::admin_client::responses::MachineReport;
 use crate::control_plane::handle::unavailable;
+use crate::control_plane::migration::try_change;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion};
 use crate::http::{Answer, Request, Status, json};
 use crate::service::machine::ServiceView;
@@ -23,10 +24,15 @@ impl Routes {
         Ok(json(&self.view_service()?.machine))
     }
 
-    /// Responds whether `version` accepts `settings`, or else those in force. It changes nothing.
+    /// Responds whether `version` accepts `settings`, or else those in force. With `trial`, it also tries the change
+    /// on a copy of the state. It changes nothing.
     pub(super) fn check_service(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
         let (version, settings) = parse(request)?;
+        if request.has("trial") {
+            self.check_change(version, settings.as_deref(), true)?;
+            return Ok(Answer::text(Status::Ok, "passed"));
+        }
         if let Some(old) = self.view_service()?.machine {
             self.check_settings(version.max(old.version), &settings.unwrap_or(old.settings))?;
         }
@@ -34,41 +40,78 @@ impl Routes {
     }
 
     /// Sets `version`, `settings` or both, and responds when they are in force. A repeated command changes nothing.
+    /// The change is first tried on a copy of the state, unless the request has `skip-trial`.
     pub(super) fn configure_service(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
         let (version, settings) = parse(request)?;
-        let conflict = |text: String| Answer::text(Status::Conflict, &text);
         let later = |text: &str| Answer::text(Status::ServiceUnavailable, text);
-        let old = self.view_service()?.machine;
-        let old = old.ok_or_else(|| conflict(ConfigureError::NoMachine.to_string()))?;
         let is_done = |it: &MachineReport| {
             it.version >= version && settings.as_ref().is_none_or(|text| *text == it.settings)
         };
-        if version.max(old.version) == 0 {
-            return Err(conflict(
-                "version 0 of the service has no settings. Run `hovercraft-ctl upgrade --with-settings`".to_owned(),
-            ));
-        }
-        self.check_settings(version.max(old.version), settings.as_ref().unwrap_or(&old.settings))?;
+        self.check_change(version, settings.as_deref(), !request.has("skip-trial"))?;
         // Even a change to the current values needs an entry, because an earlier change may be in flight.
         let ask = |to| NetworkQuestion::Configure(version, settings.clone(), to);
         let index =
             self.handle.ask_network(ask).map_err(unavailable)?.map_err(|why| match why {
                 ConfigureError::NotLeader | ConfigureError::Busy => later(&why.to_string()),
-                why => conflict(why.to_string()),
+                why => conflict(&why.to_string()),
             })?;
         for _ in 0..CHECKS {
             let view = self.view_service()?;
             if let Some(new) =
-                view.machine.filter(|it| view.applied >= index.to_wire() && is_done(it))
+                view.machine.as_ref().filter(|it| view.applied >= index.to_wire() && is_done(it))
             {
+                self.check_last_change(&view, new.version)?;
                 let (version, settings) = (new.version, &new.settings);
                 tracing::info!(%index, version, ?settings, "the operator has configured the service");
-                return Ok(json(&new));
+                return Ok(json(new));
             }
             thread::sleep(PAUSE);
         }
         Err(later("the change is not in force yet"))
+    }
+
+    fn check_change(
+        &self,
+        version: u16,
+        settings: Option<&str>,
+        tries: bool,
+    ) -> Result<(), Answer> {
+        let view = self.view_service()?;
+        let old = view
+            .machine
+            .as_ref()
+            .ok_or_else(|| conflict(&ConfigureError::NoMachine.to_string()))?;
+        let (version, settings) = (version.max(old.version), settings.unwrap_or(&old.settings));
+        if version == 0 {
+            return Err(conflict(
+                "version 0 of the service has no settings. Run `hovercraft-ctl upgrade --with-settings`",
+            ));
+        }
+        self.check_settings(version, settings)?;
+        if version == old.version && settings == old.settings {
+            return self.check_last_change(&view, version);
+        }
+        // A replicated server migrates no data, and its copy would be a second server.
+        if tries && !self.handle.plan().profile.runs_a_server {
+            try_change(&self.handle, version, settings)?;
+        }
+        Ok(())
+    }
+
+    /// A write between the trial and the entry can still make the change panic.
+    fn check_last_change(&self, view: &ServiceView, version: u16) -> Result<(), Answer> {
+        if !view.has_configure_panicked() {
+            return Ok(());
+        }
+        let effect = if self.handle.is_serving() {
+            "It now runs them on a state that was not migrated. Restore a backup, or migrate in a further version"
+        } else {
+            "It has stopped. Run `hovercraft-node recover` with a corrected program"
+        };
+        Err(conflict(&format!(
+            "the service panicked while it applied version {version} and its settings. {effect}"
+        )))
     }
 
     fn view_service(&self) -> Result<ServiceView, Answer> {
@@ -82,6 +125,10 @@ impl Routes {
             Answer::text(Status::BadRequest, &text)
         })
     }
+}
+
+fn conflict(text: &str) -> Answer {
+    Answer::text(Status::Conflict, text)
 }
 
 /// The fields `version`, which is 0 if it is absent, and `settings`.

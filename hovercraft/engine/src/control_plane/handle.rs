@@ -17,6 +17,7 @@ use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
 
 use super::divergence::Divergences;
+use super::migration::Copies;
 use super::nic::Problems;
 use super::rdma::Connections;
 use crate::access::InForce;
@@ -79,6 +80,8 @@ pub(crate) struct Boards {
     pub(crate) divergence: Divergences,
     /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
+    /// For trials of a new version or new settings.
+    pub(crate) copies: Copies,
     /// The gateway's metrics.
     pub(crate) gateway: Arc<crate::gateway::Statistics>,
     /// `None` if the service has no version and no metrics.

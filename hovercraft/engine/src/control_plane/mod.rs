@@ -7,6 +7,7 @@ pub(crate) mod health;
 pub(crate) mod keys;
 pub(crate) mod leader_watch;
 pub(crate) mod members;
+pub(crate) mod migration;
 pub(crate) mod nic;
 pub(crate) mod rdma;
 pub(crate) mod snapshots;

@@ -15,6 +15,7 @@ use rtrb::RingBuffer;
 use crate::access::Signing;
 use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
+use crate::control_plane::migration::Copies;
 use crate::control_plane::nic::Problems;
 use crate::data_path::application::ApplicationHalf;
 use crate::data_path::ends::Ends;
@@ -49,7 +50,8 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
     let divergence = Divergences::new(application.service().output_hash().is_some());
     let (mut snapshots, snapshot_io) =
-        snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
+        snapshot_io::start(Arc::clone(&make), plan.replica.seed, wake)
+            .map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
     // The service may have panicked while it replayed the stored log.
     shared.report(application.take_completion());
@@ -114,6 +116,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         is_leader_watched: false.into(),
         divergence,
         extender,
+        copies: Copies::new(make),
         gateway: Arc::default(),
         service_versions: service.machine.as_ref().map(|machine| machine.supports),
         service_view: (!service.is_empty()).then(|| LastView::new(service)),

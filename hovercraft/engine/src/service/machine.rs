@@ -87,6 +87,11 @@ impl ServiceView {
         Some(self.metrics.iter().find(|it| it.name == name)?.value as u64)
     }
 
+    /// Whether the last change of version or settings that this instance applied has panicked.
+    pub(crate) fn has_configure_panicked(&self) -> bool {
+        self.machine.is_some() && self.count("configure_panicked") == Some(1)
+    }
+
     /// Why the metric at this position cannot be exported.
     fn defect(&self, at: usize) -> Option<&'static str> {
         let Metric { name, help, .. } = self.metrics[at];

@@ -163,14 +163,7 @@ enum Command {
     },
     /// Finish a rolling upgrade: activate this release's rules and the service's new version. Earlier releases can no
     /// longer take part
-    Upgrade {
-        /// Print one JSON object: leader, changed, and service_version if the service has one
-        #[arg(long)]
-        json: bool,
-        /// Also apply the service's settings in cluster.ron, at the same log index as its new version
-        #[arg(long)]
-        with_settings: bool,
-    },
+    Upgrade(upgrade::UpgradeArgs),
     /// Make each member reload its key file and its certificate, and print the check values of its keys
     Reload {
         /// Reload only this member
@@ -337,7 +330,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Config => config(cli, &now()),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
         Command::Report(args) => report::run(cli, args),
-        Command::Upgrade { json, with_settings } => upgrade::run(cli, *json, *with_settings),
+        Command::Upgrade(args) => upgrade::run(cli, args),
         Command::Transfer { to } => transfer::run(cli, *to),
         Command::Reload { node } => keys::reload(cli, cluster, &now(), *node),
     }

@@ -28,6 +28,9 @@ pub(super) enum SettingsCommand {
     Apply {
         #[command(flatten)]
         patience: Timeouts,
+        /// Do not try the settings on a copy of the leader's state first
+        #[arg(long)]
+        skip_trial: bool,
     },
 }
 
@@ -38,7 +41,9 @@ pub(super) type Failure = (u8, String);
 pub(super) fn run(cli: &Context<'_>, what: &SettingsCommand) -> u8 {
     let done = match what {
         SettingsCommand::Show => show(cli),
-        SettingsCommand::Apply { patience } => apply(cli, patience.or(DEFAULT_TIMEOUT)),
+        SettingsCommand::Apply { patience, skip_trial } => {
+            apply(cli, patience.or(DEFAULT_TIMEOUT), *skip_trial)
+        }
     };
     match done {
         Ok(text) => {
@@ -85,8 +90,12 @@ fn show(cli: &Context<'_>) -> Result<String, Failure> {
     })
 }
 
-fn apply(cli: &Context<'_>, timeout: Duration) -> Result<String, Failure> {
-    let MachineReport { version, settings, .. } = configure(cli, 0, true, timeout)?;
+fn apply(cli: &Context<'_>, timeout: Duration, skips_trial: bool) -> Result<String, Failure> {
+    let end = Instant::now() + timeout;
+    if !skips_trial {
+        check(cli, 0, true, Some(Trial { end, option: "--timeout" }))?;
+    }
+    let MachineReport { version, settings, .. } = configure(cli, 0, true, end)?;
     Ok(match cli.json {
         true => format!("{}\n", json!({"version": version, "in_force": settings})),
         false => format!("the settings of {} are in force\n", cli.file.display()),
@@ -122,23 +131,47 @@ pub(super) fn plan_upgrade(
     Ok(Some((before, highest)))
 }
 
-/// Asks the leader whether the planned version accepts its settings, and changes nothing.
-pub(super) fn check_settings(
+/// The time limit of a trial on a copy of the leader's state.
+#[derive(Clone, Copy)]
+pub(super) struct Trial {
+    pub(super) end: Instant,
+    /// The option that sets it.
+    pub(super) option: &'static str,
+}
+
+/// Asks the leader whether this version accepts its settings, and whether the change passes a trial. It changes nothing.
+pub(super) fn check(
     cli: &Context<'_>,
-    leader: SocketAddr,
-    (before, highest): (u16, u16),
+    version: u16,
     with_settings: bool,
+    trial: Option<Trial>,
 ) -> Result<(), Failure> {
-    if before == highest && !with_settings {
-        return Ok(());
-    }
-    let path = format!("/service/check?{}", query(cli, highest, with_settings));
-    match command(leader, cli.timeout, cli.keys.as_ref(), &path) {
+    let path = format!("/service/check?{}", query(cli, version, with_settings));
+    let ask = |at, timeout, path: &str| match command(at, timeout, cli.keys.as_ref(), path) {
         // Release 0.2.0 checks settings only when it applies them.
-        Ok(_) | Err(AdminError::Refused { status: 404, .. }) => Ok(()),
-        Err(AdminError::Refused { status: 400, text, .. }) => Err(rejection(&text, with_settings)),
-        Err(error) => Err((REFUSED, format!("the leader: {error}"))),
+        Err(AdminError::Refused { status: 404, .. }) => Ok(Vec::new()),
+        answer => answer,
+    };
+    let Some(Trial { end, option }) = trial else {
+        let end = Instant::now() + DEFAULT_TIMEOUT;
+        return ask_leader(cli, with_settings, end, "Try again", &|at| ask(at, cli.timeout, &path))
+            .map(drop);
+    };
+    let advice =
+        format!("The trial of the change has not finished. Raise {option}, or add --skip-trial");
+    let answer = ask_leader(cli, with_settings, end, &advice, &|at| {
+        ask(
+            at,
+            end.saturating_duration_since(Instant::now()).max(cli.timeout),
+            &format!("{path}&trial"),
+        )
+    })?;
+    if answer.trim_ascii() != b"passed" {
+        eprintln!(
+            "warning: the leader runs an earlier release, which neither tries a change nor reports its panic"
+        );
     }
+    Ok(())
 }
 
 fn rejection(why: &str, with_settings: bool) -> Failure {
@@ -162,25 +195,38 @@ pub(super) fn upgrade(
     if before == highest && !with_settings {
         return Ok((before, before));
     }
-    configure(cli, highest, with_settings, DEFAULT_TIMEOUT).map(|after| (before, after.version))
+    configure(cli, highest, with_settings, Instant::now() + DEFAULT_TIMEOUT)
+        .map(|after| (before, after.version))
 }
 
-/// Sends a change to the leader until it is in force.
+/// Sends a change to the leader until it is in force. Any trial was a part of [`check`].
 fn configure(
     cli: &Context<'_>,
     version: u16,
     with_settings: bool,
-    timeout: Duration,
+    end: Instant,
 ) -> Result<MachineReport, Failure> {
-    let end = Instant::now() + timeout;
-    let path = format!("/service/apply?{}", query(cli, version, with_settings));
+    let path = format!("/service/apply?{}&skip-trial", query(cli, version, with_settings));
+    let advice = "`hovercraft-ctl settings show` shows what is in force";
+    let ask = |at| command(at, cli.timeout, cli.keys.as_ref(), &path);
+    decode(&ask_leader(cli, with_settings, end, advice, &ask)?)
+        .map_err(|error| (REFUSED, format!("the leader: {error}")))
+}
+
+/// Repeats a request to the leader until it gets a final response. `advice` is for a timeout.
+fn ask_leader(
+    cli: &Context<'_>,
+    with_settings: bool,
+    end: Instant,
+    advice: &str,
+    ask: &dyn Fn(SocketAddr) -> Result<Vec<u8>, AdminError>,
+) -> Result<Vec<u8>, Failure> {
     loop {
         let seen = survey(cli.group, cli.timeout);
         let mut failure = no_leader(&seen);
         if let Some((at, leader)) = seen.leader() {
-            let answer = command(at, cli.timeout, cli.keys.as_ref(), &path);
-            let error = match answer.and_then(|answer| decode(&answer)) {
-                Ok(report) => return Ok(report),
+            let error = match ask(at) {
+                Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             let why = match &error {
@@ -189,7 +235,7 @@ fn configure(
             };
             failure = match error {
                 AdminError::Refused { status: 503, .. } | AdminError::Silent(_) => {
-                    (LATE, format!("{why}. `hovercraft-ctl settings show` shows what is in force"))
+                    (LATE, format!("{why}. {advice}"))
                 }
                 AdminError::Refused { status: 404, .. } => {
                     return Err((REFUSED, format!("node {} runs an earlier release", leader.node)));

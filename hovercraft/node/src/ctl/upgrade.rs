@@ -1,14 +1,33 @@
 //! `hovercraft-ctl upgrade`: activates the rules of a newer release once all members run it (design HC14), and the
 //! new version of its service (HC23a).
 
+use core::time::Duration;
+use std::time::Instant;
+
 use hovercraft_engine::admin_client::auth::command;
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::admin_client::{ask_each, get_json};
 use serde::Serialize;
 use stdio::eprintln;
 
-use super::{AdminError, Context, REFUSED, fail, no_leader, say, service};
+use super::{AdminError, Context, REFUSED, fail, no_leader, say, service, span};
 use crate::report::{Members, NodeStatus, Upgraded};
+
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(super) struct UpgradeArgs {
+    /// Print one JSON object: leader, changed, and service_version if the service has one
+    #[arg(long)]
+    json: bool,
+    /// Also apply the service's settings in cluster.ron, at the same log index as its new version
+    #[arg(long)]
+    with_settings: bool,
+    /// Do not try the service's new version on a copy of the leader's state first
+    #[arg(long)]
+    skip_trial: bool,
+    /// The timeout of that trial
+    #[arg(long, value_name = "TIME", value_parser = span, default_value = "5min", conflicts_with = "skip_trial")]
+    trial_timeout: Duration,
+}
 
 /// `upgrade --json`.
 #[derive(Debug, Serialize)]
@@ -39,13 +58,19 @@ fn check_rules(cli: &Context<'_>, leader: &Members) -> Result<(), service::Failu
 }
 
 /// Returns the exit code.
-pub(super) fn run(cli: &Context<'_>, json: bool, with_settings: bool) -> u8 {
+pub(super) fn run(cli: &Context<'_>, args: &UpgradeArgs) -> u8 {
+    let UpgradeArgs { json, with_settings, skip_trial, trial_timeout } = *args;
     let seen = survey(cli.group, cli.timeout);
     let Some((at, leader)) = seen.leader() else { return fail(no_leader(&seen)) };
     // Neither step can be undone, so both are checked before the first.
     let plan = check_rules(cli, leader).and_then(|()| {
         let plan = service::plan_upgrade(cli, leader, with_settings)?;
-        plan.map(|plan| service::check_settings(cli, at, plan, with_settings)).transpose()?;
+        // Without a change, the leader reports whether the last one has panicked.
+        if let Some((_, highest)) = plan {
+            let trial =
+                service::Trial { end: Instant::now() + trial_timeout, option: "--trial-timeout" };
+            service::check(cli, highest, with_settings, (!skip_trial).then_some(trial))?;
+        }
         Ok(plan)
     });
     let plan = match plan {

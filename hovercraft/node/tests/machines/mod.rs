@@ -9,6 +9,7 @@ use crate::support::*;
 mod checker;
 mod feed;
 mod journal;
+mod migration;
 pub(crate) mod streams;
 
 /// A release of the service in journal.rs.

@@ -1,0 +1,71 @@
+//! Tries a change of a machine's version or settings on a copy of its state, before the entry is appended (HC23a).
+
+use core::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, TryLockError};
+
+use r2p2::service::events::Event;
+use r2p2::service::{Context, Service};
+use tracing::{info, warn};
+
+use super::checksums::state_at;
+use super::handle::{Handle, unavailable};
+use crate::http::{Answer, Status};
+use crate::service::Make;
+use crate::service::execution::AnyService;
+use crate::service::machine::ServiceView;
+
+/// Creates the copies. Its lock is held while one exists.
+pub(crate) struct Copies(Mutex<Make<AnyService>>);
+
+impl Copies {
+    pub(crate) fn new<S: Service + Send + 'static>(make: Make<S>) -> Self {
+        Self(Mutex::new(Arc::new(move || Box::new(make()))))
+    }
+}
+
+impl fmt::Debug for Copies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Copies")
+    }
+}
+
+/// Runs the trial on the caller's thread. The service keeps serving.
+pub(crate) fn try_change(handle: &Handle, version: u16, settings: &str) -> Result<(), Answer> {
+    let make = match handle.boards().copies.0.try_lock() {
+        Ok(make) => make,
+        Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+        Err(TryLockError::WouldBlock) => {
+            let text =
+                "an earlier trial of a change is still running. If it hangs, restart this node";
+            return Err(Answer::text(Status::ServiceUnavailable, text));
+        }
+    };
+    let refuse = |text: &str| {
+        warn!("{text}");
+        Answer::text(Status::Conflict, text)
+    };
+    info!(version, "trying the change on a copy of the service's state");
+    let (index, mut state) = state_at(handle, None)?;
+    let log_time_us = handle.view().map_err(unavailable)?.status.log_time_us;
+    let restored = catch_unwind(AssertUnwindSafe(|| {
+        let mut copy = make();
+        copy.restore(&mut *state.snapshot).map(|()| copy).map_err(|error| error.to_string())
+    }));
+    drop(state);
+    let mut copy = restored.unwrap_or_else(|_| Err("the service panicked".to_owned())).map_err(|why| {
+        refuse(&format!(
+            "the state cannot be copied for a trial of the change: {why}. Add --skip-trial to make the change untried"
+        ))
+    })?;
+    let context = Context { index: index.next().to_wire(), log_time_us };
+    let event = Event::Configure { version, settings: Some(settings) };
+    let handled = catch_unwind(AssertUnwindSafe(|| copy.handle_event(&context, event)));
+    if handled.is_err() || ServiceView::of(&*copy, context.index).has_configure_panicked() {
+        return Err(refuse(&format!(
+            "the service panicked in a trial of version {version} and its settings, on a copy of the state. This \
+             node's log has the panic. Correct the program, the data or the settings, and try again"
+        )));
+    }
+    Ok(())
+}
