@@ -222,6 +222,24 @@ fn the_log_needs_the_cluster_key() {
 }
 
 #[test]
+fn the_backup_of_an_observer_that_missed_a_key_rotation_fails() {
+    let encryption = hovercraft_config::Encryption::Preferred;
+    let cluster = &nodes(1).encryption(encryption).start();
+    let observer = Observer::start(cluster, "");
+    observer.reaches(1);
+    for keys in [&[9, 5][..], &[5, 9], &[5]] {
+        write_keys(cluster, keys);
+        cluster.ctl_until("reload", Output::is_success);
+    }
+    // The file on the observer's machine.
+    write_keys(cluster, &[9]);
+    observer.is_saved_only_with("--allow-stale", cluster, "refuses this program");
+    write_keys(cluster, &[5]);
+    Observer::start(cluster, "").reaches(1);
+    observer.save("current");
+}
+
+#[test]
 fn an_observer_stops_at_a_version_that_it_lacks_and_continues_after_its_upgrade() {
     let [old, new] = [1, 2].map(crate::machines::release);
     let cluster = TestCluster::processes(old)

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_engine::admin_client::get_json;
-use hovercraft_engine::admin_client::survey::survey;
+use hovercraft_engine::admin_client::survey::{Survey, survey};
 use serde::Deserialize;
 
 use crate::ctl::Context;
@@ -42,9 +42,20 @@ pub(super) fn check(
             status.group, cli.group.name
         ));
     }
-    let leader = survey(cli.group, cli.timeout).leader().map(|(at, _)| at);
-    let leader = leader.and_then(|at| get_json::<NodeStatus>(at, "/status", cli.timeout).ok());
+    let seen = survey(cli.group, cli.timeout);
+    let leader =
+        seen.leader().and_then(|(at, _)| get_json::<NodeStatus>(at, "/status", cli.timeout).ok());
     let Some(leader) = leader else {
+        // A member that refuses is running, so the cluster may have moved on without the observer.
+        if let Some(refusal) = refusal(&seen) {
+            let advice = "Give this machine and the observer the cluster's current key file and cluster.ron, and \
+                          restart the observer. Or add --allow-stale to save this state";
+            return if allows_stale {
+                Ok(Some(refusal))
+            } else {
+                Err(format!("{refusal}. {advice}"))
+            };
+        }
         return Ok(Some(status.explain("no leader answers, so the age of its state is unknown")));
     };
     let mut progressed = Instant::now();
@@ -65,6 +76,14 @@ pub(super) fn check(
         }
     }
     Ok(None)
+}
+
+/// Describes the first member that refuses this program's key or its clear text.
+fn refusal(seen: &Survey) -> Option<String> {
+    seen.answers.iter().find_map(|(at, answer)| {
+        let error = answer.as_ref().err().filter(|error| error.is_denial())?;
+        Some(format!("the age of its state is unknown, because the member at {at} refuses this program ({error})"))
+    })
 }
 
 impl Status {
