@@ -138,3 +138,25 @@ fn hc13_a_key_file_that_cannot_be_taken_changes_nothing() {
     is_refused_with("cannot be read");
     increment_once(&mut cluster.client(), b"n");
 }
+
+#[test]
+fn hc13_a_first_key_that_a_peer_would_reject_is_refused() {
+    let cluster = &settled();
+    let reload = |id: u8, keys: [u8; 2]| {
+        write_keys(cluster, &keys);
+        cluster.ctl(&format!("--timeout 20s reload --node {id}"))
+    };
+    // Each machine has generated a key of its own.
+    ALL.into_iter().for_each(|id| drop(reload(id, [OLD, NEW + id]).succeeds()));
+    cluster.ctl("status").prints("the members have different second keys");
+    reload(1, [NEW + 1, OLD]).exits(1).warns("would reject").warns("swap the two lines back");
+    assert_eq!(keys(cluster, 1).sends, check(OLD));
+    increment_once(&mut cluster.client(), b"n");
+
+    // The advice works, and a member that is down does not block it.
+    cluster.kill(3);
+    for keys in [[OLD, NEW + 1], [NEW + 1, OLD]] {
+        (1..=2).for_each(|id| drop(reload(id, keys).succeeds()));
+    }
+    cluster.wait_for_log(1, "cannot check that node 3 accepts the key");
+}

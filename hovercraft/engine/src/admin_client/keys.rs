@@ -8,16 +8,23 @@ pub(crate) struct KeyedNode {
     pub(crate) keys: Option<KeysStatus>,
 }
 
+impl KeyedNode {
+    /// The check value of its first key.
+    fn sends(&self) -> &str {
+        self.keys.as_ref().map_or("none", |keys| &keys.sends)
+    }
+
+    /// Whether it accepts the key with this check value.
+    pub(crate) fn accepts(&self, key: &str) -> bool {
+        self.sends() == key || self.keys.as_ref().and_then(|it| it.accepts.as_deref()) == Some(key)
+    }
+}
+
 /// The nodes whose sending key no other node accepts, each with a description.
 pub(crate) fn with_wrong_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
-    let sends = |node: &KeyedNode| node.keys.as_ref().map_or("none", |keys| &keys.sends).to_owned();
-    let takes = |receiver: &KeyedNode, sender: &KeyedNode| {
-        let second = receiver.keys.as_ref().and_then(|keys| keys.accepts.clone());
-        sends(receiver) == sends(sender) || second == Some(sends(sender))
-    };
     let is_lone = |one: &&KeyedNode| {
         let mut others = nodes.iter().filter(|other| other.id != one.id).peekable();
-        others.peek().is_some() && !others.any(|other| takes(other, one))
+        others.peek().is_some() && !others.any(|other| other.accepts(one.sends()))
     };
     let trouble = |one: &KeyedNode| match &one.keys {
         Some(keys) => {

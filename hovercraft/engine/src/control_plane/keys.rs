@@ -5,7 +5,10 @@
 //! - K2. A rejected file changes nothing. A file is rejected if it is unreadable, has no keys, or is not a valid next
 //!   step from the current keys ([`hovercraft_config::KeyFile::follows`]). The key that encrypts the hash key must stay,
 //!   because a durable node cannot restart without it.
+//! - K3. A new first key is rejected if a member reports that it accepts the current one and not the new one. A member
+//!   that does not respond blocks nothing, so a key can be rotated while a node is down.
 
+use core::time::Duration;
 use std::sync::PoisonError;
 
 use hovercraft::replica::KeysStatus;
@@ -15,8 +18,13 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use super::handle::{AskError, Handle};
+use crate::admin_client::keys::KeyedNode;
+use crate::admin_client::{ask_each, get_json, names};
 use crate::data_path::questions::NetworkQuestion;
-use crate::report::{self, KeysReloaded};
+use crate::report::{self, KeysReloaded, NodeStatus};
+
+/// Half of the time that `hovercraft-ctl` waits for a reload by default.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a key reload failed.
 #[derive(Debug, Error)]
@@ -72,6 +80,7 @@ impl Handle {
         }
         let keys = file.keys();
         self.check_hash_key(now, &keys)?;
+        self.check_peers(now, &keys)?;
         self.ask_network(|answer| NetworkQuestion::Keys(keys.clone(), answer))?;
         let sends = KeyCheck::of(keys.first()).to_string();
         let accepts = keys.second().map(|key| KeyCheck::of(key).to_string());
@@ -88,16 +97,50 @@ impl Handle {
         if has_it(next) || !has_it(now) {
             return Ok(());
         }
-        let cluster = &self.plan().cluster;
         let error = StepError::Dropped { first: KeyCheck::of(next.first()), sends: wraps };
-        let path = cluster.key_path().unwrap_or_default();
-        Err(ReloadError::File(ConfigError {
-            file: cluster.file.clone(),
+        let path = self.plan().cluster.key_path().unwrap_or_default();
+        Err(self.key_file_error(Problem::KeyStep { path, error }))
+    }
+
+    /// K3.
+    fn check_peers(&self, now: &ClusterKeys, next: &ClusterKeys) -> Result<(), ReloadError> {
+        if now.first() == next.first() {
+            return Ok(());
+        }
+        let [old, new] = [now, next].map(|keys| KeyCheck::of(keys.first()).to_string());
+        let mut peers = self.members()?.members;
+        peers.retain(|peer| peer.id != self.plan().member.id.number());
+        let answers =
+            ask_each(&peers, |peer| get_json::<NodeStatus>(peer.admin, "/status", PEER_TIMEOUT));
+        let mut lacking = Vec::new();
+        for (&report::MemberReport { id, .. }, answer) in peers.iter().zip(answers) {
+            match answer.map(|status| KeyedNode { id, keys: status.keys }) {
+                Ok(peer) if peer.accepts(&new) => {}
+                Ok(peer) if peer.accepts(&old) => lacking.push(id),
+                Ok(_) => warn!("node {id} accepts neither the key {old} nor {new}"),
+                Err(error) => warn!("cannot check that node {id} accepts the key {new}: {error}"),
+            }
+        }
+        // A member that is being replaced has two incarnations.
+        lacking.dedup();
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        Err(self.key_file_error(Problem::NotServed {
+            found: format!("a first key ({new}) that {} would reject", names(&lacking)),
+            remedy: "swap the two lines back before any node restarts. Copy that one file to every machine, and \
+                     reload. Then swap them again",
+        }))
+    }
+
+    fn key_file_error(&self, problem: Problem) -> ReloadError {
+        ReloadError::File(ConfigError {
+            file: self.plan().cluster.file.clone(),
             position: None,
             field: "key_file".to_owned(),
-            problem: Box::new(Problem::KeyStep { path, error }),
+            problem: Box::new(problem),
             more: Vec::new(),
-        }))
+        })
     }
 
     /// The current keys, with the setting `encryption` that is in force.

@@ -163,7 +163,14 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
             };
             format!(
                 "{step}. If it is the old key, it may be dropped: all members send with {sends}, which also encrypts \
-                 the hash key"
+                 the hash key. Observers and switches are not checked"
+            )
+        }
+        (Some(sends), None) if accepts.len() > 1 && wraps.iter().all(|wraps| **wraps == sends) => {
+            let seconds = Vec::from_iter(accepts.iter().map(|key| key.as_str())).join(", ");
+            format!(
+                "the members have different second keys: {seconds}. Copy one key file, with {sends} first, to every \
+                 machine, and reload"
             )
         }
         (Some(sends), _) => {
