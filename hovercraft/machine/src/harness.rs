@@ -12,23 +12,28 @@
 //! | 4 | It executes reads, and is restored from replica 1 after every other kind of entry. | state that a snapshot omits, as soon as an entry depends on it |
 //!
 //! Each comparison reads the whole state, so keep the state small.
+//!
+//! A panic in a machine's callback is a failure, even if the machine survives it. A harness prints its
+//! [coverage](Harness::coverage) to standard error when it is dropped.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use hovercraft_streams::Streams;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::{Caller, Event};
-use r2p2::service::{Context, Outcome, Reply, Service, Snapshot, state_hash};
+use r2p2::service::{Context, Outcome, Service, Snapshot, state_hash};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use thiserror::Error;
 
-const CLUSTER: u64 = 1;
+use self::coverage::Coverage;
+use self::entry::{Entry, Input};
 
-/// The default of `limits.reply_max`.
-const REPLY_MAX: usize = 1_024 * 1_432;
+mod coverage;
+mod entry;
+
+const CLUSTER: u64 = 1;
 
 /// The mean number of entries until a snapshot is taken, and then until it is restored.
 const SNAPSHOT_EVERY: u32 = 3;
@@ -52,6 +57,11 @@ pub struct Harness {
     ended: BTreeSet<u64>,
     context: Context,
     random: Xoshiro256PlusPlus,
+    /// Whether replica 1 runs an earlier release than the others.
+    has_old_release: bool,
+    allows_callback_panics: bool,
+    is_quiet: bool,
+    coverage: Coverage,
 }
 
 /// A client's session.
@@ -82,20 +92,6 @@ pub struct Failure {
     pub problem: String,
 }
 
-#[derive(Clone, Debug)]
-struct Entry {
-    context: Context,
-    input: Input,
-}
-
-#[derive(Clone, Debug)]
-enum Input {
-    Write(Caller, Vec<u8>),
-    Read(Caller, Vec<u8>),
-    Configure(u16, String),
-    Event(Event<'static>),
-}
-
 impl Answer {
     /// Whether the outcome is anything but [`Outcome::Done`].
     #[must_use]
@@ -123,12 +119,17 @@ impl Harness {
     }
 
     /// Like [`Self::new`], for a rolling upgrade. Replica 1 runs the `old` release, and the others run the `new` one.
+    ///
+    /// Both releases execute the reads. If you [`configure`](Self::configure) a version that the old release lacks,
+    /// replica 1 first restarts from its snapshot with the new release.
     pub fn with_releases<S: Service + 'static>(
         old: impl Service + 'static,
         new: impl Fn() -> S + 'static,
         seed: u64,
     ) -> Self {
-        Self::of(Box::new(old), Box::new(move || Box::new(new())), seed)
+        let mut harness = Self::of(Box::new(old), Box::new(move || Box::new(new())), seed);
+        harness.has_old_release = true;
+        harness
     }
 
     fn of(first: Box<dyn Service>, make: Make, seed: u64) -> Self {
@@ -141,7 +142,32 @@ impl Harness {
             ended: BTreeSet::new(),
             context: Context::default(),
             random,
+            has_old_release: false,
+            allows_callback_panics: false,
+            is_quiet: false,
+            coverage: Coverage::default(),
         }
+    }
+
+    /// Accepts a panic in a machine's callback if `undo_panicked` returns `true`.
+    #[must_use]
+    pub fn allow_callback_panics(mut self) -> Self {
+        self.allows_callback_panics = true;
+        self
+    }
+
+    /// Does not print the coverage when the harness is dropped.
+    #[must_use]
+    pub fn quiet(mut self) -> Self {
+        self.is_quiet = true;
+        self
+    }
+
+    /// One line that counts the requests under each version, the timers that fired, the upgrades after a write, and
+    /// the panics in callbacks.
+    #[must_use]
+    pub fn coverage(&self) -> String {
+        self.coverage.to_string()
     }
 
     /// The log time of the last entry, in microseconds. Each entry takes one.
@@ -165,8 +191,13 @@ impl Harness {
     /// [`Failure`], also if the machine rejects the settings.
     pub fn configure(&mut self, version: u16, settings: &str) -> Result<(), Failure> {
         let entry = self.next_entry(Input::Configure(version, settings.to_owned()));
+        let highest = self.replicas[0].machine_info().map_or(0, |it| *it.support().versions.end());
+        if self.has_old_release && version > highest {
+            self.replicas[0] = self.restore(&mut *self.replicas[0].snapshot(), &entry)?;
+            self.has_old_release = false;
+        }
         if let Some(machine) = self.replicas[0].machine_info() {
-            let checked = machine.check_settings(version, settings);
+            let checked = machine.check_settings(version.max(machine.status().version), settings);
             checked
                 .map_err(|reason| entry.failure(format!("the settings are invalid: {reason}")))?;
         }
@@ -288,10 +319,16 @@ impl Harness {
         let is_read = matches!(entry.input, Input::Read(..));
         let [first, second, restored @ ..] = &mut self.replicas;
         let answer = entry.run(&mut **second)?;
+        let panics = self.coverage.callback_panics;
+        self.coverage.note(&entry.input, &**second);
         let first_answer = if is_read { answer.clone() } else { entry.run(&mut **first)? };
         let state = state_hash(&**first);
         let cause = if is_read { "The read changes the state" } else { NOT_DETERMINISTIC };
         entry.compare((&first_answer, state), (&answer, state_hash(&**second)), cause)?;
+        if is_read && self.has_old_release {
+            let old = entry.run(&mut **first)?;
+            entry.compare((&old, state_hash(&**first)), (&answer, state), READS_DIFFER)?;
+        }
         for replica in restored {
             let own = entry.run(&mut **replica)?;
             entry.compare((&answer, state), (&own, state_hash(&**replica)), NOT_RESTORED)?;
@@ -302,6 +339,9 @@ impl Harness {
         }
         if self.random.random_ratio(1, SNAPSHOT_EVERY) {
             self.take_or_restore(&entry, state)?;
+        }
+        if self.coverage.callback_panics > panics && !self.allows_callback_panics {
+            return Err(entry.failure(CALLBACK_PANICKED.to_owned()));
         }
         Ok(answer)
     }
@@ -344,79 +384,16 @@ const NOT_DETERMINISTIC: &str = "The service is not deterministic, an earlier re
      differ. Look for clocks, random numbers and iteration over a HashMap";
 const NOT_RESTORED: &str =
     "Only a replica that was restored differs, so the snapshot or `restore` probably omits state";
+const READS_DIFFER: &str = "The old and the new release execute this read differently";
+const CALLBACK_PANICKED: &str = "a callback panicked, and a node would continue without its effects. If that is \
+     intended, call `allow_callback_panics`";
 
-impl Entry {
-    /// Applies the entry to one replica, as a node does.
-    fn run(&self, service: &mut dyn Service) -> Result<Answer, Failure> {
-        let (context, mut body) = (&self.context, Vec::new());
-        let mut reply = Reply::new(&mut body, REPLY_MAX);
-        let result = catch_unwind(AssertUnwindSafe(|| {
-            let event = match self.input {
-                Input::Write(caller, _) | Input::Read(caller, _) => {
-                    Event::Caller { cluster: CLUSTER, caller }
-                }
-                Input::Configure(version, ref settings) => {
-                    Event::Configure { version, settings: Some(settings) }
-                }
-                Input::Event(event) => event,
-            };
-            service.handle_event(context, event);
-            match &self.input {
-                Input::Write(_, request) => Some(service.execute(context, request, &mut reply)),
-                Input::Read(_, request) => service.query(context, request, &mut reply).ok(),
-                Input::Configure(..) | Input::Event(_) => None,
-            }
-        }));
-        let survives = match self.input {
-            _ if result.is_ok() => true,
-            Input::Read(..) => true,
-            Input::Write(..) => service.undo_panicked(),
-            Input::Configure(..) | Input::Event(_) => false,
-        };
-        if !survives {
-            return Err(self.failure("the service panicked, and a node would stop".to_owned()));
+impl Drop for Harness {
+    fn drop(&mut self) {
+        if !self.is_quiet {
+            eprintln!("Harness covered: {}", self.coverage);
         }
-        let outcome = result.ok().flatten().filter(|_| !reply.overflowed());
-        Ok(outcome.map_or_else(Answer::default, |_| Answer { body, outcome }))
     }
-
-    /// Compares the replies and state hashes of two replicas.
-    fn compare(
-        &self,
-        one: (&Answer, u64),
-        other: (&Answer, u64),
-        cause: &str,
-    ) -> Result<(), Failure> {
-        let describe = |answer: &Answer| format!("{:?} {}", answer.outcome, quote(&answer.body));
-        if one.0 != other.0 {
-            let (one, other) = (describe(one.0), describe(other.0));
-            return Err(self.failure(format!("the replies differ: {one} and {other}. {cause}")));
-        }
-        if one.1 != other.1 {
-            return Err(self.failure(format!("the states differ. {cause}")));
-        }
-        Ok(())
-    }
-
-    fn failure(&self, problem: String) -> Failure {
-        let entry = match &self.input {
-            Input::Write(_, request) => format!("the write {}", quote(request)),
-            Input::Read(_, request) => format!("the read {}", quote(request)),
-            Input::Configure(version, _) => format!("the configuration for version {version}"),
-            Input::Event(Event::Tick { .. }) => {
-                format!("the timers at {} us", self.context.log_time_us)
-            }
-            Input::Event(Event::Opened { .. }) => "the opening of a session".to_owned(),
-            Input::Event(_) => "the end of a session".to_owned(),
-        };
-        Failure { index: self.context.index, entry, problem }
-    }
-}
-
-/// The first 100 bytes, as an escaped string.
-fn quote(bytes: &[u8]) -> String {
-    let (shown, rest) = bytes.split_at(bytes.len().min(100));
-    format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }
 
 /// A test that returns or unwraps the failure prints its message.

@@ -19,6 +19,7 @@ enum Mistake {
     None,
     HashOrder,
     ReadCounts,
+    ReadDiffers,
     SnapshotOmitsField,
     SnapshotSharesState,
     Panics,
@@ -58,7 +59,8 @@ impl Service for Sum {
         Outcome::Done
     }
 
-    fn query(&self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Result<Outcome, ChangesState> {
+    fn query(&self, _: &Context, _: &[u8], reply: &mut Reply<'_>) -> Result<Outcome, ChangesState> {
+        reply.write(if self.mistake == Mistake::ReadDiffers { b"500" } else { b"5" });
         self.writes.set(self.writes.get() + u64::from(self.mistake == Mistake::ReadCounts));
         Ok(Outcome::Done)
     }
@@ -126,6 +128,8 @@ fn a_release_that_behaves_differently_is_reported() {
     let run = |new| run(Harness::with_releases(sum(Mistake::None), move || sum(new), 1));
     assert_eq!(run(Mistake::None), Ok(()));
     assert_eq!(run(Mistake::SnapshotOmitsField).unwrap_err().index, 2);
+    let failure = run(Mistake::ReadDiffers).unwrap_err();
+    assert!(failure.index == 3 && failure.problem.ends_with("this read differently"), "{failure}");
 }
 
 #[test]
@@ -159,4 +163,37 @@ fn a_timer_that_stays_due_is_reported() {
     harness.advance(Duration::from_millis(1)).unwrap();
     let failure = harness.advance(Duration::from_millis(20)).unwrap_err();
     assert!(failure.problem.starts_with("a timer is still due"), "{failure}");
+}
+
+#[test]
+fn a_callback_panic_that_the_machine_survives_is_reported_unless_it_is_allowed() {
+    let make = || Runtime::<Recorder>::new(Recorder { calls: Vec::new(), survives: true });
+    let run = |mut harness: Harness| {
+        harness.configure(1, "")?;
+        let session = harness.open_session()?;
+        harness.write(session, b"set 103 500")?;
+        harness.advance(Duration::from_millis(1)).map(|()| harness.coverage())
+    };
+    let failure = run(Harness::new(make, 1)).unwrap_err();
+    assert!(failure.index == 4 && failure.problem.starts_with("a callback panicked"), "{failure}");
+    assert_eq!(
+        run(Harness::new(make, 1).allow_callback_panics()).unwrap(),
+        "version 1 (writes 1, reads 0), timers 1, upgrades 0, callback panics 1"
+    );
+}
+
+#[test]
+fn an_upgrade_replaces_the_old_release() {
+    let old = Runtime::<Recorder<0, 1>>::default();
+    let mut harness = Harness::with_releases(old, Runtime::<Recorder>::default, 1);
+    harness.configure(1, "").unwrap();
+    let session = harness.open_session().unwrap();
+    harness.write(session, b"set 1 500").unwrap();
+    harness.configure(2, "5").unwrap();
+    assert_eq!(harness.read(session, b"").unwrap().body, b"Some(2)");
+    harness.advance(Duration::from_millis(1)).unwrap();
+    assert_eq!(
+        harness.coverage(),
+        "version 1 (writes 1, reads 0), version 2 (writes 0, reads 1), timers 1, upgrades 1, callback panics 0"
+    );
 }

@@ -1,18 +1,23 @@
 //! Runs a service through seeded schedules of faults.
 
 use core::fmt;
-use core::ops::Range;
+use core::ops::{Range, RangeInclusive};
 use core::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hovercraft_sim_core::batch::{Extent, run_seeds};
+use hovercraft_sim_core::batch::{Extent, Totals, run_seeds};
 use hovercraft_sim_core::checks::{Found, holds};
+use hovercraft_sim_core::run::last_panic;
 use hovercraft_sim_core::services::{Input, Model, Simulation, Step};
 use hovercraft_sim_core::shrink::shrink;
 use r2p2::service::events::Event;
 use r2p2::service::{Outcome, Service};
 
+use self::coverage::Tracker;
 use super::{Random, Request};
+
+mod coverage;
 
 /// The runs that may be spent on removing faults from a failure.
 const SHRINK_RUNS: u32 = 60;
@@ -49,6 +54,7 @@ type Invariant<S> = dyn Fn(&S) -> bool + Send + Sync;
 /// - A listener misses an event without being told, or gets one twice or out of order.
 /// - The service panics and cannot continue, or the [invariant](Self::invariant) does not hold.
 /// - A request is refused, or no request succeeds, unless that is [allowed](Self::allow_refusals).
+/// - A machine's callback panics, unless that is [allowed](Self::allow_callback_panics).
 /// - A timer is set again and again for a time that has passed.
 /// - The cluster does not serve again after the faults.
 #[must_use]
@@ -56,12 +62,16 @@ pub struct FaultSearch<S> {
     make: Arc<dyn Fn() -> S + Send + Sync>,
     model: UserModel<S>,
     settings: String,
+    later_settings: BTreeMap<u16, String>,
+    versions: RangeInclusive<u16>,
 }
 
 struct UserModel<S> {
     requests: Arc<dyn Fn(&mut Random) -> Request + Send + Sync>,
     invariants: Vec<Arc<Invariant<S>>>,
     allows_refusals: bool,
+    allows_callback_panics: bool,
+    tracker: Tracker,
     /// Whether a request has succeeded under any seed.
     has_succeeded: Arc<AtomicBool>,
     busy_ticks: u32,
@@ -86,10 +96,18 @@ impl<S: Service + Send + 'static> FaultSearch<S> {
             requests: Arc::new(requests),
             invariants: Vec::new(),
             allows_refusals: false,
+            allows_callback_panics: false,
+            tracker: Tracker::default(),
             has_succeeded: Arc::default(),
             busy_ticks: 0,
         };
-        Self { make: Arc::new(make), model, settings: String::new() }
+        Self {
+            make: Arc::new(make),
+            model,
+            settings: String::new(),
+            later_settings: BTreeMap::new(),
+            versions: 0..=u16::MAX,
+        }
     }
 
     /// Adds a condition that must hold after every request, timer and session event.
@@ -107,12 +125,30 @@ impl<S: Service + Send + 'static> FaultSearch<S> {
         self
     }
 
+    /// Accepts a panic in a machine's callback if `undo_panicked` returns `true`.
+    pub fn allow_callback_panics(mut self) -> Self {
+        self.model.allows_callback_panics = true;
+        self
+    }
+
     /// Sets the text of a machine's settings.
     pub fn settings(self, text: &str) -> Self {
         Self { settings: text.to_owned(), ..self }
     }
 
-    /// Runs these seeds on all cores, until one fails.
+    /// Sets other settings for this version and later ones. An upgrade applies them together with the version, like
+    /// `hovercraft-ctl upgrade --with-settings`.
+    pub fn settings_from(mut self, version: u16, text: &str) -> Self {
+        self.later_settings.insert(version, text.to_owned());
+        self
+    }
+
+    /// Runs only these versions of a machine. The default is all that it supports.
+    pub fn versions(self, versions: RangeInclusive<u16>) -> Self {
+        Self { versions, ..self }
+    }
+
+    /// Runs these seeds on all cores, until one fails. If none does, it prints what they covered to standard error.
     ///
     /// # Errors
     ///
@@ -120,15 +156,27 @@ impl<S: Service + Send + 'static> FaultSearch<S> {
     ///
     /// # Panics
     ///
-    /// If there are no seeds, or the service rejects its settings.
+    /// If there are no seeds or no versions, or if a version of the service rejects its settings.
     pub fn run(&self, seeds: Range<u64>) -> Result<(), Failure> {
+        self.cover(seeds).map(|coverage| eprintln!("FaultSearch covered: {coverage}"))
+    }
+
+    /// Like [`Self::run`], but returns the coverage.
+    pub(super) fn cover(&self, seeds: Range<u64>) -> Result<String, Failure> {
+        let tracker = Tracker::default();
         let (make, has_succeeded) = (Arc::clone(&self.make), Arc::<AtomicBool>::default());
-        let model = UserModel { has_succeeded: Arc::clone(&has_succeeded), ..self.model.copy() };
+        let model = UserModel {
+            has_succeeded: Arc::clone(&has_succeeded),
+            tracker: tracker.clone(),
+            ..self.model.copy()
+        };
         let mut simulation = Simulation::new(move || make(), move || model.copy());
         simulation.settings.clone_from(&self.settings);
-        search(&simulation, seeds.clone())?;
+        simulation.later_settings.clone_from(&self.later_settings);
+        simulation.required_versions = Some(self.versions.clone());
+        let totals = search(&simulation, seeds.clone())?;
         if self.model.allows_refusals || has_succeeded.load(Ordering::Relaxed) {
-            return Ok(());
+            return Ok(tracker.summary(&totals));
         }
         let text = format!(
             "no request has the outcome Done under the seeds {seeds:?}, so the search has tested nothing. Draw requests that the service accepts"
@@ -137,12 +185,15 @@ impl<S: Service + Send + 'static> FaultSearch<S> {
     }
 }
 
-fn search(simulation: &Simulation, seeds: Range<u64>) -> Result<(), Failure> {
+fn search(simulation: &Simulation, seeds: Range<u64>) -> Result<Totals, Failure> {
     assert!(!seeds.is_empty(), "the range {seeds:?} has no seed. Try 0..1_000");
-    simulation
-        .versions()
-        .map(drop)
-        .unwrap_or_else(|why| panic!("the service rejects its settings: {why}"));
+    let versions = simulation.versions().unwrap_or_else(|why| {
+        panic!(
+            "the service rejects its settings: {why}. If its versions need different settings, call `settings_from`, \
+             or leave some out with `versions`"
+        )
+    });
+    assert!(!versions.is_empty(), "the machine supports no version in the range of `versions`");
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let extent = Extent {
         from: seeds.start,
@@ -152,7 +203,7 @@ fn search(simulation: &Simulation, seeds: Range<u64>) -> Result<(), Failure> {
         time_max: None,
     };
     let totals = run_seeds(&extent, &|seed| Some(simulation.run(seed)), &mut |_| {});
-    let Some((seed, outcome)) = totals.failures.into_iter().next() else { return Ok(()) };
+    let Some((seed, outcome)) = totals.failures.first().cloned() else { return Ok(totals) };
     let (knobs, plan) = simulation.draw(seed);
     let shrunk = shrink(
         &knobs,
@@ -189,6 +240,7 @@ impl<S> UserModel<S> {
             requests: Arc::clone(&self.requests),
             invariants: self.invariants.clone(),
             has_succeeded: Arc::clone(&self.has_succeeded),
+            tracker: self.tracker.clone(),
             ..*self
         }
     }
@@ -221,10 +273,26 @@ impl<S: Service + 'static> Model for UserModel<S> {
         (self.requests)(random)
     }
 
+    fn states(&self) -> &'static [&'static str] {
+        coverage::STATES
+    }
+
     fn check(&mut self, step: &mut Step<'_>) -> Found {
         let Some(service) = step.service.downcast_ref::<S>() else {
             unreachable!("it is the search's service")
         };
+        self.tracker.note(step, service);
+        holds(
+            "callback panic",
+            self.allows_callback_panics || self.tracker.callback_panics == 0,
+            || {
+                format!(
+                    "{} has lost the effects of a callback: {}. If that is intended, call `allow_callback_panics`",
+                    step.call,
+                    last_panic()
+                )
+            },
+        )?;
         match step.call.input {
             Input::Write(_) | Input::Read(_) => self.check_reply(step)?,
             Input::Event(Event::Tick { .. }) => {

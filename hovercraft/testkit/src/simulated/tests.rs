@@ -10,6 +10,8 @@ use r2p2::service::{
 
 use super::*;
 
+mod upgrades;
+
 const STREAM: u64 = 7;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -167,7 +167,9 @@ impl<const CHECKS: bool> Machine for Scripted<CHECKS> {
 #[must_use]
 pub fn machine(bytes: &[u8]) -> bool {
     let mut draw = Draw::new(bytes);
-    let mut harness = Harness::new(Runtime::<Scripted<true>>::default, draw.u8().into());
+    let mut harness = Harness::new(Runtime::<Scripted<true>>::default, draw.u8().into())
+        .allow_callback_panics()
+        .quiet();
     let mut sessions = Vec::new();
     let mut result = harness.configure(1, "");
     while result.is_ok() && !draw.is_empty() {

@@ -87,7 +87,8 @@ fn run_with<W: Workload>(
 }
 
 /// The text and place of the last panic in a run on this thread.
-pub(crate) fn last_panic() -> String {
+#[must_use]
+pub fn last_panic() -> String {
     PANIC.take()
 }
 

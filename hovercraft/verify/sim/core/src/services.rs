@@ -119,6 +119,8 @@ pub struct Services {
     releases: Vec<u16>,
     old: u16,
     new: u16,
+    /// The highest version that the operator has appended together with settings.
+    proposed: u16,
     /// Whether the operator completes the upgrade now.
     finishes: bool,
     listeners: Listeners,
@@ -161,7 +163,12 @@ impl Workload for Services {
         application.set_limits(&self.ledger.knobs.limits);
         replica.both(|replica| {
             if let Some(machine) = application.service().machine_info() {
-                replica.set_machine(clock.own(*looked), machine, &self.simulation.settings);
+                let oldest = self.releases.iter().copied().fold(self.new, u16::min);
+                replica.set_machine(
+                    clock.own(*looked),
+                    machine,
+                    self.simulation.settings_of(oldest),
+                );
             }
             if !crate::ordered::upgrades_late(self.ledger.knobs.seed) {
                 replica.bootstrap_with_newest_rules();

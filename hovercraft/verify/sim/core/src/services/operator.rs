@@ -72,18 +72,24 @@ impl Cluster<Services> {
     fn raise_version(&mut self) -> Found {
         let Some(leader) = self.leader() else { return Ok(()) };
         let (own, node) = (self.own_time(leader), &mut self.nodes[usize::from(leader - 1)]);
-        let Services { random, new, .. } = &mut self.workload;
+        let Services { random, new, proposed, simulation, .. } = &mut self.workload;
         if version(node) >= *new
             || node.paused_until > self.now
             || !(self.is_calm || random.chance(30))
         {
             return Ok(());
         }
-        let wanted = random.one_of(&[version(node) + 1, *new]);
+        // An entry for a lower version than one in flight would give that version the wrong settings.
+        let wanted = random.one_of(&[version(node) + 1, *new]).max(*proposed);
+        let has_settings = !simulation.settings.is_empty() || !simulation.later_settings.is_empty();
+        let settings = has_settings.then(|| simulation.settings_of(wanted));
         node.touched = true;
-        if node.replica.both(|replica| replica.configure_service(own, wanted, None)).is_err() {
+        if node.replica.both(|replica| replica.configure_service(own, wanted, settings)).is_err() {
             self.checks.coverage.note("service_upgrades_refused");
             return Ok(());
+        }
+        if has_settings {
+            *proposed = wanted;
         }
         self.checks.coverage.note("service_upgrades");
         let members = self.node(leader).replica.core().expect("it leads").configuration();

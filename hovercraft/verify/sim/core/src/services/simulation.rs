@@ -4,7 +4,9 @@
 //! name a log index. The load is lighter and the limits are shorter, so that a run is cheap and still has expiries and
 //! snapshots. In some runs a second cluster then bootstraps from a backup of the first, and gets faults too.
 
+use core::ops::RangeInclusive;
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dataplane::sim::Weather;
@@ -32,6 +34,11 @@ pub struct Simulation {
     pub(super) model: Arc<dyn Fn() -> Box<dyn Model> + Send + Sync>,
     /// The text of a machine's settings.
     pub settings: String,
+    /// The texts that replace it, by their first version.
+    pub later_settings: BTreeMap<u16, String>,
+    /// Runs use the machine's versions in this range, and each must accept its settings. With `None`, they use the
+    /// newest versions that do.
+    pub required_versions: Option<RangeInclusive<u16>>,
     /// Whether a restore skips log indexes, as it does for the service `kv`.
     pub is_renumbered: bool,
     /// Whether runs check the protocol too. Otherwise they are small enough for a build without optimization.
@@ -48,6 +55,8 @@ impl Simulation {
             make: Arc::new(move || Box::new(make())),
             model: Arc::new(move || Box::new(model())),
             settings: String::new(),
+            later_settings: BTreeMap::new(),
+            required_versions: None,
             is_renumbered: false,
             is_thorough: false,
         }
@@ -57,24 +66,39 @@ impl Simulation {
     ///
     /// # Errors
     ///
-    /// The service's reason if no version accepts them.
+    /// The service's reason if no version accepts them, or if a required one does not.
     pub fn versions(&self) -> Result<Vec<u16>, String> {
         let service = (self.make)();
         let Some(machine) = service.machine_info() else {
-            return if self.settings.is_empty() {
+            return if self.settings.is_empty() && self.later_settings.is_empty() {
                 Ok(vec![0])
             } else {
                 Err("it has no settings".to_owned())
             };
         };
         let (all, check) =
-            (machine.support().versions, |it| machine.check_settings(it, &self.settings));
+            (machine.support().versions, |it| machine.check_settings(it, self.settings_of(it)));
+        if let Some(version) = self.later_settings.keys().find(|it| !all.contains(it)) {
+            return Err(format!("it has the versions {all:?}, but not {version}"));
+        }
+        if let Some(required) = &self.required_versions {
+            let checked = all.filter(|it| required.contains(it)).map(|it| match check(it) {
+                // Version 0 has no settings.
+                Err(why) if it > 0 => Err(format!("{why} (version {it})")),
+                _ => Ok(it),
+            });
+            return checked.collect();
+        }
         // A version counts only if all later ones accept them too, so that every upgrade succeeds.
         let newest = all.clone().rfind(|&it| check(it).is_ok()).unwrap_or(*all.end());
         let mut versions: Vec<_> =
             (*all.start()..=newest).rev().take_while(|&it| check(it).is_ok()).collect();
         versions.reverse();
         check(newest).map(|()| versions)
+    }
+
+    pub(super) fn settings_of(&self, version: u16) -> &str {
+        self.later_settings.range(..=version).next_back().map_or(&self.settings, |(_, text)| text)
     }
 
     /// Runs one seed.
@@ -198,6 +222,7 @@ impl Simulation {
             releases: (0..knobs.nodes).map(|_| random.one_of(&[old, old, new])).collect(),
             old,
             new,
+            proposed: 0,
             finishes: false,
             listeners: Listeners::new(knobs.seed, if self.is_thorough { 5 } else { 2 }),
             observer: None,
