@@ -86,6 +86,17 @@ impl Services {
         Self(self.0.with(name, move |group, _| make(group)).with_profiles(profiles::of))
     }
 
+    /// Declares that the snapshots of the service that was added last have no fixed order. Comparisons then accept the
+    /// same bytes in any order, and miss values that have only changed places.
+    ///
+    /// # Panics
+    ///
+    /// If no service was added.
+    #[must_use]
+    pub fn unordered_snapshot(self) -> Self {
+        Self(self.0.unordered_snapshot())
+    }
+
     /// Adds the bundled services `kv` and `synthetic`. With the feature `services`, it also adds `redis` and `server`.
     #[cfg(feature = "basic-services")]
     #[must_use]

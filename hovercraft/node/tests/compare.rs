@@ -75,6 +75,32 @@ impl Service for Clocked {
     }
 }
 
+/// A service without state, whose snapshot takes longer than a node waits for the index and for a query together.
+struct SlowSnapshot;
+
+impl Service for SlowSnapshot {
+    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
+        Outcome::Done
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        thread::sleep(Duration::from_millis(4_200));
+        Box::new(SnapshotBytes::new(Vec::new()))
+    }
+
+    fn restore(&mut self, _: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_comparison_waits_for_a_slow_snapshot() {
+    let cluster = nodes(3).service("slow").config("threads: split").create();
+    let _nodes = threads(&cluster, || SlowSnapshot);
+    cluster.write("now").unwrap();
+    cluster.ctl_until("compare", Output::is_success).prints("nodes 1, 2, 3\nequal");
+}
+
 #[test]
 fn a_service_that_reads_the_clock_is_found_out() {
     let cluster = nodes(3).service("clocked").steady().create();

@@ -62,6 +62,15 @@ impl Node {
         Self { services: self.services.with(name, move |_, _| make()), ..self }
     }
 
+    /// Declares that the snapshots of the service that was added last have no fixed order, for example because it
+    /// serializes a `HashMap`.
+    ///
+    /// Comparisons then accept snapshots with the same bytes in any order. They miss values that have only changed
+    /// places, such as two swapped balances, so prefer a sorted snapshot.
+    pub fn unordered_snapshot(self) -> Self {
+        Self { services: self.services.unordered_snapshot(), ..self }
+    }
+
     /// Uses this command line, without the program's name, instead of the process's. A program with options of its own
     /// passes the rest here.
     pub fn args(self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {

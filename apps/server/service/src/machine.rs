@@ -380,6 +380,11 @@ impl Machine for Server {
                 "Whether the server listens",
                 u8::from(is_listening).into(),
             ),
+            Metric::gauge(
+                "server_state_wrong",
+                "Whether this node has read other host files than the clients' output came from",
+                u8::from(self.proxies.host_hashes.salt() != 0).into(),
+            ),
             Metric::gauge("server_proxies", "Connected proxies", proxies as f64),
             Metric::gauge("server_connections", "Open client connections", connections as f64),
             Metric::counter("server_starts", "Starts of the server", starts),

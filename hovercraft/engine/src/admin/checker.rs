@@ -6,7 +6,8 @@
 //! Invariants:
 //! - C1. A node repairs itself only from members that formed a majority of the voters in one comparison.
 //! - C2. Each attempt doubles the pause before the next one, so a node that keeps diverging costs little.
-//! - C3. A node keeps one diverged state, which takes at most half of the disk's free space.
+//! - C3. A repair starts only after the diverged state is on disk. A node keeps its first and its last such state. Each
+//!   takes at most half of the disk's free space.
 
 use core::time::Duration;
 use std::fs::{self, OpenOptions};
@@ -82,7 +83,7 @@ struct Checker {
     /// The repair in progress, as the number of repairs that were completed before it.
     attempt: Option<u64>,
     backoff: Backoff,
-    /// Whether it has tried to save the present diverged state.
+    /// Whether it has saved the present diverged state.
     has_image: bool,
 }
 
@@ -102,12 +103,10 @@ impl Checker {
     }
 
     fn compare(&self) {
-        let Ok(view) = self.handle.ask_network(NetworkQuestion::Members) else { return };
-        let members: Vec<_> =
-            view.members.iter().map(|one| (one.member.id.number(), one.admin)).collect();
+        let (Ok(known), Ok(view)) = (self.handle.members(), self.handle.view()) else { return };
         let at = (&*format!("{:016x}", view.status.cluster_id), view.status.commit.to_wire());
         let keys = self.handle.keys_in_force();
-        if compare_outputs(at, &members, TIMEOUT, keys.as_ref()).verdict != Verdict::Unknown {
+        if compare_outputs(at, &known.members, TIMEOUT, keys.as_ref()).verdict != Verdict::Unknown {
             self.handle.boards().divergence.count_output_comparison();
         }
     }
@@ -115,6 +114,7 @@ impl Checker {
     fn repair(&mut self) {
         let divergence = &self.handle.boards().divergence;
         if self.attempt.is_none() && !divergence.is_muted() {
+            divergence.update_repairs(|it| it.save_failure = None);
             return self.has_image = false;
         }
         let Ok(view) = self.handle.view() else { return };
@@ -131,7 +131,7 @@ impl Checker {
     }
 
     fn begin(&mut self, sources: NodeSet, status: RepairStatus) {
-        if !core::mem::replace(&mut self.has_image, true) {
+        if !self.has_image {
             // That takes time, so the next poll checks the alarm again.
             return self.save_image();
         }
@@ -160,22 +160,24 @@ impl Checker {
         info!(index = status.index.to_wire(), "restored this node's state from the majority");
     }
 
-    /// A failure does not hold up the repair.
-    fn save_image(&self) {
+    /// C3.
+    fn save_image(&mut self) {
         let path = self.image_path();
         let saved = self.handle.untrusted_snapshot(false).map_err(io::Error::other);
-        let written = saved.and_then(|mut saved| write_image(&path, &mut *saved.taken));
-        let file = path.display().to_string();
-        match &written {
-            Ok(bytes) => warn!(%file, bytes, "saved this node's diverged state for inspection"),
+        let written = saved.and_then(|mut saved| keep_image(&path, &mut *saved.taken));
+        let (file, divergence) = (path.display().to_string(), &self.handle.boards().divergence);
+        self.has_image = written.is_ok();
+        match written {
+            Ok(bytes) => {
+                warn!(%file, bytes, "saved this node's diverged state for inspection");
+                divergence.update_repairs(|it| (it.image, it.save_failure) = (Some(file), None));
+            }
             Err(error) => {
-                warn!(%file, "cannot save this node's diverged state for inspection: {error}")
+                let pause_s = self.backoff.attempted(Instant::now()).as_secs();
+                warn!(%file, pause_s, "cannot save this node's diverged state, so its repair waits: {error}");
+                divergence.update_repairs(|it| it.save_failure = Some(format!("{file}: {error}")));
             }
         }
-        self.handle
-            .boards()
-            .divergence
-            .update_repairs(|it| it.image = written.is_ok().then_some(file));
     }
 
     /// In the data directory, or else in systemd's state directory, or else in the temporary directory.
@@ -194,7 +196,19 @@ impl Checker {
     }
 }
 
-/// C3. Replaces the file, and returns its size. Only its owner can read it.
+/// C3. Returns the size of the file. A failure loses no earlier state.
+fn keep_image(path: &Path, snapshot: &mut dyn Snapshot) -> io::Result<u64> {
+    let (new, first) = (path.with_extension("new"), path.with_extension("first.snapshot"));
+    let bytes = write_image(&new, snapshot)?;
+    if path.exists() && !first.exists() {
+        fs::rename(path, first)?;
+    }
+    fs::rename(new, path)?;
+    fs::File::open(path.with_file_name("."))?.sync_all()?;
+    Ok(bytes)
+}
+
+/// Replaces the file, and returns its size. Only its owner can read it.
 fn write_image(path: &Path, snapshot: &mut dyn Snapshot) -> io::Result<u64> {
     // If this fails, so does the exclusive creation.
     let _ = fs::remove_file(path);
@@ -210,7 +224,7 @@ fn write_image(path: &Path, snapshot: &mut dyn Snapshot) -> io::Result<u64> {
             }
             file.write_all(&block[..len])?;
         }
-        Ok(written)
+        file.sync_all().map(|()| written)
     };
     // A service's reader can only report a failure by unwinding.
     let copied = std::panic::catch_unwind(std::panic::AssertUnwindSafe(copy));
@@ -221,7 +235,22 @@ fn write_image(path: &Path, snapshot: &mut dyn Snapshot) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use r2p2::service::SnapshotBytes;
+
     use super::*;
+
+    #[test]
+    fn c3_the_first_and_the_last_diverged_state_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        let keep =
+            |state| keep_image(&path("diverged.snapshot"), &mut SnapshotBytes::new(vec![state]));
+        (1..=3).for_each(|state| assert_eq!(keep(state).unwrap(), 1));
+        fs::create_dir(path("diverged.new")).unwrap();
+        keep(4).unwrap_err();
+        assert_eq!(fs::read(path("diverged.first.snapshot")).unwrap(), [1]);
+        assert_eq!(fs::read(path("diverged.snapshot")).unwrap(), [3]);
+    }
 
     #[test]
     fn c2_the_pause_doubles_up_to_a_limit_and_is_forgotten() {

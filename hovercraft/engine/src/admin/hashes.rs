@@ -5,7 +5,8 @@
 //! it at low priority, one request at a time.
 //!
 //! Taking a snapshot can stall the service, because a simple service copies its whole state. The leader's periodic
-//! comparison therefore passes `&background`, which limits such stalls to one ten-thousandth of the time.
+//! comparison therefore passes `&background`, which limits such stalls to one ten-thousandth of the time. With
+//! `&paced`, the leader applies that limit itself, so that all members are due together and a failure can be retried.
 //!
 //! `GET /output-hash?index=I` returns the service's output hash at a recent index. It takes no snapshot.
 
@@ -18,7 +19,7 @@ use r2p2::service::snapshot_hash;
 use raft_core::ids::LogIndex;
 
 use super::routes::Routes;
-use crate::admin_client::compare::BUSY;
+use crate::admin_client::compare::{BUSY, NOT_REACHED, STALL_SHARE};
 use crate::admin_client::responses::StateHash;
 use crate::control_plane::checksums::{POLL_INTERVAL, state_at};
 use crate::control_plane::handle::unavailable;
@@ -29,9 +30,6 @@ use crate::storage::checksum::Counted;
 
 /// The time allowed for the node to reach the index of an output hash, which is already committed.
 pub(super) const OUTPUT_TIMEOUT: Duration = Duration::from_millis(700);
-
-/// Background comparisons may stall the service for one part in this many of the time.
-const STALL_SHARE: u32 = 10_000;
 
 /// Serializes hashing, and rate-limits background requests.
 #[derive(Debug, Default)]
@@ -62,15 +60,20 @@ impl Routes {
             Ok(one) => one,
         };
         let mut quiet_until = quiet_until.lock().unwrap_or_else(PoisonError::into_inner);
-        if request.has("background") && quiet_until.is_some_and(|until| Instant::now() < until) {
+        if request.has("background")
+            && !request.has("paced")
+            && quiet_until.is_some_and(|until| Instant::now() < until)
+        {
             return later(
                 "background comparisons are rate-limited, because taking a snapshot stalls the service",
             );
         }
-        let view = self.comparable_view()?;
+        self.comparable_view()?;
         let (_, State { snapshot, stall }) = state_at(&self.handle, Some(index))?;
         *quiet_until = Instant::now().checked_add(stall * STALL_SHARE);
         drop(quiet_until);
+        // The node may have installed a snapshot on its way to the index.
+        let blank = self.blank_hash(&self.comparable_view()?, index);
         ffi::lower_priority();
         let begin = Instant::now();
         let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
@@ -80,7 +83,8 @@ impl Routes {
             letters: format!("{:016x}", counted.letters),
             bytes: counted.bytes,
             took_ms: u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX),
-            ..self.blank_hash(&view, index)
+            stall_us: u64::try_from(stall.as_micros()).unwrap_or(u64::MAX),
+            ..blank
         }))
     }
 
@@ -89,12 +93,11 @@ impl Routes {
         if !self.handle.boards().divergence.repairs_itself() {
             return Err(Answer::text(Status::NotFound, "the service has no output hash"));
         }
-        let (view, end) = (self.comparable_view()?, Instant::now() + OUTPUT_TIMEOUT);
+        self.comparable_view()?;
+        let end = Instant::now() + OUTPUT_TIMEOUT;
         while self.handle.boards().network.get("applied") < index.to_wire() {
             if Instant::now() > end {
-                return later(&format!(
-                    "this node did not reach that index within {OUTPUT_TIMEOUT:?}"
-                ));
+                return later(&format!("{NOT_REACHED} within {OUTPUT_TIMEOUT:?}"));
             }
             thread::sleep(POLL_INTERVAL);
         }
@@ -104,7 +107,7 @@ impl Routes {
         Ok(json(&StateHash {
             state_hash: hash.clone(),
             letters: hash,
-            ..self.blank_hash(&view, index)
+            ..self.blank_hash(&self.comparable_view()?, index)
         }))
     }
 
@@ -117,22 +120,28 @@ impl Routes {
         if view.repair.is_active {
             later("it is restoring its state from the majority")?;
         }
+        self.handle.boards().divergence.provenance().observe(&view);
         Ok(view)
     }
 
     /// A response without the hash.
     fn blank_hash(&self, view: &View, index: LogIndex) -> StateHash {
         let divergence = &self.handle.boards().divergence;
+        let profile = self.handle.plan().profile;
+        let wrong_state =
+            profile.wrong_state_metric.and_then(|name| self.handle.service_view()?.count(name));
+        let (has_alarm, provenance) = (divergence.open().is_some(), divergence.provenance());
         StateHash {
             node: view.status.id.number(),
             cluster_id: format!("{:016x}", view.status.cluster_id),
             index: index.to_wire(),
-            state_hash: String::new(),
-            letters: String::new(),
-            bytes: 0,
-            took_ms: 0,
             repaired_at: divergence.repairs_itself().then_some(view.repair.index.to_wire()),
-            has_alarm: divergence.open().is_some(),
+            has_alarm,
+            is_unordered: profile.has_unordered_snapshot,
+            is_copy: provenance.is_copy(),
+            is_restored: (!profile.has_complete_snapshot).then(|| provenance.is_restored()),
+            is_wrong: divergence.is_muted() || wrong_state > Some(0),
+            ..StateHash::default()
         }
     }
 }

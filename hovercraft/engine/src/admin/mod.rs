@@ -40,7 +40,7 @@
 //! - `POST /limits/apply?limits=HEX` changes the limits.
 //! - `POST /service/abort?index=I` aborts the slow entry at index I, for a service that can undo it (`abort.rs`).
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
-//!   output hashes.
+//!   output hashes, and `undecided=HEX` for a difference that its majority does not decide.
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
 //! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
@@ -87,6 +87,7 @@ mod progress_metrics;
 mod rdma;
 mod reconfigure;
 mod routes;
+mod schedule;
 mod service;
 pub(crate) mod snapshot;
 mod snapshot_probe;

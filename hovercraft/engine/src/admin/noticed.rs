@@ -2,27 +2,25 @@
 //! cluster and, on a leader, state comparisons and duplicate node IDs. A node that is waiting to join logs its
 //! observations instead.
 //!
-//! A background thread polls once per second. A leader compares all members' states after [`FIRST`], and then every
-//! [`EVERY`]. The interval grows so that hashing takes at most one part in [`SHARE`] of the time. While states differ,
-//! the interval is [`FIRST`].
+//! A background thread polls once per second. On a leader, it compares all members' states by a [`Schedule`].
 
 use core::time::Duration;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
-use tracing::warn;
+use tracing::info;
 
 use super::checker;
 use super::dns::Resolver;
 use super::joining::JoinDiagnosis;
 use super::neighbours::Neighbours;
+use super::schedule::Schedule;
 use super::upkeep::Upkeep;
-use crate::admin_client::compare::{Comparison, Verdict, compare};
+use crate::admin_client::compare::{Comparison, HASHING_SHARE, compare};
 use crate::admin_client::responses::{
     Bootstrap, Compared, LogEnd, Noticed, Problem, encryption_word,
 };
@@ -31,11 +29,6 @@ use crate::data_path::questions::View;
 use crate::shipping::Shipping;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The delay before a new leader's first comparison.
-const FIRST: Duration = Duration::from_secs(10);
-const EVERY: Duration = Duration::from_secs(60);
-const SHARE: u32 = 200;
 
 /// The timeout of a request to a member.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,6 +39,8 @@ const HASHING_MAX: Duration = Duration::from_secs(120);
 struct Notes {
     born: Option<(Instant, Bootstrap)>,
     states: Option<(Instant, Comparison)>,
+    /// Why the last comparison failed.
+    failure: Option<(Instant, String)>,
     neighbours: Vec<Problem>,
 }
 
@@ -69,7 +64,8 @@ impl Notices {
             handle,
             notes: Arc::clone(&notes),
             births: 0,
-            compared: None,
+            installs: 0,
+            schedule: None,
             names: Resolver::default(),
             neighbours: Neighbours::default(),
             upkeep: Upkeep::default(),
@@ -88,14 +84,21 @@ impl Notices {
         let born = notes.born.as_ref();
         let born = born
             .map(|(at, born)| Bootstrap { seconds_ago: at.elapsed().as_secs(), ..born.clone() });
-        let differed = open.as_ref().map(|(at, open)| (*at, open.comparison.clone()));
-        let last = notes.states.clone().filter(|(_, last)| last.verdict != Verdict::Different);
-        let states = differed.or(last);
-        let states = states
-            .map(|(at, comparison)| Compared { seconds_ago: at.elapsed().as_secs(), comparison });
+        let aged = |(at, comparison): (Instant, Comparison)| Compared {
+            seconds_ago: at.elapsed().as_secs(),
+            comparison,
+        };
+        let differed =
+            handle.boards().divergence.reported().map(|(at, open)| (at, open.comparison));
+        let states =
+            differed.or(notes.states.clone().filter(|(_, last)| !last.is_finding())).map(aged);
+        let completed = last_complete(handle).map(|(at, _)| at);
+        let failure = notes.failure.clone().filter(|(at, _)| Some(*at) > completed);
         let mut noticed = Noticed {
             born: born.or_else(|| bootstrap_on_disk(handle, view.as_ref()?)),
             states,
+            last_comparison: handle.boards().divergence.last_comparison().map(aged),
+            comparison_failure: failure.map(|(_, why)| why),
             divergence: open.map(|(_, open)| open),
             output_divergence: handle.boards().divergence.of_output(),
             limits: view.as_ref().map(|view| view.limits.into()),
@@ -144,8 +147,10 @@ struct Monitor {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
-    /// On a leader: the time of its last comparison or of its election, and the minimum pause after that.
-    compared: Option<(Instant, Duration)>,
+    /// The number of installed snapshots at the last poll.
+    installs: u64,
+    /// `None` unless this node is the leader.
+    schedule: Option<Schedule>,
     waiting: JoinDiagnosis,
     names: Resolver,
     neighbours: Neighbours,
@@ -170,18 +175,18 @@ impl Monitor {
             self.upkeep.poll(&self.handle);
             self.handle.plan().credentials.warn_if_overruled();
             self.names.poll(&self.handle, board.get("role"));
-            if board.get("role") != Role::Leader as u64 {
-                self.compared = None;
-                self.note().states = None;
-                continue;
+            if board.get("snapshots_installed") > self.installs
+                && let Ok(view) = self.handle.view()
+            {
+                self.installs = view.counters.snapshots_installed;
+                self.handle.boards().divergence.provenance().observe(&view);
             }
-            let now = Instant::now();
-            let (since, pause) = *self.compared.get_or_insert((now, FIRST));
-            let is_settled =
-                self.note().states.is_some() && self.handle.boards().divergence.open().is_none();
-            if now >= since + pause.max(if is_settled { EVERY } else { FIRST }) {
-                self.compare();
-                self.compared = Some((Instant::now(), now.elapsed() * SHARE));
+            if board.get("role") == Role::Leader as u64 {
+                self.compare_if_due();
+            } else {
+                self.schedule = None;
+                let mut notes = self.note();
+                (notes.states, notes.failure) = (None, None);
             }
         }
     }
@@ -198,24 +203,52 @@ impl Monitor {
         self.note().born = Some((Instant::now(), born));
     }
 
-    fn compare(&self) {
-        let Ok(known) = self.handle.members() else { return };
-        let members: Vec<(u8, SocketAddr)> =
-            known.members.iter().map(|member| (member.id, member.admin)).collect();
-        let own = self.handle.plan().member.admin;
-        let keys = self.handle.keys_in_force();
-        let compared = compare(own, &members, "&background", (TIMEOUT, HASHING_MAX), keys.as_ref());
-        let Ok(comparison) = compared else { return };
-        let (verdict, index) = (comparison.verdict, comparison.index);
-        let before = self.note().states.replace((Instant::now(), comparison));
-        if verdict == Verdict::Reordered
-            && before.is_none_or(|(_, before)| before.verdict != verdict)
-        {
-            warn!(
-                index,
-                "the members' snapshots have the same bytes in a different order. The service's snapshot has no \
-                 fixed order, so states cannot be compared"
-            );
+    fn compare_if_due(&mut self) {
+        let begin = Instant::now();
+        let mut schedule = self.schedule.take().unwrap_or_else(|| {
+            let left = last_complete(&self.handle)
+                .map(|(at, last)| pause_after(&last).saturating_sub(at.elapsed()));
+            Schedule::new(begin, left.unwrap_or_default())
+        });
+        if schedule.is_due(begin, self.handle.boards().divergence.open().is_some()) {
+            let (compared, end) = (self.compare(), Instant::now());
+            let pause = compared.as_ref().map(pause_after).unwrap_or_default();
+            let failure = compared.as_ref().map_or_else(|why| Some(why.clone()), failure_of);
+            match &failure {
+                None => schedule.succeeded(end, pause),
+                Some(why) => {
+                    info!("the comparison of states is incomplete, and will be retried: {why}");
+                    schedule.failed(end, pause.max((end - begin) * HASHING_SHARE));
+                }
+            }
+            let mut notes = self.note();
+            notes.failure = failure.map(|why| (end, why));
+            if let Ok(comparison) = compared {
+                notes.states = Some((end, comparison));
+            }
         }
+        self.schedule = Some(schedule);
     }
+
+    fn compare(&self) -> Result<Comparison, String> {
+        let members = self.handle.members().map_err(|error| error.to_string())?.members;
+        let (own, keys) = (self.handle.plan().member.admin, self.handle.keys_in_force());
+        compare(own, &members, "&background&paced", (TIMEOUT, HASHING_MAX), keys.as_ref())
+            .map_err(|error| format!("the leader cannot read its own status: {error}"))
+    }
+}
+
+fn last_complete(handle: &Handle) -> Option<(Instant, Comparison)> {
+    handle.boards().divergence.last_comparison().filter(|(_, last)| last.missing.is_empty())
+}
+
+fn pause_after(comparison: &Comparison) -> Duration {
+    Duration::from_millis(comparison.pause_ms)
+}
+
+/// A member that is down is no reason to stall the others again, if they were compared.
+fn failure_of(comparison: &Comparison) -> Option<String> {
+    let missing =
+        comparison.missing.iter().find(|it| !(it.is_down && comparison.has_compared_states()))?;
+    Some(format!("node {}: {}", missing.node, missing.why))
 }

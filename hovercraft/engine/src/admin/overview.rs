@@ -86,7 +86,7 @@ impl Overview {
         let before = before.filter(|sample| sample.at.elapsed() < SAMPLE_AGE_MAX);
         let sample = Sample::take(group, TIMEOUT);
         let latency = |share| cluster_quantile_us(before.as_ref()?, &sample, share);
-        let divergence = handle.boards().divergence.open();
+        let divergence = handle.boards().divergence.reported();
         let response = json(&Members {
             cluster: &handle.plan().cluster.name,
             group: &group.name,

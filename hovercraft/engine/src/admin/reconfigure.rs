@@ -75,8 +75,8 @@ impl Routes {
 
     pub(super) fn compared(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
-        let comparison =
-            decode(request, if request.has("outputs") { "outputs" } else { "result" })?;
+        let field = ["outputs", "undecided"].into_iter().find(|field| request.has(field));
+        let comparison = decode(request, field.unwrap_or("result"))?;
         let own = format!("{:016x}", self.handle.view().map_err(unavailable)?.status.cluster_id);
         if request.field("cluster") != Some(&own) {
             return Err(Answer::text(Status::Conflict, "this node is in another cluster"));

@@ -2,24 +2,30 @@
 //! does it periodically (`admin/noticed.rs`), and `health` reports the result.
 //!
 //! All members are asked for their state hash at an index slightly in the future, chosen by the log's growth rate. If a
-//! member has already passed that index, all are asked again for a later one.
+//! member has already passed that index, or the log does not reach it, all are asked again for another one.
 //!
 //! The leader also compares a service's output hash every second (`admin/checker.rs`). Members remember its recent
 //! values, so that comparison names an index that is already committed.
+
+mod index;
+mod text;
+mod witnesses;
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::thread;
+use std::time::Instant;
 
 use hovercraft::wire::ClusterKeys;
 use serde::{Deserialize, Serialize};
 
+use self::witnesses::Doubt;
 use super::auth::command;
 use super::responses::StateHash;
-use super::{AdminError, ask_each, get, hex, names};
-use crate::report::NodeStatus;
+use super::{AdminError, ask_each, get, hex};
+use crate::report::{MemberReport, NodeStatus};
 
 /// A node hashes one state at a time. Released nodes refuse a second request with this text.
 pub const BUSY: &str = "another comparison is in progress on this node";
@@ -27,9 +33,14 @@ pub const BUSY: &str = "another comparison is in progress on this node";
 /// The maximum number of attempts.
 const TRIES: u32 = 6;
 
-/// The log's growth is measured over this interval. The first index is [`AHEAD`] such intervals in the future.
-const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
-const AHEAD: u64 = 10;
+/// The start of a node's response when its wait for the index has ended.
+pub(crate) const NOT_REACHED: &str = "this node did not reach that index";
+
+/// Periodic comparisons may stall the service for one part in this many of the time.
+pub(crate) const STALL_SHARE: u32 = 10_000;
+
+/// Periodic comparisons may hash for one part in this many of the time.
+pub(crate) const HASHING_SHARE: u32 = 200;
 
 /// The outcome of a comparison.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -38,7 +49,8 @@ const AHEAD: u64 = 10;
 pub enum Verdict {
     /// All members that responded have the same state.
     Equal,
-    /// The snapshots have the same bytes in a different order. The states themselves may or may not differ.
+    /// The snapshots have the same bytes in a different order. The states themselves may or may not differ, so this is
+    /// a finding that outvotes no member.
     Reordered,
     /// The states differ.
     Different,
@@ -61,6 +73,18 @@ pub struct Comparison {
     /// The compared members that repair themselves, each with the index of its last repair or 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) repaired_at: Vec<(u8, u64)>,
+    /// Whether the service declares that its snapshots have no fixed order.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_unordered: bool,
+    /// The members whose state is an unconfirmed copy of another member's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) copies: Vec<u8>,
+    /// Why the majority does not outvote the other members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) undecided: Option<Doubt>,
+    /// The pause before the next periodic comparison that the cost of this one calls for.
+    #[serde(default)]
+    pub(crate) pause_ms: u64,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -77,6 +101,22 @@ pub struct SharedState {
 pub struct Missing {
     pub(crate) node: u8,
     pub why: String,
+    /// Whether it was unreachable before the comparison began.
+    #[serde(skip)]
+    pub(crate) is_down: bool,
+}
+
+/// The IDs of the voters, each once.
+pub(crate) fn voters(members: &[MemberReport]) -> Vec<u8> {
+    let mut voters = Vec::from_iter(members.iter().filter(|it| it.votes()).map(|it| it.id));
+    voters.sort_unstable();
+    voters.dedup();
+    voters
+}
+
+/// A member that is being replaced has two incarnations at one address.
+fn addresses(members: &[MemberReport]) -> Vec<(u8, SocketAddr)> {
+    Vec::from_iter(BTreeSet::from_iter(members.iter().map(|it| (it.id, it.admin))))
 }
 
 /// Compares the members' states, and sends them the result if `keys` have the right to operate. `more` is appended to
@@ -87,7 +127,7 @@ pub struct Missing {
 /// The leader does not report its commit index.
 pub fn compare(
     leader: SocketAddr,
-    members: &[(u8, SocketAddr)],
+    members: &[MemberReport],
     more: &str,
     (timeout, hashing): (Duration, Duration),
     keys: Option<&ClusterKeys>,
@@ -97,8 +137,7 @@ pub fn compare(
             .map_err(|_| AdminError::Strange("the status has an unknown format"))
     };
     let committed = || status().map(|status| status.commit);
-    // A member that is being replaced has two incarnations at one address.
-    let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
+    let (voters, members) = (voters(members), &addresses(members));
     // Find unreachable members first, so that the long hashing timeout does not apply to them.
     let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
         Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
@@ -106,12 +145,13 @@ pub fn compare(
     });
     let silent: Vec<Option<ErrorKind>> = silent.into_iter().map(|one| one.ok().flatten()).collect();
     let asked: Vec<_> = members.iter().zip(silent).collect();
-    let NodeStatus { commit: mut before, cluster_id, .. } = status()?;
-    let mut ahead = AHEAD;
+    let (cluster_id, start) = (status()?.cluster_id, Instant::now());
+    let mut times_late = 0;
     for tried in 1.. {
-        thread::sleep(GROWTH_INTERVAL);
-        let now = committed()?;
-        let index = now + now.saturating_sub(before) * ahead;
+        let index = index::choose(times_late, &mut |wait| {
+            thread::sleep(wait);
+            Ok(index::Sample { commit: committed()?, time: start.elapsed() })
+        })?;
         let path = format!("/hash?index={index}{more}");
         let answers = ask_each(&asked, |&(&(_, admin), silent)| {
             if let Some(kind) = silent {
@@ -122,11 +162,16 @@ pub fn compare(
         let late = |answer: &Result<_, AdminError>| {
             matches!(answer, Err(AdminError::Refused { status: 409, .. }))
         };
-        // The log stopped growing before it reached the index.
-        let is_beyond =
-            answers.iter().all(Result::is_err) && committed().is_ok_and(|now| now < index);
+        let early = |answer: &Result<_, AdminError>| matches!(answer, Err(AdminError::Refused { text, .. }) if text.contains(NOT_REACHED));
+        // The log did not reach the index in time.
+        let is_beyond = answers.iter().all(Result::is_err)
+            && (answers.iter().any(early) || committed().is_ok_and(|now| now < index));
         if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
-            let comparison = judge(index, members, answers);
+            let mut comparison = judge(index, members, &voters, answers);
+            for missing in &mut comparison.missing {
+                missing.is_down =
+                    asked.iter().any(|((id, _), silent)| *id == missing.node && silent.is_some());
+            }
             let path = comparison.path(&cluster_id);
             // Earlier releases and unreachable members miss the result. The leader will compare again.
             ask_each(&asked, |&(&(_, admin), silent)| match silent {
@@ -135,7 +180,7 @@ pub fn compare(
             });
             return Ok(comparison);
         }
-        (before, ahead) = (committed()?, if is_beyond { 1 } else { ahead * 3 });
+        times_late += u32::from(answers.iter().any(late));
     }
     unreachable!("the last try returns")
 }
@@ -143,11 +188,11 @@ pub fn compare(
 /// Compares the members' output hashes at a committed index. Sends them the result if it raises or may clear an alarm.
 pub(crate) fn compare_outputs(
     (cluster_id, index): (&str, u64),
-    members: &[(u8, SocketAddr)],
+    members: &[MemberReport],
     timeout: Duration,
     keys: Option<&ClusterKeys>,
 ) -> Comparison {
-    let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
+    let (voters, members) = (voters(members), &addresses(members));
     let path = format!("/output-hash?index={index}");
     let answers = ask_each(members, |&(_, admin)| ask_hash(admin, &path, cluster_id, timeout));
     let has_alarm = answers.iter().flatten().any(|hash| hash.has_alarm);
@@ -156,7 +201,7 @@ pub(crate) fn compare_outputs(
         .zip(&answers)
         .filter(|(_, answer)| !matches!(answer, Err(AdminError::Silent(_))));
     let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
-    let comparison = Comparison { of_output: true, ..judge(index, members, answers) };
+    let comparison = Comparison { of_output: true, ..judge(index, members, &voters, answers) };
     if has_alarm || comparison.verdict == Verdict::Different {
         let path = comparison.path(cluster_id);
         ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
@@ -179,47 +224,84 @@ fn ask_hash(
 fn judge(
     index: u64,
     members: &[(u8, SocketAddr)],
+    voters: &[u8],
     answers: Vec<Result<StateHash, AdminError>>,
 ) -> Comparison {
-    let (mut states, mut missing): (Vec<SharedState>, Vec<Missing>) = (Vec::new(), Vec::new());
-    let mut repaired_at = Vec::new();
+    let (mut hashes, mut missing) = (Vec::new(), Vec::new());
     for (&(node, _), answer) in members.iter().zip(answers) {
+        let mut miss = |why| missing.push(Missing { node, why, is_down: false });
         match answer {
-            Ok(StateHash { state_hash, letters, bytes, repaired_at: repaired, .. }) => {
-                repaired_at.extend(repaired.map(|index| (node, index)));
-                match states.iter_mut().find(|state| state.state_hash == state_hash) {
-                    Some(state) => state.nodes.push(node),
-                    None => {
-                        let nodes = vec![node];
-                        states.push(SharedState { state_hash, letters, bytes, nodes });
-                    }
-                }
-            }
+            Ok(hash) => hashes.push(StateHash { node, ..hash }),
             Err(AdminError::Refused { status: 404, .. }) => {
-                let why = "its release does not support state comparison".to_owned();
-                missing.push(Missing { node, why });
+                miss("its release does not support state comparison".to_owned());
             }
-            Err(error) => missing.push(Missing { node, why: error.to_string() }),
+            Err(error) => miss(error.to_string()),
         }
     }
-    states.sort_by_key(|state| core::cmp::Reverse(state.nodes.len()));
-    let answered: usize = states.iter().map(|state| state.nodes.len()).sum();
-    let verdict = match states.as_slice() {
-        _ if answered < 2 => Verdict::Unknown,
-        [_] => Verdict::Equal,
-        [first, rest @ ..] if rest.iter().all(|other| other.letters == first.letters) => {
+    let verdict = match hashes.as_slice() {
+        [] | [_] => Verdict::Unknown,
+        [first, rest @ ..] if rest.iter().all(|it| it.state_hash == first.state_hash) => {
+            Verdict::Equal
+        }
+        [first, rest @ ..] if rest.iter().all(|it| it.letters == first.letters) => {
             Verdict::Reordered
         }
         _ => Verdict::Different,
     };
-    Comparison { verdict, index, states, missing, of_output: false, repaired_at }
+    // During a rolling upgrade, only some members run the program that declares it.
+    let is_unordered = hashes.iter().any(|it| it.is_unordered);
+    let mut comparison = Comparison {
+        verdict,
+        index,
+        states: group(&hashes, is_unordered && verdict == Verdict::Different),
+        missing,
+        of_output: false,
+        repaired_at: hashes.iter().filter_map(|it| Some((it.node, it.repaired_at?))).collect(),
+        is_unordered,
+        copies: hashes.iter().filter(|it| it.is_copy).map(|it| it.node).collect(),
+        undecided: None,
+        pause_ms: pause_ms(&hashes),
+    };
+    comparison.undecided = comparison.doubt(&hashes, voters);
+    comparison
+}
+
+/// The distinct states, the most common one first.
+fn group(hashes: &[StateHash], ignores_order: bool) -> Vec<SharedState> {
+    let mut states: Vec<SharedState> = Vec::new();
+    for StateHash { node, state_hash, letters, bytes, .. } in hashes.iter().cloned() {
+        let is_same = |it: &&mut SharedState| {
+            it.state_hash == state_hash || (ignores_order && it.letters == letters)
+        };
+        match states.iter_mut().find(is_same) {
+            Some(state) => state.nodes.push(node),
+            None => states.push(SharedState { state_hash, letters, bytes, nodes: vec![node] }),
+        }
+    }
+    states.sort_by_key(|state| core::cmp::Reverse(state.nodes.len()));
+    states
+}
+
+/// The median of the members' pauses, so that one preempted member does not suspend the comparisons.
+fn pause_ms(hashes: &[StateHash]) -> u64 {
+    let mut pauses = Vec::from_iter(hashes.iter().map(|it| {
+        let for_stall = it.stall_us.saturating_mul(STALL_SHARE.into()) / 1_000;
+        for_stall.max(it.took_ms.saturating_mul(HASHING_SHARE.into()))
+    }));
+    pauses.sort_unstable();
+    pauses.get(pauses.len() / 2).copied().unwrap_or(0)
 }
 
 impl Comparison {
-    /// Names the groups of nodes with equal state: `nodes 1, 3 differ from node 2`.
-    pub fn sides(&self) -> String {
-        let sides = self.states.iter().map(|state| names(&state.nodes));
-        sides.collect::<Vec<_>>().join(" differ from ")
+    /// Whether the members' bytes differ in a way that the service has not declared.
+    pub fn is_finding(&self) -> bool {
+        self.verdict == Verdict::Different
+            || (self.verdict == Verdict::Reordered && !self.is_unordered)
+    }
+
+    /// Whether it has compared the states of at least two members.
+    pub(crate) fn has_compared_states(&self) -> bool {
+        !self.of_output && self.verdict != Verdict::Unknown
     }
 
     /// The path of the command that sends this result to a member.
@@ -228,109 +310,18 @@ impl Comparison {
         short.missing.iter_mut().for_each(|one| one.why.clear());
         let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
         // An earlier release must not take a comparison of outputs for one of states.
-        let field = if self.of_output { "outputs" } else { "result" };
+        // It must not count the votes of an undecided one either.
+        let field = match self.undecided {
+            Some(_) => "undecided",
+            None if self.of_output => "outputs",
+            None => "result",
+        };
         format!("/compared?cluster={cluster_id}&{field}={result}")
     }
-
-    /// The remedy for states that differ.
-    pub(crate) fn remedy(&self, on_disk: bool) -> String {
-        let compared: usize = self.states.iter().map(|state| state.nodes.len()).sum();
-        match self.states.as_slice() {
-            [most, ..] if !self.repaired_at.is_empty() && 2 * most.nodes.len() > compared + self.missing.len() => {
-                SELF_REPAIR.to_owned()
-            }
-            _ if !self.repaired_at.is_empty() => NO_MAJORITY.to_owned(),
-            // A single node differs, so its memory or its binary is suspect.
-            [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
-                let node = alone.nodes[0];
-                let restart = match on_disk {
-                    true => "Stop only that node, move its data directory aside and keep it, and start the node on \
-                        an empty one",
-                    false => "Restart that node alone",
-                };
-                format!(
-                    "Check that node {node} runs the same program as the others. {restart}. It then receives the \
-                     others' state. Run `hovercraft-ctl compare` afterwards. If the states differ again, the service \
-                     is not deterministic: look for clocks, randomness or a varying iteration order"
-                )
-            }
-            _ => "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
-                randomness or a varying iteration order. Fix the service, save the state that you trust \
-                (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
-                .to_owned(),
-        }
-    }
-
-    pub fn text(&self, on_disk: bool) -> String {
-        let mut text = format!("index {}\n", self.index);
-        for SharedState { state_hash, bytes, nodes, .. } in &self.states {
-            text.push_str(&format!("state {state_hash}, {bytes} bytes: {}\n", names(nodes)));
-        }
-        for Missing { node, why } in &self.missing {
-            text.push_str(&format!("node {node}: not compared: {why}\n"));
-        }
-        text.push_str(&match self.verdict {
-            Verdict::Equal => "equal\n".to_owned(),
-            Verdict::Unknown => "nothing to compare: fewer than two members responded\n".to_owned(),
-            Verdict::Reordered => format!("the same bytes in another order\n    {REORDERED}\n"),
-            Verdict::Different => {
-                format!("DIFFERENT: {}\n    {}\n", self.sides(), self.remedy(on_disk))
-            }
-        });
-        text
-    }
 }
-
-const SELF_REPAIR: &str = "Wait. A node in the minority saves its state for inspection, and restores itself from the \
-    majority. If this recurs, the service is not deterministic, or that node's machine is faulty \
-    (docs/operations/servers.md)";
-
-const NO_MAJORITY: &str = "No majority agrees, so no node is restored. Start any member that is down. Otherwise the \
-    service is not deterministic. Fix it, save the state that you trust \
-    (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)";
-
-const REORDERED: &str = "The service's snapshot has no fixed order, so states cannot be compared exactly. Make it \
-    write equal states as equal bytes";
 
 #[cfg(test)]
 pub(crate) mod fixtures;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn verdict(said: &[Option<(&str, &str)>]) -> Comparison {
-        let at = "127.0.0.1:1".parse().unwrap();
-        let members: Vec<(u8, SocketAddr)> = (1..).zip(said).map(|(id, _)| (id, at)).collect();
-        let answers = said.iter().map(|said| match said {
-            None => Err(AdminError::Refused { status: 404, text: "no such path".to_owned() }),
-            Some((hash, letters)) => Ok(StateHash {
-                node: 1,
-                cluster_id: "1".to_owned(),
-                index: 7,
-                state_hash: (*hash).to_owned(),
-                letters: (*letters).to_owned(),
-                bytes: 1,
-                took_ms: 0,
-                repaired_at: None,
-                has_alarm: false,
-            }),
-        });
-        judge(7, &members, answers.collect())
-    }
-
-    #[test]
-    fn differing_and_missing_nodes_are_named() {
-        let (a, b, c) = (Some(("a", "1")), Some(("b", "1")), Some(("c", "2")));
-        assert_eq!(verdict(&[a, a, a]).verdict, Verdict::Equal);
-        assert_eq!(verdict(&[a, b, a]).verdict, Verdict::Reordered);
-        assert_eq!(verdict(&[a, None, None]).verdict, Verdict::Unknown);
-        let one = verdict(&[c, a, a, None]);
-        assert_eq!(one.verdict, Verdict::Different);
-        assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
-        assert!(one.remedy(false).contains("Restart that node alone"));
-        assert!(one.text(false).contains("node 4: not compared: its release does not support"));
-        let each = verdict(&[a, c]);
-        assert!(!each.remedy(false).contains("estart"), "nobody is known to be right");
-    }
-}
+mod tests;

@@ -132,6 +132,10 @@ pub struct Health {
     pub tolerated_failures: Option<u8>,
     /// The result of the probe in words, unless a finding has it.
     pub progress: Option<String>,
+    /// The age of the last comparison of states, if a member knows of one.
+    pub compared_seconds_ago: Option<u64>,
+    /// That comparison in words, and why a later one failed. `None` with fewer than two replicas.
+    pub comparison: Option<String>,
     /// The leader's report on the probe, if one was sent.
     #[serde(skip)]
     pub probe: Option<Result<ProgressReport, ProbeError>>,
@@ -253,6 +257,8 @@ pub fn check(
             Some(measured) => measured.summary(&members),
             None => unreachable.map(|_| unmeasured.to_owned()),
         },
+        compared_seconds_ago: data::last_comparison(&members).map(|it| it.seconds_ago),
+        comparison: data::comparison_summary(&members),
         probe: measured.map(|it| it.report),
         is_refused,
         cluster,

@@ -64,6 +64,10 @@ pub struct Noticed {
     /// Whether the cluster's state has raised it above the node's cluster.ron.
     #[serde(default)]
     pub is_encryption_overruled: bool,
+    /// The last comparison of at least two members' states that this node has heard of.
+    pub last_comparison: Option<Compared>,
+    /// Why this leader's last comparison failed, unless a complete one has followed.
+    pub comparison_failure: Option<String>,
     /// How the service's snapshots fail. Earlier releases do not send it.
     pub snapshot_fault: Option<String>,
 }
@@ -158,6 +162,8 @@ pub struct Repairs {
     pub(crate) index: u64,
     /// The file with the last diverged state.
     pub(crate) image: Option<String>,
+    /// Why the present diverged state could not be saved. The repair waits for that.
+    pub(crate) save_failure: Option<String>,
 }
 
 /// The last entry of a log. The greater value belongs to the more advanced log.
@@ -187,11 +193,11 @@ pub struct Bootstrap {
 pub struct Compared {
     pub(crate) seconds_ago: u64,
     #[serde(flatten)]
-    pub(crate) comparison: Comparison,
+    pub comparison: Comparison,
 }
 
 /// The response to `GET /hash?index=I` and `GET /output-hash?index=I`.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct StateHash {
     pub(crate) node: u8,
     /// The cluster ID, as 16 hex digits.
@@ -211,6 +217,21 @@ pub(crate) struct StateHash {
     /// Whether it has an alarm that states differ.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) has_alarm: bool,
+    /// How long the service stalled to take the snapshot.
+    #[serde(default)]
+    pub(crate) stall_us: u64,
+    /// Whether the service declares that its snapshots have no fixed order.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_unordered: bool,
+    /// Whether its state is a copy of another member's that no comparison has confirmed.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_copy: bool,
+    /// Whether its state has passed through a snapshot. Absent if the service's snapshots are known to be complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) is_restored: Option<bool>,
+    /// Whether it is already outvoted, or its service knows that its state is wrong.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_wrong: bool,
 }
 
 /// The disk's status in `GET /noticed`.
@@ -233,7 +254,7 @@ pub struct DiskReport {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Divergence {
     pub comparison: Comparison,
-    /// The members that differ from a majority of the voters. Empty if no majority agrees.
+    /// The members that differ from a majority of the voters. Empty if no majority decides.
     pub outvoted: Vec<u8>,
     /// The members that formed that majority. Empty once two of them have differed.
     #[serde(skip)]
@@ -242,13 +263,14 @@ pub struct Divergence {
 
 impl Divergence {
     pub(crate) fn new(comparison: &Comparison, voters: &[u8]) -> Self {
-        let is_majority =
-            |nodes: &[u8]| 2 * nodes.iter().filter(|id| voters.contains(id)).count() > voters.len();
-        let (most, others): (Vec<_>, Vec<_>) =
-            comparison.states.iter().partition(|state| is_majority(&state.nodes));
-        let outvoted =
-            others.iter().filter(|_| !most.is_empty()).flat_map(|state| state.nodes.clone());
-        let majority = most.iter().flat_map(|state| state.nodes.clone()).collect();
+        let most = comparison.majority(voters).filter(|_| comparison.undecided.is_none());
+        // Another order of the same bytes outvotes no member.
+        let others = comparison
+            .states
+            .iter()
+            .filter(|it| most.is_some_and(|most| most.letters != it.letters));
+        let outvoted = others.flat_map(|state| state.nodes.clone());
+        let majority = most.map(|state| state.nodes.clone()).unwrap_or_default();
         Self { comparison: comparison.clone(), outvoted: outvoted.collect(), majority }
     }
 

@@ -12,8 +12,8 @@ use r2p2::service::Snapshot;
 use raft_core::ids::LogIndex;
 use tracing::warn;
 
-use super::handle::{Handle, unavailable};
-use crate::admin_client::compare::{Comparison, Verdict};
+use super::handle::{AskError, Handle, unavailable};
+use crate::admin_client::compare::{Comparison, NOT_REACHED, Verdict};
 use crate::data_path::questions::{ApplicationQuestion, State, Wanted};
 use crate::http::{Answer, Status};
 use crate::storage::checksum::checksum;
@@ -21,6 +21,9 @@ use crate::storage::replay_check::{FILE, encode};
 
 /// The time allowed for the node to reach the index.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time allowed for the service to take the snapshot for a comparison.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval for polling the applied index.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,6 +37,12 @@ pub(crate) fn state_at(
         let told = handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done));
         told.map_err(unavailable)
     };
+    // The application thread does not answer while it takes the snapshot. Only a node that stops cannot wait for that.
+    let update =
+        |wanted| match handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done)) {
+            Err(AskError::Silent(_)) if index.is_some() => Ok(()),
+            told => told.map(drop).map_err(unavailable),
+        };
     let (to, taken) = channel::bounded(1);
     let index = match index {
         Some(index) => tell(Wanted::At(index, to)).map(|_| index)?,
@@ -49,8 +58,17 @@ pub(crate) fn state_at(
                 return Err(Answer::text(Status::Conflict, text));
             }
             Err(RecvTimeoutError::Timeout) if Instant::now() > end => {
-                tell(Wanted::No)?;
-                let text = format!("this node did not reach that index within {TIMEOUT:?}");
+                // This closes the channel, unless the service is already taking the snapshot.
+                update(Wanted::No)?;
+                let text = match taken.recv_timeout(SNAPSHOT_TIMEOUT) {
+                    Ok(taken) => return Ok((index, taken)),
+                    Err(RecvTimeoutError::Disconnected) => {
+                        format!("{NOT_REACHED} within {TIMEOUT:?}")
+                    }
+                    Err(RecvTimeoutError::Timeout) => {
+                        format!("its service has been busy for {SNAPSHOT_TIMEOUT:?}")
+                    }
+                };
                 return Err(Answer::text(Status::ServiceUnavailable, &text));
             }
             Err(RecvTimeoutError::Timeout) => {}
@@ -58,7 +76,7 @@ pub(crate) fn state_at(
         let applied = handle.boards().network.get("applied");
         if !is_reached && applied >= index.to_wire() {
             is_reached = true;
-            tell(Wanted::Reached(index))?;
+            update(Wanted::Reached(index))?;
         }
     }
 }

@@ -4,6 +4,7 @@
 //! leader change. The alarm clears when a comparison that includes the suspects finds equal states.
 //!
 //! States and output hashes each have an alarm, because members with equal output can still differ in their states.
+//! A third alarm is for snapshots that differ only in the order of their bytes. It is reported, and has no other effect.
 
 use core::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +17,8 @@ use raft_core::ids::{NodeId, NodeSet};
 use tracing::{error, info};
 
 use super::handle::{AskError, Handle};
-use crate::admin_client::compare::{Comparison, Verdict};
+use super::provenance::Provenance;
+use crate::admin_client::compare::{Comparison, Verdict, voters};
 use crate::admin_client::responses::{Divergence, Repairs};
 use crate::data_path::questions::NetworkQuestion;
 use crate::http::metrics::describe;
@@ -32,6 +34,9 @@ struct Alarm {
 struct Alarms {
     states: Alarm,
     outputs: Alarm,
+    order: Alarm,
+    /// The last comparison of at least two states.
+    last: Option<(Instant, Comparison)>,
 }
 
 /// What a comparison has done to the alarms.
@@ -52,6 +57,7 @@ pub(crate) struct Divergences {
     /// `None` unless the service has an output hash.
     repairs: Option<Mutex<Repairs>>,
     output_comparisons: AtomicU64,
+    provenance: Mutex<Provenance>,
 }
 
 fn node_set<'a>(ids: impl IntoIterator<Item = &'a u8>) -> NodeSet {
@@ -61,7 +67,8 @@ fn node_set<'a>(ids: impl IntoIterator<Item = &'a u8>) -> NodeSet {
 
 impl Alarm {
     fn record(&mut self, comparison: &Comparison, voters: &[u8]) {
-        if comparison.index < self.index {
+        // A failed comparison can name an index that the log has not reached.
+        if comparison.index < self.index || comparison.verdict == Verdict::Unknown {
             return;
         }
         self.index = comparison.index;
@@ -93,11 +100,26 @@ impl Alarm {
             Verdict::Unknown => {}
         }
     }
+
+    /// Like [`Self::record`], for the alarm about order.
+    fn record_order(&mut self, comparison: &Comparison, voters: &[u8]) {
+        if !comparison.is_finding() {
+            self.record(comparison, voters);
+        } else if comparison.verdict == Verdict::Reordered && comparison.index >= self.index {
+            self.index = comparison.index;
+            self.open = Some((Instant::now(), Divergence::new(comparison, voters)));
+        }
+    }
 }
 
 impl Alarms {
+    /// The alarms about certain differences.
     fn all(&self) -> impl Iterator<Item = &(Instant, Divergence)> {
         self.states.open.iter().chain(&self.outputs.open)
+    }
+
+    fn reported(&self) -> impl Iterator<Item = &(Instant, Divergence)> {
+        self.all().chain(&self.order.open)
     }
 
     fn outvoted(&self) -> NodeSet {
@@ -105,7 +127,11 @@ impl Alarms {
     }
 
     fn record(&mut self, comparison: &Comparison, voters: &[u8]) {
+        if comparison.has_compared_states() && comparison.index >= self.states.index {
+            self.last = Some((Instant::now(), comparison.clone()));
+        }
         if !comparison.of_output {
+            self.order.record_order(comparison, voters);
             return self.states.record(comparison, voters);
         }
         self.outputs.record(comparison, voters);
@@ -123,7 +149,11 @@ impl Alarms {
     }
 
     fn record_and_report(&mut self, comparison: &Comparison, voters: &[u8]) -> Change {
-        let sides = |it: &Self| Vec::from_iter(it.all().map(|(_, open)| open.comparison.sides()));
+        let sides = |it: &Self| {
+            Vec::from_iter(
+                it.reported().map(|(_, open)| (open.comparison.verdict, open.comparison.sides())),
+            )
+        };
         let before = sides(self);
         self.record(comparison, voters);
         match sides(self) {
@@ -131,7 +161,7 @@ impl Alarms {
             after => after
                 .into_iter()
                 .find(|it| !before.contains(it))
-                .map_or(Change::None, Change::Raised),
+                .map_or(Change::None, |(_, sides)| Change::Raised(sides)),
         }
     }
 
@@ -149,8 +179,12 @@ impl Alarms {
 
 impl Divergences {
     /// `repairs_itself` means that the service has an output hash.
-    pub(crate) fn new(repairs_itself: bool) -> Self {
-        Self { repairs: repairs_itself.then(Mutex::default), ..Self::default() }
+    pub(crate) fn new(repairs_itself: bool, provenance: Provenance) -> Self {
+        Self {
+            repairs: repairs_itself.then(Mutex::default),
+            provenance: Mutex::new(provenance),
+            ..Self::default()
+        }
     }
 
     fn alarms(&self) -> MutexGuard<'_, Alarms> {
@@ -160,6 +194,20 @@ impl Divergences {
     /// The alarm about states, or else that about output, and when it was last confirmed.
     pub(crate) fn open(&self) -> Option<(Instant, Divergence)> {
         self.alarms().all().next().cloned()
+    }
+
+    /// Like [`Self::open`], or else the alarm about order.
+    pub(crate) fn reported(&self) -> Option<(Instant, Divergence)> {
+        self.alarms().reported().next().cloned()
+    }
+
+    /// The last comparison of at least two states, and its time.
+    pub(crate) fn last_comparison(&self) -> Option<(Instant, Comparison)> {
+        self.alarms().last.clone()
+    }
+
+    pub(crate) fn provenance(&self) -> MutexGuard<'_, Provenance> {
+        self.provenance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The alarm about output.
@@ -202,7 +250,7 @@ impl Divergences {
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "1 after a comparison found different member states, until a comparison finds them equal";
         describe(encoder, "states_differ", help, MetricType::Gauge)?
-            .encode_gauge(&u64::from(self.alarms().all().next().is_some()))?;
+            .encode_gauge(&u64::from(self.alarms().reported().next().is_some()))?;
         let help = "Comparisons of the members' output hashes that this node made as leader";
         let comparisons = self.output_comparisons.load(Ordering::Relaxed);
         describe(encoder, "output_comparisons", help, MetricType::Counter)?
@@ -220,12 +268,14 @@ impl Divergences {
 impl Handle {
     /// Raises or clears the alarm.
     pub(crate) fn record_comparison(&self, comparison: &Comparison) -> Result<(), AskError> {
-        let members = self.members()?.members;
-        let mut voters: Vec<u8> =
-            members.iter().filter(|one| one.votes()).map(|one| one.id).collect();
-        voters.sort_unstable();
-        voters.dedup();
+        let voters = voters(&self.members()?.members);
+        // An earlier release does not pass the declaration on.
+        let is_unordered = comparison.is_unordered || self.plan().profile.has_unordered_snapshot;
+        let comparison = &Comparison { is_unordered, ..comparison.clone() };
         let divergences = &self.boards().divergence;
+        if comparison.confirms(self.plan().member.id.number(), &voters) {
+            divergences.provenance().confirm(comparison.index);
+        }
         let mut alarms = divergences.alarms();
         match alarms.record_and_report(comparison, &voters) {
             Change::None => {}
@@ -247,11 +297,45 @@ impl Handle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin_client::compare::fixtures::{compared, outputs};
+    use crate::admin_client::compare::fixtures::{compared, outputs, reordered};
+
+    #[test]
+    fn another_order_keeps_an_alarm_but_mutes_and_repairs_no_node() {
+        let (mut alarms, voters) = (Alarms::default(), [1, 2, 3]);
+        alarms.record(&compared(9, &[&[1, 3], &[2]], &[]), &voters);
+        alarms.record(&reordered(10, &[&[1, 3], &[2]]), &voters);
+        assert_eq!((alarms.outvoted(), alarms.repair_sources(2, 0)), (NodeSet::EMPTY, None));
+        alarms.record(&outputs(11, &[&voters], &[]), &voters);
+        alarms.record(&compared(11, &[&[1, 3]], &[2]), &voters);
+        assert_eq!(alarms.reported().count(), 1);
+        alarms.record(&outputs(12, &[&[1, 3], &[2]], &[]), &voters);
+        assert_eq!(
+            alarms.repair_sources(2, 0),
+            Some(node_set(&[1, 3])),
+            "wrong output is still repaired"
+        );
+        alarms.record(&outputs(13, &[&voters], &[]), &voters);
+        assert_eq!(
+            alarms.record_and_report(&compared(13, &[&voters], &[]), &voters),
+            Change::Cleared
+        );
+    }
+
+    #[test]
+    fn a_failed_comparison_of_a_future_index_hides_no_difference() {
+        let (mut alarms, voters) = (Alarms::default(), [1, 2, 3]);
+        alarms.record(
+            &Comparison { verdict: Verdict::Unknown, ..compared(371, &[], &voters) },
+            &voters,
+        );
+        assert!(alarms.last.is_none());
+        alarms.record(&compared(300, &[&[1, 3], &[2]], &[]), &voters);
+        assert_eq!(alarms.outvoted(), node_set(&[2]));
+    }
 
     #[test]
     fn an_alarm_about_states_hides_none_about_output() {
-        let divergences = Divergences::new(true);
+        let divergences = Divergences::new(true, Provenance::default());
         let record = |comparison| divergences.alarms().record_and_report(&comparison, &[1, 2, 3]);
         assert!(matches!(record(compared(9, &[&[1], &[2], &[3]], &[])), Change::Raised(_)));
         let raised = Change::Raised("nodes 1, 3 differ from node 2".to_owned());

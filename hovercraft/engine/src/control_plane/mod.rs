@@ -9,6 +9,7 @@ pub(crate) mod leader_watch;
 pub(crate) mod members;
 pub(crate) mod migration;
 pub(crate) mod nic;
+pub(crate) mod provenance;
 pub(crate) mod rdma;
 pub(crate) mod snapshots;
 pub(crate) mod traces;

@@ -17,6 +17,7 @@ use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
 use crate::control_plane::migration::Copies;
 use crate::control_plane::nic::Problems;
+use crate::control_plane::provenance::Provenance;
 use crate::data_path::application::ApplicationHalf;
 use crate::data_path::ends::Ends;
 use crate::data_path::link::{Shared, mailbox};
@@ -48,7 +49,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
     let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
-    let divergence = Divergences::new(application.service().output_hash().is_some());
+    let divergence = divergences(&plan, &replica, application.service());
     let (mut snapshots, snapshot_io) =
         snapshot_io::start(Arc::clone(&make), plan.replica.seed, wake)
             .map_err(StartError::Thread)?;
@@ -123,6 +124,12 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     Ok(Halves { network, application, handle })
+}
+
+fn divergences(plan: &Plan, replica: &Replica, service: &dyn Service) -> Divergences {
+    let directory = plan.cluster.data_dir(&plan.group, plan.member.id);
+    let provenance = Provenance::new(directory, replica.counters().snapshots_installed);
+    Divergences::new(service.output_hash().is_some(), provenance)
 }
 
 /// Enables the traces and latency histograms of both halves, and returns their readers.

@@ -90,12 +90,27 @@ impl Services {
         self
     }
 
+    /// Declares that the snapshots of the service that was added last have no fixed order.
+    ///
+    /// # Panics
+    ///
+    /// If no service was added.
+    #[must_use]
+    pub fn unordered_snapshot(mut self) -> Self {
+        let Some(last) = self.known.last_mut() else {
+            panic!("add a service before calling `unordered_snapshot`")
+        };
+        last.profile.has_unordered_snapshot = true;
+        self
+    }
+
     /// Gives each service that was added so far the profile for its name.
     #[doc(hidden)]
     #[must_use]
     pub fn with_profiles(mut self, profile_of: fn(&str) -> Profile) -> Self {
         for known in &mut self.known {
-            known.profile = profile_of(known.name);
+            let Profile { has_unordered_snapshot, .. } = known.profile;
+            known.profile = Profile { has_unordered_snapshot, ..profile_of(known.name) };
         }
         self
     }

@@ -15,6 +15,12 @@ pub struct Profile {
     pub runs_a_server: bool,
     /// The subdirectory that the service keeps in a data directory.
     pub directory: Option<&'static str>,
+    /// Whether equal states can give snapshots with the same bytes in another order.
+    pub has_unordered_snapshot: bool,
+    /// Whether tests show that a snapshot holds the whole state. Restored members can then outvote any other (HC18f).
+    pub has_complete_snapshot: bool,
+    /// The service's gauge that is 1 while it knows that this node's state is wrong.
+    pub wrong_state_metric: Option<&'static str>,
     /// Adds reports from the service's metrics to `/noticed`.
     pub report: fn(Counts<'_>, &mut Noticed),
     /// Adds findings and notes to `/cluster/health`.
@@ -26,6 +32,9 @@ impl Default for Profile {
         Self {
             runs_a_server: false,
             directory: None,
+            has_unordered_snapshot: false,
+            has_complete_snapshot: false,
+            wrong_state_metric: None,
             report: |_, _| {},
             health: |_, _, _| ServiceHealth::default(),
         }

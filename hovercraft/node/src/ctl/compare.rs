@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use clap::Args;
 use hovercraft_config::Durability;
-use hovercraft_engine::admin_client::compare::{BUSY, Comparison, Verdict, compare};
+use hovercraft_engine::admin_client::compare::{BUSY, Comparison, compare};
 use hovercraft_engine::admin_client::survey::survey;
 use stdio::eprintln;
 
@@ -42,11 +42,10 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
     let (Some((leader, _)), Some(best)) = (seen.leader(), seen.best()) else {
         return fail(no_leader(&seen));
     };
-    let members: Vec<_> = best.members.iter().map(|member| (member.id, member.admin)).collect();
     let started = Instant::now();
     let compared = loop {
         let attempt = Instant::now();
-        match compare(leader, &members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
+        match compare(leader, &best.members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
             // The pause is random, so that two commands do not keep blocking each other.
             Ok(compared) if was_blocked(&compared) && started.elapsed() < args.time() => {
                 thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
@@ -64,9 +63,11 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
     } else {
         say(&compared.text(cli.group.durability == Durability::Disk));
     }
-    match compared.verdict {
-        Verdict::Different => REFUSED,
-        _ if !compared.missing.is_empty() => SOME_SILENT,
-        _ => 0,
+    if compared.is_finding() {
+        REFUSED
+    } else if compared.missing.is_empty() {
+        0
+    } else {
+        SOME_SILENT
     }
 }

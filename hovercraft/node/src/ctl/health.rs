@@ -83,6 +83,9 @@ fn text_of(health: &Health) -> String {
     if let Some(progress) = &health.progress {
         text.push_str(&format!("progress: {progress}\n"));
     }
+    if let Some(comparison) = &health.comparison {
+        text.push_str(&format!("comparison: {comparison}\n"));
+    }
     for note in &health.notes {
         text.push_str(&format!("note: {note}\n"));
     }

@@ -14,11 +14,13 @@ use hovercraft_engine::service::profile::{Counts, Profile};
 pub(crate) fn of(service: &str) -> Profile {
     let mut profile = Profile::default();
     profile.report = report;
+    profile.has_complete_snapshot = matches!(service, "kv" | "redis" | "server");
     match service {
         "redis" => profile.health = redis::health,
         "server" => {
             profile.runs_a_server = true;
             profile.directory = Some("server");
+            profile.wrong_state_metric = Some("server_state_wrong");
             profile.health = server::health;
         }
         _ => {}

@@ -7,15 +7,18 @@ use hovercraft_machine::{Env, Machine, Runtime, StreamOptions};
 use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
 
 use super::streams::event;
-use super::{await_ctl, running, write};
+use super::{await_ctl, write};
 use crate::support::*;
 
 /// A counter that diverges on request.
 ///
 /// - `add` increments the counter, and outputs it in the reply and on stream 1.
 /// - `skew PID...` adds its process ID to the counter in each of these processes, without any output.
+/// - `swap PID...` reverses the counter's bytes in the same way.
+/// - `bonus` makes each later `add` count 10 more. The snapshot omits that.
 #[derive(Default)]
-struct Drift {
+pub(super) struct Drift {
+    bonus: u64,
     counter: u64,
     output: u64,
 }
@@ -26,12 +29,17 @@ impl Machine for Drift {
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         let (request, pid) = (str::from_utf8(request).unwrap(), std::process::id());
         if request == "add" {
-            self.counter += 1;
+            self.counter += 1 + self.bonus;
             self.output = self.output.wrapping_mul(31).wrapping_add(self.counter);
             env.emit(1, b"", self.counter.to_string().as_bytes()).unwrap();
             reply.write(self.counter.to_string().as_bytes());
+        } else if request == "bonus" {
+            self.bonus = 10;
         } else if request.split(' ').any(|word| word == pid.to_string()) {
-            self.counter += u64::from(pid);
+            self.counter = match request.starts_with("swap") {
+                true => self.counter.swap_bytes(),
+                false => self.counter + u64::from(pid),
+            };
         }
         Outcome::Done
     }
@@ -62,17 +70,17 @@ fn node() {
     super::run_as_node_of(Runtime::<Drift>::default);
 }
 
-fn drifting() -> Builder {
-    running(Program::test("machines::checker::node"))
+pub(super) fn drifting() -> Builder {
+    TestCluster::processes(Program::test("machines::checker::node")).service("journal")
 }
 
-fn skew(site: &TestCluster, ids: &[u8]) {
+pub(super) fn skew(site: &TestCluster, ids: &[u8]) {
     let pids: Vec<_> = ids.iter().map(|&id| site.pid(id).to_string()).collect();
     site.write(format!("skew {}", pids.join(" "))).unwrap();
 }
 
 /// Waits until the node has repaired itself and the alarm has cleared. Checks and removes its diverged state.
-fn assert_repaired(site: &TestCluster, id: u8) {
+pub(super) fn assert_repaired(site: &TestCluster, id: u8) {
     site.wait_for_metric(id, "repairs_total", |it| it >= 1.0);
     let health = await_ctl(site, 0, "health", "Repairs from the majority").text();
     let (_, rest) = health.split_once("diverged state is in ").unwrap();
@@ -86,7 +94,7 @@ fn assert_repaired(site: &TestCluster, id: u8) {
 
 #[test]
 fn hc26_a_leader_whose_output_differs_repairs_itself_under_load() {
-    let site = drifting().start();
+    let site = drifting().steady().start();
     let (mut client, leader) = (site.client(), site.leader());
     let incarnation = site.report(leader).unwrap().incarnation;
     skew(&site, &[leader]);
@@ -107,7 +115,7 @@ fn hc26_a_leader_whose_output_differs_repairs_itself_under_load() {
 
 #[test]
 fn hc26_a_difference_without_output_is_repaired_and_stays_repaired_on_disk() {
-    let site = drifting().on_disk().start();
+    let site = drifting().steady().on_disk().start();
     let id = site.followers()[0];
     skew(&site, &[id]);
     site.ctl_until("compare", |it| {
@@ -132,13 +140,19 @@ fn hc26_a_difference_without_output_is_repaired_and_stays_repaired_on_disk() {
 
 #[test]
 fn hc26_without_a_majority_no_node_is_repaired() {
-    let site = drifting().start();
-    let leader = site.leader();
+    let site = drifting().steady().start();
     skew(&site, &[1, 2]);
     site.write("add").unwrap();
     await_ctl(&site, 1, "health", "No majority agrees");
-    let comparisons = site.metric(leader, "output_comparisons_total").unwrap();
-    site.wait_for_metric(leader, "output_comparisons_total", |it| it >= comparisons + 2.0);
+    assert_only_reported(&site);
+}
+
+/// Asserts that all nodes have an alarm, and that none is muted or repaired by the next comparisons of output.
+pub(super) fn assert_only_reported(site: &TestCluster) {
+    let comparisons =
+        || ALL.iter().filter_map(|&id| site.metric(id, "output_comparisons_total")).sum::<f64>();
+    let before = comparisons();
+    wait_until("two more comparisons", || comparisons() >= before + 2.0);
     for id in ALL {
         let metrics = ["states_differ", "diverged", "repairs_total"]
             .map(|name| site.metric(id, name) > Some(0.0));

@@ -7,6 +7,7 @@ use r2p2::service::Service;
 use crate::support::*;
 
 mod checker;
+mod disputes;
 mod feed;
 mod journal;
 mod migration;

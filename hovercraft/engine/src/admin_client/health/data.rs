@@ -3,10 +3,12 @@
 use hovercraft_config::Group;
 
 use super::causes::SEE_CLUSTER;
+use super::safety::span;
 use super::{Finding, Survey, Verdict, disks};
 use crate::admin_client::limits::difference;
+use crate::admin_client::names;
 use crate::admin_client::remedies::{self, FRESH_DIRECTORY, skip_advice};
-use crate::admin_client::responses::Repairs;
+use crate::admin_client::responses::{Compared, Repairs};
 use crate::report::Members;
 
 /// A member that fails one of these checks does not count towards a majority.
@@ -138,9 +140,40 @@ pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
     limits.into_iter().chain(volatile).chain(members.iter().filter_map(repairs)).collect()
 }
 
+/// The newest comparison of at least two states. In an earlier release, only the leader remembers it.
+pub(super) fn last_comparison(members: &[Verdict]) -> Option<&Compared> {
+    let noticed = members.iter().filter_map(|member| member.noticed.as_ref());
+    let known = noticed.filter_map(|it| it.last_comparison.as_ref().or(it.states.as_ref()));
+    known.filter(|it| it.comparison.has_compared_states()).min_by_key(|it| it.seconds_ago)
+}
+
+/// Says when the states were last compared, and why a later attempt failed.
+pub(super) fn comparison_summary(members: &[Verdict]) -> Option<String> {
+    let is_replica =
+        |it: &&Verdict| it.status.as_ref().is_some_and(|status| status.role != "alone");
+    members.iter().filter(is_replica).nth(1)?;
+    let mut text = match last_comparison(members) {
+        Some(Compared { seconds_ago, comparison }) => {
+            let mut nodes =
+                Vec::from_iter(comparison.states.iter().flat_map(|it| it.nodes.iter().copied()));
+            nodes.sort_unstable();
+            let (nodes, ago) = (names(&nodes), span(*seconds_ago));
+            format!("the states of {nodes} were compared {ago} ago, at index {}", comparison.index)
+        }
+        None => "the states have not been compared yet".to_owned(),
+    };
+    if let Some(why) =
+        members.iter().find_map(|it| it.noticed.as_ref()?.comparison_failure.as_ref())
+    {
+        text.push_str(&format!(". The last attempt failed, and will be retried: {why}"));
+    }
+    Some(text)
+}
+
 /// Names a member's repairs, and the file with its diverged state.
 fn repairs(member: &Verdict) -> Option<String> {
-    let Repairs { completed, index, image } = member.noticed.as_ref()?.repairs.as_ref()?;
+    let Repairs { completed, index, image, save_failure } =
+        member.noticed.as_ref()?.repairs.as_ref()?;
     let restored = (*completed > 0).then(|| {
         format!(
             " Repairs from the majority since its start: {completed}, the last at index {index}."
@@ -148,7 +181,37 @@ fn repairs(member: &Verdict) -> Option<String> {
     });
     let image =
         image.as_ref().map(|file| format!(" Its diverged state is in {file} on its machine."));
-    let facts: String = restored.into_iter().chain(image).collect();
+    let failure = save_failure
+        .as_ref()
+        .map(|why| format!(" Its repair waits until it can save its state to {why}."));
+    let facts: String = restored.into_iter().chain(image).chain(failure).collect();
     (!facts.is_empty())
         .then(|| format!("node {} has diverged.{facts} See docs/operations/servers.md", member.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin_client::compare::fixtures::{compared, outputs};
+    use crate::admin_client::fixtures::status;
+    use crate::admin_client::responses::Noticed;
+
+    #[test]
+    fn only_a_comparison_of_states_resets_the_age() {
+        let mut members = [1, 2].map(|id| Verdict::of(status(id, "follower", 10)));
+        assert_eq!(comparison_summary(&members[..1]), None);
+        assert_eq!(comparison_summary(&members).unwrap(), "the states have not been compared yet");
+        members[0].noticed = Some(Noticed {
+            states: Some(Compared { seconds_ago: 1, comparison: outputs(9, &[&[1], &[2]], &[]) }),
+            comparison_failure: Some("node 2: busy".to_owned()),
+            ..Noticed::default()
+        });
+        let last = Compared { seconds_ago: 420, comparison: compared(7, &[&[1, 2]], &[3]) };
+        members[1].noticed = Some(Noticed { last_comparison: Some(last), ..Noticed::default() });
+        assert_eq!(
+            comparison_summary(&members).unwrap(),
+            "the states of nodes 1, 2 were compared 7 min ago, at index 7. The last attempt failed, and will be \
+             retried: node 2: busy"
+        );
+    }
 }

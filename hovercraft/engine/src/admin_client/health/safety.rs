@@ -145,8 +145,10 @@ pub(super) fn no_majority(trouble: String, members: &[Verdict], on_disk: bool) -
 /// The problem and remedy while any member reports that states differ.
 pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, String)> {
     let compared = members.iter().filter_map(|member| member.noticed.as_ref()?.states.as_ref());
-    let differed = compared.filter(|found| found.comparison.verdict == States::Different);
-    let found = differed.max_by_key(|found| found.comparison.index)?;
+    let differed = compared.filter(|found| found.comparison.is_finding());
+    let found = differed.max_by_key(|found| {
+        (found.comparison.verdict == States::Different, found.comparison.index)
+    })?;
     let (comparison, ago) = (&found.comparison, span(found.seconds_ago));
     let outputs =
         members.iter().filter_map(|member| member.noticed.as_ref()?.output_divergence.as_ref());
@@ -205,7 +207,7 @@ fn other_cluster(members: &[Verdict]) -> Option<String> {
     ))
 }
 
-fn span(seconds: u64) -> String {
+pub(super) fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),

@@ -4,6 +4,7 @@ use core::cmp::Reverse;
 use core::net::SocketAddr;
 
 use hovercraft::snapshot::SnapshotHead;
+use hovercraft_engine::admin_client::compare::Verdict;
 use hovercraft_engine::admin_client::health::LAG_MAX;
 use hovercraft_engine::admin_client::responses::{Divergence, LogEnd, Noticed};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
@@ -110,6 +111,19 @@ impl Sources {
                     ),
                 ));
             }
+        }
+        // A service whose snapshots only lack a fixed order must keep its backups.
+        let mut compared =
+            ordered.iter().filter_map(|one| Some(&one.noticed.states.as_ref()?.comparison));
+        if node.is_none()
+            && let Some(found) =
+                compared.find(|it| it.verdict == Verdict::Reordered && it.is_finding())
+        {
+            stdio::eprintln!(
+                "warning: the members' states may differ ({}), and the backup has only one of them. See \
+                 `hovercraft-ctl health`",
+                found.sides()
+            );
         }
         Ok(Self { ordered, wanted, is_named: node.is_some() })
     }

@@ -1,0 +1,104 @@
+//! Differences that outvote no node, and the operator's ways to end them (design HC18d, HC18f).
+
+use hovercraft_machine::Runtime;
+use hovercraft_node::Services;
+
+use super::checker::{Drift, assert_only_reported, assert_repaired, drifting, skew};
+use super::{await_ctl, write};
+use crate::support::*;
+
+#[test]
+#[ignore = "a node's process, which other tests start"]
+fn unordered_node() {
+    let services = Services::new().with("journal", |_| Runtime::<Drift>::default());
+    // A service that is added later does not undo the declaration.
+    let services = services.unordered_snapshot().with("other", |_| Runtime::<Drift>::default());
+    run_as_node(|words| hovercraft_node::follow("test", &services, words));
+}
+
+/// Writes more than [`SHORT_LOG`] holds, so that a node that lacks these entries needs a snapshot.
+fn overrun_log(site: &TestCluster) {
+    let (mut client, mut done) = (site.client(), 0);
+    while done < 1_200 {
+        while client.open() < 64 && client.submit(Kind::Write, b"nothing", 0).is_ok() {}
+        for completion in client.poll(Duration::from_millis(100)) {
+            completion.result.unwrap();
+            done += 1;
+        }
+    }
+}
+
+#[test]
+fn values_that_changed_places_are_a_finding_unless_the_service_declares_that() {
+    let site = drifting().start();
+    site.write("add").unwrap();
+    site.write(format!("swap {}", site.pid(2))).unwrap();
+    await_ctl(&site, 1, "compare", "DIFFERENT: nodes 1, 3 differ from node 2");
+    await_ctl(&site, 1, "health", "the same bytes in another order");
+    assert_only_reported(&site);
+    await_ctl(&site, 0, "snapshot save backup", "the members' states may differ");
+
+    site.set_program(3, Program::test("machines::disputes::unordered_node"));
+    site.restart(3);
+    await_ctl(&site, 0, "compare", "declares an unordered snapshot");
+    await_ctl(&site, 0, "health", "comparison: the states of nodes 1, 2, 3 were compared");
+    site.ctl_until("health --json", |it| it.json()["compared_seconds_ago"].is_u64());
+}
+
+#[test]
+fn hc18f_a_copy_votes_only_after_a_comparison_has_confirmed_it() {
+    let site = drifting().on_disk().config(SHORT_LOG).start();
+    let (copy, skewed) = (2, 3);
+    site.kill(copy);
+    skew(&site, &[skewed]);
+    overrun_log(&site);
+    for _ in 0..2 {
+        site.restart(copy);
+        await_ctl(&site, 1, "compare", &format!("The state of node {copy} is a copy"));
+    }
+    assert_only_reported(&site);
+
+    // The operator trusts the majority.
+    let compared = site.ctl_until("compare --json", |it| it.json()["undecided"] == "copied").json();
+    let alone = u8::try_from(compared["states"][1]["nodes"][0].as_u64().unwrap()).unwrap();
+    site.kill(alone);
+    fs::rename(site.path(format!("data/{alone}")), site.path("aside")).unwrap();
+    site.start(alone);
+    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
+    await_ctl(&site, 0, "health", "");
+
+    // The copy now helps to outvote a node. Its repair waits until the diverged state is saved.
+    let obstacle = site.path(format!("data/{alone}/diverged.new"));
+    fs::create_dir(&obstacle).unwrap();
+    skew(&site, &[alone]);
+    site.write("add").unwrap();
+    await_ctl(&site, 1, "health", "Its repair waits until it can save its state");
+    assert!(!site.log(alone).contains("restoring this node's state"));
+    fs::remove_dir(obstacle).unwrap();
+    assert_repaired(&site, alone);
+}
+
+#[test]
+fn hc18f_restored_nodes_do_not_outvote_the_one_that_executed_the_whole_log() {
+    let site = drifting().config(SHORT_LOG).start();
+    site.write("bonus").unwrap();
+    overrun_log(&site);
+    let original = site.leader();
+    for id in ALL.into_iter().filter(|&id| id != original) {
+        site.restart(id);
+        await_ctl(&site, 0, "health", "");
+    }
+    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
+    site.write("add").unwrap();
+    await_ctl(&site, 1, "health", "snapshot may omit part of its state");
+    assert_only_reported(&site);
+
+    // The operator trusts the minority.
+    site.ctl("snapshot save backup").exits(1).warns("choose one with --node");
+    await_ctl(&site, 0, &format!("snapshot save backup --node {original}"), "");
+    site.kill_all();
+    ALL.into_iter().for_each(|id| site.start_with(id, "--restore backup"));
+    let compared = await_ctl(&site, 0, "compare --json", "equal").json();
+    assert!(compared["copies"].is_null(), "each node has read the backup itself: {compared}");
+    assert_eq!(write(&mut site.client(), "add"), "12");
+}
