@@ -71,6 +71,14 @@ impl Node {
         Self { services: self.services.unordered_snapshot(), ..self }
     }
 
+    /// Turns trial restores off for the service that was added last.
+    ///
+    /// A node restores its snapshots into a spare instance of the service, to find those that it could not start from.
+    /// Call this if instances share a file, a database or other state that such a restore would change.
+    pub fn without_trial_restores(self) -> Self {
+        Self { services: self.services.without_trial_restores(), ..self }
+    }
+
     /// Uses this command line, without the program's name, instead of the process's. A program with options of its own
     /// passes the rest here.
     pub fn args(self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {

@@ -91,6 +91,7 @@ impl Collector for Snapshot {
         self.handle.boards().divergence.encode(&mut encoder)?;
         self.handle.service_view().iter().try_for_each(|service| service.encode(&mut encoder))?;
         self.handle.plan().execution.snapshots.encode(&mut encoder)?;
+        self.handle.plan().execution.trials.encode(&mut encoder)?;
         super::abort::encode(&self.handle, &mut encoder)?;
         if self.handle.boards().service_versions.is_some() {
             self.handle.boards().gateway.encode(&mut encoder)?;

@@ -241,7 +241,7 @@ pub fn check(
     }
     causes::name(&cluster, &mut members);
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
-    let notes = notes.chain(service.notes);
+    let notes = notes.chain(service.notes).chain(snapshots::notes(&members));
     let notes = notes.chain(progress::rerouted_hosts(&members)).chain(encryption::notes(&members));
     let unreachable = seen.unreachable_leader().map(|(id, _)| id);
     let unmeasured = "not measured, because the leader's admin port is unreachable";

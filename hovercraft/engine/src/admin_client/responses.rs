@@ -70,6 +70,8 @@ pub struct Noticed {
     pub comparison_failure: Option<String>,
     /// How the service's snapshots fail. Earlier releases do not send it.
     pub snapshot_fault: Option<String>,
+    /// Why its last trial restore could not run. Earlier releases do not send it.
+    pub trial_obstacle: Option<String>,
 }
 
 /// A value of the setting `encryption`, as cluster.ron spells it.

@@ -134,13 +134,18 @@ pub(crate) fn record_last(
         let (index, state) = current_state(handle)
             .ok_or_else(|| io::Error::other("the service provides no state"))?;
         let (done, result) = channel::bounded(1);
-        thread::Builder::new()
+        let thread = thread::Builder::new()
             .name("hc-checksum".to_owned())
             .spawn(move || done.send(checksum(state)))?;
-        while result.is_empty() && Instant::now() < end && !is_hurried(Duration::from_millis(1)) {}
-        let checksum = result
-            .try_recv()
-            .map_err(|_| io::Error::other("its checksum was not ready within `stop_wait`"))?;
+        // The thread ends without a result if the service panics.
+        while !thread.is_finished() && Instant::now() < end && !is_hurried(Duration::from_millis(1))
+        {
+        }
+        let checksum = result.try_recv().map_err(|_| {
+            io::Error::other(
+                "the snapshot failed, or its checksum was not ready within `stop_wait`",
+            )
+        })?;
         record(handle, &file, index.to_wire(), checksum)
     };
     if let Err(error) = write() {

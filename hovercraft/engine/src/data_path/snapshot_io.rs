@@ -33,7 +33,8 @@ use tracing::{info, warn};
 
 use super::sync::{AtomicU64, Ordering};
 use crate::os::ffi;
-use crate::service::{Make, snapshot_faults};
+use crate::service::Make;
+use crate::service::snapshot_faults::{self, SnapshotFaults};
 
 /// Capacity of the channels for blocks and parts.
 const WAITING: usize = 16;
@@ -92,6 +93,7 @@ struct Worker<S> {
     wake: Option<Waker>,
     make: Make<S>,
     seed: u64,
+    faults: Arc<SnapshotFaults>,
 }
 
 /// Starts the snapshot worker. `make` creates a service with an empty state, and `seed` seeds the tables that are
@@ -104,6 +106,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
     make: Make<S>,
     seed: u64,
     wake: Option<Waker>,
+    faults: Arc<SnapshotFaults>,
 ) -> io::Result<(SnapshotDesk, SnapshotPort)> {
     let (jobs, queue) = channel::bounded(JOBS);
     let (blocks_in, blocks) = channel::bounded(WAITING);
@@ -117,6 +120,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
         wake,
         make,
         seed,
+        faults,
     };
     thread::Builder::new().name("hc-snapshots".into()).spawn(move || worker.run())?;
     let snapshot_io = SnapshotPort {
@@ -292,16 +296,31 @@ impl<S: Service + Send + 'static> Worker<S> {
 
     fn build(&self, stream: u64, limits: Limits, parts: Receiver<Vec<u8>>) -> io::Result<()> {
         let (finished, wake) = (self.finished.clone(), self.wake.clone());
-        let (make, seed) = (Arc::clone(&self.make), self.seed);
+        let (make, seed, faults) = (Arc::clone(&self.make), self.seed, Arc::clone(&self.faults));
         let body = move || {
-            let mut bytes = Parts { parts, part: Vec::new(), at: 0, read: 0, wake: wake.clone() };
+            let mut bytes = Parts {
+                parts,
+                part: Vec::new(),
+                at: 0,
+                read: 0,
+                is_truncated: false,
+                wake: wake.clone(),
+            };
             // A panic in the service must not leave the network half waiting forever.
             let building = AssertUnwindSafe(|| snapshot::build(make(), &mut bytes, &limits, seed));
             let built = catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked));
             match &built {
-                Ok(_) => info!(bytes = bytes.read, "loaded a received snapshot"),
+                Ok(_) => {
+                    info!(bytes = bytes.read, "loaded a received snapshot");
+                    faults.restored(faults.failures());
+                }
                 Err(error) => {
-                    info!(bytes = bytes.read, "could not load a received snapshot: {error}")
+                    info!(bytes = bytes.read, "could not load a received snapshot: {error}");
+                    if !bytes.is_truncated
+                        && matches!(error, SnapshotError::Service(_) | SnapshotError::Panicked)
+                    {
+                        faults.not_restored(&error.to_string());
+                    }
                 }
             }
             let _ = finished.send((stream, built));
@@ -319,6 +338,8 @@ struct Parts {
     part: Vec<u8>,
     at: usize,
     read: u64,
+    /// Whether a read went past the end.
+    is_truncated: bool,
     wake: Option<Waker>,
 }
 
@@ -326,7 +347,10 @@ impl Snapshot for Parts {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         while self.at == self.part.len() {
             // The sender closes the channel when the snapshot is complete or cancelled.
-            let Ok(part) = self.parts.recv() else { return 0 };
+            let Ok(part) = self.parts.recv() else {
+                self.is_truncated = true;
+                return 0;
+            };
             (self.part, self.at) = (part, 0);
             // The network half may be asleep with a full window, waiting for this free slot.
             if let Some(wake) = self.wake.as_ref().filter(|_| self.parts.len() + 2 >= WAITING) {

@@ -50,8 +50,9 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
     let divergence = divergences(&plan, &replica, application.service());
+    let faults = Arc::clone(&plan.execution.snapshots);
     let (mut snapshots, snapshot_io) =
-        snapshot_io::start(Arc::clone(&make), plan.replica.seed, wake)
+        snapshot_io::start(Arc::clone(&make), plan.replica.seed, wake, faults)
             .map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
     // The service may have panicked while it replayed the stored log.

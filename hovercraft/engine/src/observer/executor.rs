@@ -152,6 +152,8 @@ impl<S: Service + Send + 'static> Executor<S> {
                     let durable = self.applied;
                     self.install(*built)?;
                     self.store_state().inspect_err(|_| self.applied = durable)?;
+                    let faults = &self.observer.plan.execution.snapshots;
+                    faults.restored(faults.failures());
                     self.store_entries(&batch)?;
                 }
             }
@@ -244,7 +246,9 @@ impl<S: Service + Send + 'static> Executor<S> {
             return Ok(());
         }
         let taken = self.snapshot(false)?;
-        self.store.as_mut().map_or(Ok(()), |store| store.start_checkpoint(taken))
+        self.store
+            .as_mut()
+            .map_or(Ok(()), |store| store.start_checkpoint(taken, self.observer.plan.trials()))
     }
 
     fn snapshot(&mut self, after_panic: bool) -> Result<Box<Taken>, String> {

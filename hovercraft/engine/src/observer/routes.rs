@@ -158,6 +158,7 @@ impl Collector for Metrics {
         }
         clear_text::encode(credentials, &mut encoder)?;
         execution.snapshots.encode(&mut encoder)?;
+        execution.trials.encode(&mut encoder)?;
         gateway.encode(&mut encoder)
     }
 }

@@ -23,6 +23,7 @@ use super::migration::{self, OldDirectory};
 use super::start::spawn;
 use crate::plan::Plan;
 use crate::service::snapshot_faults::caught;
+use crate::service::trial::Trials;
 use crate::shipping::frames::Record;
 use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, retry_pause};
 
@@ -306,12 +307,20 @@ impl Store {
     }
 
     /// Writes a snapshot at the last stored entry, on another thread.
-    pub(super) fn start_checkpoint(&mut self, mut taken: Box<Taken>) -> Result<(), String> {
+    pub(super) fn start_checkpoint(
+        &mut self,
+        mut taken: Box<Taken>,
+        trials: Trials,
+    ) -> Result<(), String> {
         let Some(mut saver) = self.saver.take() else { return Ok(()) };
         self.attempt_at = Instant::now();
         self.checkpoint = Some(spawn("hc-checkpoint", move || {
-            let saved =
-                saver.save_checked(Point::from(taken.head()), &mut *taken, || true, |_| true);
+            let saved = saver.save_checked(
+                Point::from(taken.head()),
+                &mut *taken,
+                || true,
+                |file| trials.accepts(file, &mut || true),
+            );
             (saver, saved)
         })?);
         Ok(())

@@ -3,6 +3,7 @@
 pub(crate) mod allocator;
 #[allow(unsafe_code, reason = "calls libc: see the header of the module")]
 pub mod ffi;
+pub(crate) mod memory;
 pub mod notify;
 pub mod predecessor;
 pub(crate) mod stderr;

@@ -26,6 +26,7 @@ use self::start_error::ADMIN_ON_DPDK;
 use crate::credentials::Credentials;
 use crate::service::execution::Execution;
 use crate::service::profile::Profile;
+use crate::service::trial::Trials;
 
 /// All settings that a node starts with.
 #[derive(Clone, Debug)]
@@ -195,6 +196,11 @@ impl Plan {
     #[must_use]
     pub fn with_profile(self, profile: Profile) -> Self {
         Self { profile, ..self }
+    }
+
+    /// Runs the trial restores of this node.
+    pub(crate) fn trials(&self) -> Trials {
+        Trials::new(&self.execution, self.profile.trial_restores)
     }
 
     /// Uses DPDK instead of kernel UDP.

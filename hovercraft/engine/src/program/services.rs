@@ -10,7 +10,7 @@ use r2p2::service::Service;
 use crate::plan::{Plan, PlanError};
 use crate::service::Make;
 use crate::service::execution::{AnyService, Watched};
-use crate::service::profile::Profile;
+use crate::service::profile::{Profile, TrialRestores};
 
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
@@ -111,6 +111,16 @@ impl Services {
         for known in &mut self.known {
             let Profile { has_unordered_snapshot, .. } = known.profile;
             known.profile = Profile { has_unordered_snapshot, ..profile_of(known.name) };
+        }
+        self
+    }
+
+    /// Turns trial restores off for the service that was added last.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_trial_restores(mut self) -> Self {
+        if let Some(known) = self.known.last_mut() {
+            known.profile.trial_restores = TrialRestores::Never;
         }
         self
     }

@@ -20,6 +20,7 @@ use r2p2::service::{
 use super::Make;
 use super::snapshot_faults::SnapshotFaults;
 use super::steps::Steps;
+use super::trial::TrialRecord;
 
 const FILE: &str = "executing";
 
@@ -46,6 +47,7 @@ pub(crate) struct Execution {
     skips: Mutex<BTreeMap<u64, bool>>,
     pub(crate) steps: Arc<Steps>,
     pub(crate) snapshots: Arc<SnapshotFaults>,
+    pub(crate) trials: TrialRecord,
 }
 
 #[derive(Debug)]
@@ -150,6 +152,7 @@ impl Watched {
 
     /// Wraps each service that `make` creates.
     pub(crate) fn factory(make: Make<AnyService>, execution: &Arc<Execution>) -> Make<Self> {
+        execution.trials.set_factory(Arc::clone(&make));
         let execution = Arc::clone(execution);
         Arc::new(move || Self::new(make(), &execution, &[]))
     }

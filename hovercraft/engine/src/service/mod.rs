@@ -6,8 +6,9 @@ pub(crate) mod machine;
 pub mod profile;
 pub(crate) mod snapshot_faults;
 pub(crate) mod steps;
+pub(crate) mod trial;
 
 use std::sync::Arc;
 
-/// Creates a service with an empty state: once at startup, and once for each snapshot that the node receives.
+/// Creates a service with an empty state: once at startup, and once for each snapshot that the node restores.
 pub(crate) type Make<S> = Arc<dyn Fn() -> S + Send + Sync>;

@@ -6,6 +6,18 @@ use crate::admin_client::responses::Noticed;
 /// Looks up one of the service's metrics by its name.
 pub type Counts<'a> = &'a dyn Fn(&str) -> Option<u64>;
 
+/// Which checkpoints a spare instance of the service restores on trial.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum TrialRestores {
+    /// Every checkpoint.
+    Always,
+    /// Some of them, because tests cover the service's snapshots.
+    Sampled,
+    /// None, and no backup either, because a second instance has side effects.
+    Never,
+}
+
 /// The properties of a service. The default suits one that needs no special treatment.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -25,6 +37,8 @@ pub struct Profile {
     pub report: fn(Counts<'_>, &mut Noticed),
     /// Adds findings and notes to `/cluster/health`.
     pub health: ServiceCheck,
+    /// Which checkpoints are restored on trial.
+    pub trial_restores: TrialRestores,
 }
 
 impl Default for Profile {
@@ -32,6 +46,7 @@ impl Default for Profile {
         Self {
             runs_a_server: false,
             directory: None,
+            trial_restores: TrialRestores::Always,
             has_unordered_snapshot: false,
             has_complete_snapshot: false,
             wrong_state_metric: None,

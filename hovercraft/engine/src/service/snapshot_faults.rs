@@ -3,7 +3,7 @@
 //! Invariants:
 //! - F1. A panic in `Service::snapshot` never unwinds the service's thread. The returned reader unwinds instead, so
 //!   every consumer handles one kind of failure, with [`caught`] or [`read`].
-//! - F2. Only a snapshot that was taken after a failure clears it.
+//! - F2. Only a snapshot or a restore that began after a failure clears it.
 //! - F3. A fault does not quote a panic, whose message may contain client data. The log has it.
 
 use core::fmt;
@@ -40,6 +40,8 @@ struct Faults {
     failures: u64,
     /// The highest purpose for which a snapshot could not be written.
     unwritten: Option<Purpose>,
+    /// Why a snapshot could not be restored.
+    unrestored: Option<String>,
 }
 
 /// A service may write only a digest for a comparison. Its success then says nothing about whole snapshots.
@@ -59,7 +61,7 @@ impl SnapshotFaults {
         self: &Arc<Self>,
         take: impl FnOnce() -> Box<dyn Snapshot>,
     ) -> Box<dyn Snapshot> {
-        let earlier_failures = self.faults().failures;
+        let earlier_failures = self.failures();
         let snapshot =
             catch_unwind(AssertUnwindSafe(take)).unwrap_or_else(|panic| Box::new(Failed(panic)));
         Box::new(Reader {
@@ -72,14 +74,44 @@ impl SnapshotFaults {
 
     /// Describes the open fault, if there is one.
     pub(crate) fn open(&self) -> Option<String> {
-        self.faults().unwritten.map(|_| format!("{FAULT} write a snapshot"))
+        let faults = self.faults();
+        let unwritten = faults.unwritten.map(|_| format!("{FAULT} write a snapshot"));
+        unwritten.or_else(|| {
+            Some(format!("{FAULT} restore a snapshot: {}", faults.unrestored.as_ref()?))
+        })
+    }
+
+    pub(crate) fn failures(&self) -> u64 {
+        self.faults().failures
+    }
+
+    pub(crate) fn is_unrestorable(&self) -> bool {
+        self.faults().unrestored.is_some()
+    }
+
+    pub(crate) fn not_restored(&self, why: &str) {
+        let mut faults = self.faults();
+        faults.failures += 1;
+        let before = faults.unrestored.replace(why.to_owned());
+        drop(faults);
+        if before.is_none() {
+            error!("the service cannot restore a snapshot: {why}. {REMEDY}");
+        }
+    }
+
+    /// Records a restore that began after this many failures (F2).
+    pub(crate) fn restored(&self, earlier_failures: u64) {
+        let mut faults = self.faults();
+        if faults.failures == earlier_failures {
+            faults.unrestored = None;
+        }
     }
 
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "1 while the service's snapshots fail";
         describe(encoder, "snapshot_failing", help, MetricType::Gauge)?
             .encode_gauge(&u64::from(self.open().is_some()))?;
-        let (help, failures) = ("Snapshots on which the service failed", self.faults().failures);
+        let (help, failures) = ("Snapshots on which the service failed", self.failures());
         count(&mut describe(encoder, "snapshot_failures", help, MetricType::Counter)?, failures)
     }
 }

@@ -183,7 +183,7 @@ impl Disk {
         );
         (meter.is_volatile, meter.steps) =
             (folder.is_volatile(), Arc::clone(&plan.execution.steps));
-        Ok(threads::start(running, folder, meter, wake)?)
+        Ok(threads::start(running, folder, meter, plan.trials(), wake)?)
     }
 }
 

@@ -8,13 +8,19 @@ mod redis;
 mod server;
 
 use hovercraft_engine::admin_client::responses::Noticed;
-use hovercraft_engine::service::profile::{Counts, Profile};
+use hovercraft_engine::service::profile::{Counts, Profile, TrialRestores};
 
 /// The profile for the name that `service` has in cluster.ron.
 pub(crate) fn of(service: &str) -> Profile {
     let mut profile = Profile::default();
     profile.report = report;
     profile.has_complete_snapshot = matches!(service, "kv" | "redis" | "server");
+    profile.trial_restores = match service {
+        "kv" => TrialRestores::Sampled,
+        // An instance starts a process whose memory the node cannot bound, and ends the node if that start fails.
+        "redis" | "server" => TrialRestores::Never,
+        _ => TrialRestores::Always,
+    };
     match service {
         "redis" => profile.health = redis::health,
         "server" => {

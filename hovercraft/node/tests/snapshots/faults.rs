@@ -13,6 +13,8 @@ use crate::support::*;
 const SOUND: u8 = 0;
 const PANIC_IN_SNAPSHOT: u8 = 1;
 const PANIC_IN_PIECE: u8 = 2;
+const UNREADABLE: u8 = 3;
+const PANIC_IN_RESTORE: u8 = 4;
 
 const FAILING: &str = "snapshot_failing";
 
@@ -58,6 +60,8 @@ impl Service for Flawed {
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let mut reader = SnapshotReader::new(snapshot);
         [self.fault, self.writes] = reader.array()?;
+        self.panic_at(PANIC_IN_RESTORE);
+        reader.check(self.fault != UNREADABLE)?;
         reader.end()
     }
 }
@@ -124,6 +128,13 @@ fn a_panic_in_a_snapshot_is_a_finding_and_ends_no_node() {
     });
 }
 
+#[test]
+fn a_snapshot_that_does_not_restore_replaces_no_log() {
+    checkpoints_survive(UNREADABLE, "cannot restore a snapshot", |cluster| {
+        assert!(cluster.metric(1, r#"snapshot_trials_total result="failed""#) > Some(0.0));
+    });
+}
+
 /// Restarts a follower in memory mode, and checks that it catches up once the fault is gone.
 fn transfers_resume(fault: u8, trouble: &str) {
     let cluster = flawed(3).config(SHORT_LOG).steady().start();
@@ -140,5 +151,11 @@ fn transfers_resume(fault: u8, trouble: &str) {
 
 #[test]
 fn a_transfer_that_the_service_fails_is_a_finding_until_the_cause_is_gone() {
-    transfers_resume(PANIC_IN_PIECE, "cannot write a snapshot");
+    concurrently(
+        [
+            (PANIC_IN_PIECE, "cannot write a snapshot"),
+            (PANIC_IN_RESTORE, "panicked while restoring"),
+        ],
+        |(fault, trouble)| transfers_resume(fault, trouble),
+    );
 }

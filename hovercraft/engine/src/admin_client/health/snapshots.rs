@@ -22,3 +22,10 @@ pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
         ))
     })
 }
+
+pub(super) fn notes(members: &[Verdict]) -> impl Iterator<Item = String> {
+    members.iter().filter_map(|member| {
+        let why = member.noticed.as_ref()?.trial_obstacle.as_ref()?;
+        Some(format!("node {} has not checked that its last snapshot restores: {why}", member.id))
+    })
+}

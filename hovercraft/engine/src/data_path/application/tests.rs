@@ -96,7 +96,8 @@ impl Rig {
             ApplicationSettings { answer_ttl: SLOW, long_answer_bytes: 1, reply_max: 8, seed: 1 };
         let application = Application::new(timed.clone(), settings);
         let (commands, ring) = RingBuffer::new(256);
-        let (desk, _) = snapshot_io::start(Arc::new(Timed::default), 1, None).unwrap();
+        let (desk, _) =
+            snapshot_io::start(Arc::new(Timed::default), 1, None, Arc::default()).unwrap();
         let (shared, mailbox) = (Arc::default(), link::mailbox([None, None]).1);
         let half = ApplicationHalf::new(timed, application, ring, shared, mailbox, None, 8, desk);
         let mut rig = Self { half, commands, index: LogIndex::ZERO };

@@ -18,6 +18,7 @@ use tracing::{debug, error, info, warn};
 
 use super::port::{DiskPort, News};
 use super::{Meter, retry_pause};
+use crate::service::trial::Trials;
 
 /// Capacity of the ring between the network half and the writer.
 const RING: usize = 4_096;
@@ -49,6 +50,7 @@ pub(super) fn start(
     running: Running<Folder>,
     folder: Folder,
     meter: Meter,
+    trials: Trials,
     network: Option<Waker>,
 ) -> io::Result<DiskPort> {
     let Running { writer, keeper, saver, ledger } = running;
@@ -64,7 +66,7 @@ pub(super) fn start(
     let mut port = DiskPort { writes, news, told: 0, threads: Vec::new(), checkpoints, meter };
     port.threads.push(crew.spawn(WRITER, move |crew| crew.write(writer, ring))?);
     port.threads.push(crew.spawn(KEEPER, move |crew| crew.keep(keeper, &folder))?);
-    port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &taken))?);
+    port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &trials, &taken))?);
     Ok(port)
 }
 
@@ -190,6 +192,7 @@ impl Crew {
     fn save(
         &self,
         mut saver: Saver<Folder>,
+        trials: &Trials,
         taken: &Receiver<Box<Taken>>,
     ) -> Result<(), StorageError> {
         while self.goes_on() {
@@ -202,7 +205,12 @@ impl Crew {
             let Some(mut taken) = self.ask(needs, taken) else { continue };
             let (began, point) = (Instant::now(), taken.head().into());
             let work = self.meter.steps.state().work;
-            let saved = saver.save_checked(point, &mut *taken, || self.goes_on(), |_| true)?;
+            let saved = saver.save_checked(
+                point,
+                &mut *taken,
+                || self.goes_on(),
+                |file| trials.accepts(file, &mut || self.goes_on()),
+            )?;
             drop(taken);
             self.wake(WRITER);
             if let Some(Saved::Written(bytes)) = saved {

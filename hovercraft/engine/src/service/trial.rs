@@ -1,0 +1,376 @@
+//! Trial restores: a spare instance of the service restores a snapshot, and is dropped (docs/operations/snapshots.md).
+//!
+//! ```text
+//!   checkpoint, backup or probe ── blocks ──► hc-trial
+//! ```
+//!
+//! Invariants:
+//! - T1. A node has at most one spare instance for trials.
+//! - T2. A trial starts only if the process could double its memory. It ends if only [`RESERVE`] is left.
+//! - T3. A `restore` that hangs blocks no other thread for good. Time is counted in polls, so a pause of the whole
+//!   process is no hang.
+//! - T4. After a failed restore, only a checkpoint that passes its trial is accepted.
+
+use core::fmt;
+use core::time::Duration;
+use std::io::{self, Cursor, Read as _};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use crossbeam::channel::{self, Receiver, SendTimeoutError, Sender};
+use hovercraft::snapshot::{BLOCK_LEN, Beginning, SnapshotError};
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use r2p2::service::Snapshot;
+use tracing::warn;
+
+use super::Make;
+use super::execution::{AnyService, Execution, Watched};
+use super::profile::TrialRestores;
+use super::snapshot_faults::{caught, read};
+use crate::admin_client::size;
+use crate::http::metrics::{count, describe};
+use crate::os::ffi;
+use crate::os::memory::Memory;
+
+#[cfg(test)]
+mod tests;
+
+const SKIP_VARIABLE: &str = "HOVERCRAFT_SKIP_TRIAL_RESTORES";
+
+/// T2, in bytes. The available memory is checked each time that `CHECK_EVERY` bytes were passed on.
+const RESERVE: u64 = 64 << 20;
+const CHECK_EVERY: u64 = 1 << 20;
+
+/// A stack overflow would end the process. This exceeds the stack of every other thread that restores.
+const STACK_BYTES: usize = 64 << 20;
+
+const BLOCKS_WAITING: usize = 16;
+const POLL: Duration = Duration::from_millis(5);
+
+/// How long a trial waits for an earlier one.
+const BUSY_WAIT: Duration = Duration::from_secs(5);
+
+/// A `restore` hangs if it neither reads nor returns for this long, plus a microsecond for each byte that it got.
+const HANG_AFTER: Duration = Duration::from_secs(60);
+
+/// Sampled trials take at most one part in this many of the time.
+const SAMPLE_SHARE: u32 = 100;
+
+/// Why a snapshot has not passed a trial.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum NotPassed {
+    /// The service cannot restore it.
+    Failed(String),
+    /// The trial cannot run.
+    Skipped(String),
+    /// Another trial is running, or the caller has ended this one.
+    Interrupted(&'static str),
+}
+
+/// What all trials of a node share.
+#[derive(Default)]
+pub(crate) struct TrialRecord(Mutex<Record>);
+
+#[derive(Default)]
+struct Record {
+    make: Option<Make<AnyService>>,
+    is_running: bool,
+    passed: u64,
+    failed: u64,
+    skipped: u64,
+    total_time: Duration,
+    next_sample: Option<Instant>,
+    /// Why the last trial could not run, unless trials are off.
+    obstacle: Option<String>,
+}
+
+impl fmt::Debug for TrialRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TrialRecord")
+    }
+}
+
+impl TrialRecord {
+    fn lock(&self) -> MutexGuard<'_, Record> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_factory(&self, make: Make<AnyService>) {
+        self.lock().make = Some(make);
+    }
+
+    /// Why the last trial could not run, unless trials are off.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.lock().obstacle.clone()
+    }
+
+    pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let Record { passed, failed, skipped, total_time, .. } = *self.lock();
+        let help = "Trial restores by result: passed, failed, or skipped because none could run";
+        let mut trials = describe(encoder, "snapshot_trials", help, MetricType::Counter)?;
+        for (result, total) in [("passed", passed), ("failed", failed), ("skipped", skipped)] {
+            count(&mut trials.encode_family(&[("result", result)])?, total)?;
+        }
+        describe(
+            encoder,
+            "snapshot_trial_seconds",
+            "Duration of all trial restores",
+            MetricType::Counter,
+        )?
+        .encode_counter::<[(&str, &str); 0], _, f64>(&total_time.as_secs_f64(), None)
+    }
+}
+
+/// T1. The trial's thread holds it until the spare instance is dropped.
+struct Slot {
+    execution: Arc<Execution>,
+    began: Instant,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let (mut record, took) = (self.execution.trials.lock(), self.began.elapsed());
+        record.is_running = false;
+        record.total_time += took;
+        record.next_sample = Some(self.began + took * SAMPLE_SHARE);
+    }
+}
+
+/// Runs the trials of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Trials {
+    execution: Arc<Execution>,
+    policy: TrialRestores,
+    memory: fn() -> Option<Memory>,
+    hang_after: Duration,
+}
+
+/// Returns whether to keep waiting for a trial.
+pub(crate) type GoOn<'a> = &'a mut dyn FnMut() -> bool;
+
+impl Trials {
+    pub(crate) fn new(execution: &Arc<Execution>, policy: TrialRestores) -> Self {
+        Self {
+            execution: Arc::clone(execution),
+            policy,
+            memory: Memory::now,
+            hang_after: HANG_AFTER,
+        }
+    }
+
+    /// Why this node runs no trials at all.
+    pub(crate) fn why_off(&self) -> Option<String> {
+        if self.policy == TrialRestores::Never {
+            return Some("a second instance of this service would have side effects".to_owned());
+        }
+        let is_set = std::env::var_os(SKIP_VARIABLE).is_some_and(|value| value == "1");
+        is_set.then(|| format!("the node runs with {SKIP_VARIABLE}=1"))
+    }
+
+    /// Whether this checkpoint may replace the previous one and the log.
+    pub(crate) fn accepts(&self, checkpoint: &mut dyn Snapshot, go_on: GoOn<'_>) -> bool {
+        let has_failed = self.execution.snapshots.is_unrestorable() && self.why_off().is_none();
+        let Record { is_running, next_sample, .. } = *self.execution.trials.lock();
+        let is_early = is_running || next_sample.is_some_and(|next| Instant::now() < next);
+        if self.policy == TrialRestores::Sampled && is_early && !has_failed {
+            return true;
+        }
+        match self.run(checkpoint, go_on) {
+            Ok(()) => true,
+            Err(NotPassed::Skipped(_)) => !has_failed, // T4
+            Err(NotPassed::Failed(_) | NotPassed::Interrupted(_)) => false,
+        }
+    }
+
+    /// Restores this snapshot, and records the result. Only a trial that passes is sure to read all of it.
+    pub(crate) fn run(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        go_on: GoOn<'_>,
+    ) -> Result<(), NotPassed> {
+        let (mut trial, mut block) = (self.begin(), vec![0; BLOCK_LEN]);
+        while trial.running.is_ok() {
+            match read(snapshot, &mut block) {
+                Ok(0) => break,
+                Ok(len) => trial.feed(&block[..len], go_on),
+                Err(_) => return Err(NotPassed::Interrupted("the snapshot is incomplete")),
+            }
+        }
+        trial.finish(go_on)
+    }
+
+    /// Starts a trial. Dropping it records no result.
+    pub(crate) fn begin(&self) -> Trial<'_> {
+        Trial {
+            trials: self,
+            earlier_failures: self.execution.snapshots.failures(),
+            running: self.spawn(),
+            bytes: 0,
+        }
+    }
+
+    fn spawn(&self) -> Result<Running, NotPassed> {
+        self.why_off().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
+        let slot = self.take_slot()?;
+        let make = self.execution.trials.lock().make.clone();
+        self.check_memory(|memory| memory.used + RESERVE)?;
+        let (blocks, queue) = channel::bounded(BLOCKS_WAITING);
+        let body = move || {
+            let _slot = slot;
+            ffi::lower_priority();
+            restore(make.as_ref(), Blocks { queue, block: Cursor::default() })
+        };
+        let thread = thread::Builder::new().name("hc-trial".to_owned()).stack_size(STACK_BYTES);
+        let no_thread =
+            |error: io::Error| NotPassed::Skipped(format!("cannot start a thread: {error}"));
+        Ok(Running { blocks, thread: thread.spawn(body).map_err(no_thread)? })
+    }
+
+    fn take_slot(&self) -> Result<Slot, NotPassed> {
+        let end = Instant::now() + BUSY_WAIT.min(self.hang_after);
+        while core::mem::replace(&mut self.execution.trials.lock().is_running, true) {
+            if Instant::now() >= end {
+                return Err(NotPassed::Interrupted("another trial is running on the node"));
+            }
+            thread::sleep(POLL);
+        }
+        Ok(Slot { execution: Arc::clone(&self.execution), began: Instant::now() })
+    }
+
+    /// T2.
+    fn check_memory(&self, needed: fn(Memory) -> u64) -> Result<(), NotPassed> {
+        Err(NotPassed::Skipped(match (self.memory)() {
+            Some(memory) if memory.available >= needed(memory) => return Ok(()),
+            Some(memory) => format!(
+                "a trial needs {} of available memory, and the node has {}",
+                size(needed(memory)),
+                size(memory.available)
+            ),
+            None => "the node cannot read its available memory from /proc".to_owned(),
+        }))
+    }
+
+    /// T3. `is_done` waits for up to [`POLL`].
+    fn wait(
+        &self,
+        bytes: u64,
+        go_on: GoOn<'_>,
+        mut is_done: impl FnMut() -> bool,
+    ) -> Result<(), NotPassed> {
+        let (mut waited, limit) = (Duration::ZERO, self.hang_after + Duration::from_micros(bytes));
+        while go_on() {
+            if is_done() {
+                return Ok(());
+            }
+            waited += POLL;
+            if waited >= limit {
+                return Err(NotPassed::Failed(format!(
+                    "`restore` made no progress for {} s",
+                    limit.as_secs()
+                )));
+            }
+        }
+        Err(NotPassed::Interrupted("the service took too long to restore it"))
+    }
+
+    fn record(&self, result: &Result<(), NotPassed>, earlier_failures: u64) {
+        let (faults, mut record) = (&self.execution.snapshots, self.execution.trials.lock());
+        match result {
+            Ok(()) => {
+                (record.passed, record.obstacle) = (record.passed + 1, None);
+                faults.restored(earlier_failures);
+            }
+            Err(NotPassed::Failed(why)) => {
+                (record.failed, record.obstacle) = (record.failed + 1, None);
+                faults.not_restored(why);
+            }
+            Err(NotPassed::Skipped(why)) => {
+                record.skipped += 1;
+                let is_new =
+                    self.why_off().is_none() && record.obstacle.replace(why.clone()).is_none();
+                if is_new {
+                    warn!("a snapshot was not restored on trial: {why}");
+                } else if record.skipped == 1 {
+                    tracing::info!("snapshots are not restored on trial: {why}");
+                }
+            }
+            Err(NotPassed::Interrupted(_)) => {}
+        }
+    }
+}
+
+/// One trial. It ignores further blocks once it cannot pass.
+pub(crate) struct Trial<'a> {
+    trials: &'a Trials,
+    earlier_failures: u64,
+    running: Result<Running, NotPassed>,
+    bytes: u64,
+}
+
+struct Running {
+    blocks: Sender<Vec<u8>>,
+    thread: JoinHandle<Result<(), NotPassed>>,
+}
+
+impl Trial<'_> {
+    /// Passes the snapshot's next bytes to the spare instance.
+    pub(crate) fn feed(&mut self, block: &[u8], go_on: GoOn<'_>) {
+        let Ok(Running { blocks, .. }) = &self.running else { return };
+        let checks = self.bytes / CHECK_EVERY;
+        self.bytes += block.len() as u64;
+        // A closed channel means that the thread has its result.
+        let send = || {
+            !matches!(blocks.send_timeout(block.to_vec(), POLL), Err(SendTimeoutError::Timeout(_)))
+        };
+        let mut result = self.trials.wait(self.bytes, go_on, send);
+        if self.bytes / CHECK_EVERY > checks {
+            result = result.and_then(|()| self.trials.check_memory(|_| RESERVE));
+        }
+        if let Err(why) = result {
+            self.running = Err(why);
+        }
+    }
+
+    /// Waits for the result after the last block, and records it.
+    pub(crate) fn finish(self, go_on: GoOn<'_>) -> Result<(), NotPassed> {
+        let result = self.running.and_then(|Running { blocks, thread }| {
+            drop(blocks);
+            self.trials.wait(self.bytes, go_on, || {
+                thread::sleep(POLL);
+                thread.is_finished()
+            })?;
+            thread
+                .join()
+                .unwrap_or_else(|_| Err(NotPassed::Failed(SnapshotError::Panicked.to_string())))
+        });
+        self.trials.record(&result, self.earlier_failures);
+        result
+    }
+}
+
+/// Reads the snapshot as `--restore` does.
+fn restore(make: Option<&Make<AnyService>>, mut blocks: Blocks) -> Result<(), NotPassed> {
+    let Some(Ok(service)) = make.map(|make| caught(&**make)) else {
+        return Err(NotPassed::Skipped(
+            "the program cannot create a second instance of the service".to_owned(),
+        ));
+    };
+    let restored = Beginning::read(Watched::new(service, &Arc::default(), &[]), &mut blocks);
+    restored.map(drop).map_err(|error| NotPassed::Failed(error.to_string()))
+}
+
+struct Blocks {
+    queue: Receiver<Vec<u8>>,
+    block: Cursor<Vec<u8>>,
+}
+
+impl Snapshot for Blocks {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        if self.block.position() == self.block.get_ref().len() as u64 {
+            self.block = Cursor::new(self.queue.recv().unwrap_or_default());
+        }
+        self.block.read(buffer).unwrap_or(0)
+    }
+}
