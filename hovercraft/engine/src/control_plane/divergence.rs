@@ -4,7 +4,7 @@
 //! leader change. The alarm clears when a comparison that includes the suspects finds equal states.
 //!
 //! States and output hashes each have an alarm, because members with equal output can still differ in their states.
-//! A third alarm is for snapshots that differ only in the order of their bytes. It is reported, and has no other effect.
+//! A third alarm is for snapshots that differ only in the order of their bytes. It is only reported.
 
 use core::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
