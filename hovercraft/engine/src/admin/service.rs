@@ -30,8 +30,9 @@ impl Routes {
         self.authorize(request)?;
         let (version, settings) = parse(request)?;
         if request.has("trial") {
-            self.check_change(version, settings.as_deref(), true)?;
-            return Ok(Answer::text(Status::Ok, "passed"));
+            let skipped = self.check_change(version, settings.as_deref(), true)?;
+            let text = skipped.map_or_else(|| "passed".to_owned(), |why| format!("skipped: {why}"));
+            return Ok(Answer::text(Status::Ok, &text));
         }
         if let Some(old) = self.view_service()?.machine {
             self.check_settings(version.max(old.version), &settings.unwrap_or(old.settings))?;
@@ -71,12 +72,13 @@ impl Routes {
         Err(later("the change is not in force yet"))
     }
 
+    /// Returns the reason if the change needs a trial, and this node runs none.
     fn check_change(
         &self,
         version: u16,
         settings: Option<&str>,
         tries: bool,
-    ) -> Result<(), Answer> {
+    ) -> Result<Option<String>, Answer> {
         let view = self.view_service()?;
         let old = view
             .machine
@@ -90,13 +92,17 @@ impl Routes {
         }
         self.check_settings(version, settings)?;
         if version == old.version && settings == old.settings {
-            return self.check_last_change(&view, version);
+            return self.check_last_change(&view, version).map(|()| None);
         }
-        // A replicated server migrates no data, and its copy would be a second server.
-        if tries && !self.handle.plan().profile.runs_a_server {
-            try_change(&self.handle, version, settings)?;
+        // A replicated server migrates no data.
+        if !tries || self.handle.plan().profile.runs_a_server {
+            return Ok(None);
         }
-        Ok(())
+        if let Some(why) = self.handle.plan().trials().why_off() {
+            tracing::warn!("the change is not tried first, because {why}");
+            return Ok(Some(why));
+        }
+        try_change(&self.handle, version, settings).map(|()| None)
     }
 
     /// A write between the trial and the entry can still make the change panic.

@@ -292,6 +292,9 @@ pub struct MachineReport {
     /// The version and the settings in force.
     pub version: u16,
     pub settings: String,
+    /// Whether the last change of either has panicked on this node.
+    #[serde(default)]
+    pub configure_panicked: bool,
 }
 
 /// Something that is wrong with the NIC.

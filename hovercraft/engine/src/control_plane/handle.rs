@@ -17,7 +17,6 @@ use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
 
 use super::divergence::Divergences;
-use super::migration::Copies;
 use super::nic::Problems;
 use super::rdma::Connections;
 use crate::access::InForce;
@@ -80,8 +79,8 @@ pub(crate) struct Boards {
     pub(crate) divergence: Divergences,
     /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
-    /// For trials of a new version or new settings.
-    pub(crate) copies: Copies,
+    /// Held during the trial of a new version or new settings.
+    pub(crate) migration_trial: Mutex<()>,
     /// The gateway's metrics.
     pub(crate) gateway: Arc<crate::gateway::Statistics>,
     /// `None` if the service has no version and no metrics.

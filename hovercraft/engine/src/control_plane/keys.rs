@@ -127,7 +127,7 @@ impl Handle {
             return Ok(());
         }
         Err(self.key_file_error(Problem::NotServed {
-            found: format!("a first key ({new}) that {} would reject", names(&lacking)),
+            found: format!("{new} as the first key, which {} would reject,", names(&lacking)),
             remedy: "swap the two lines back before any node restarts. Copy that one file to every machine, and \
                      reload. Then swap them again",
         }))

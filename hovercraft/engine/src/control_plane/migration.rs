@@ -1,39 +1,21 @@
 //! Tries a change of a machine's version or settings on a copy of its state, before the entry is appended (HC23a).
 
-use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, TryLockError};
+use std::sync::TryLockError;
 
+use r2p2::service::Context;
 use r2p2::service::events::Event;
-use r2p2::service::{Context, Service};
 use tracing::{info, warn};
 
 use super::checksums::state_at;
 use super::handle::{Handle, unavailable};
 use crate::http::{Answer, Status};
-use crate::service::Make;
-use crate::service::execution::AnyService;
 use crate::service::machine::ServiceView;
-
-/// Creates the copies. Its lock is held while one exists.
-pub(crate) struct Copies(Mutex<Make<AnyService>>);
-
-impl Copies {
-    pub(crate) fn new<S: Service + Send + 'static>(make: Make<S>) -> Self {
-        Self(Mutex::new(Arc::new(move || Box::new(make()))))
-    }
-}
-
-impl fmt::Debug for Copies {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Copies")
-    }
-}
 
 /// Runs the trial on the caller's thread. The service keeps serving.
 pub(crate) fn try_change(handle: &Handle, version: u16, settings: &str) -> Result<(), Answer> {
-    let make = match handle.boards().copies.0.try_lock() {
-        Ok(make) => make,
+    let _only = match handle.boards().migration_trial.try_lock() {
+        Ok(only) => only,
         Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
         Err(TryLockError::WouldBlock) => {
             let text =
@@ -49,7 +31,7 @@ pub(crate) fn try_change(handle: &Handle, version: u16, settings: &str) -> Resul
     let (index, mut state) = state_at(handle, None)?;
     let log_time_us = handle.view().map_err(unavailable)?.status.log_time_us;
     let restored = catch_unwind(AssertUnwindSafe(|| {
-        let mut copy = make();
+        let mut copy = handle.plan().trials().instance_for_migration()?;
         copy.restore(&mut *state.snapshot).map(|()| copy).map_err(|error| error.to_string())
     }));
     drop(state);

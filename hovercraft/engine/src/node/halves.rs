@@ -15,7 +15,6 @@ use rtrb::RingBuffer;
 use crate::access::Signing;
 use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
-use crate::control_plane::migration::Copies;
 use crate::control_plane::nic::Problems;
 use crate::control_plane::provenance::Provenance;
 use crate::data_path::application::ApplicationHalf;
@@ -52,8 +51,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     let divergence = divergences(&plan, &replica, application.service());
     let faults = Arc::clone(&plan.execution.snapshots);
     let (mut snapshots, snapshot_io) =
-        snapshot_io::start(Arc::clone(&make), plan.replica.seed, wake, faults)
-            .map_err(StartError::Thread)?;
+        snapshot_io::start(make, plan.replica.seed, wake, faults).map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
     // The service may have panicked while it replayed the stored log.
     shared.report(application.take_completion());
@@ -118,7 +116,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         is_leader_watched: false.into(),
         divergence,
         extender,
-        copies: Copies::new(make),
+        migration_trial: ().into(),
         gateway: Arc::default(),
         service_versions: service.machine.as_ref().map(|machine| machine.supports),
         service_view: (!service.is_empty()).then(|| LastView::new(service)),

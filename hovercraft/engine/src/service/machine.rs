@@ -73,6 +73,9 @@ impl ServiceView {
             supports: machine.support().versions.into_inner(),
             version: machine.status().version,
             settings: machine.settings().to_owned(),
+            configure_panicked: metrics
+                .iter()
+                .any(|it| it.name == "configure_panicked" && it.value > 0.0),
         });
         Self { applied, machine, metrics }
     }
@@ -89,7 +92,7 @@ impl ServiceView {
 
     /// Whether the last change of version or settings that this instance applied has panicked.
     pub(crate) fn has_configure_panicked(&self) -> bool {
-        self.machine.is_some() && self.count("configure_panicked") == Some(1)
+        self.machine.as_ref().is_some_and(|machine| machine.configure_panicked)
     }
 
     /// Why the metric at this position cannot be exported.

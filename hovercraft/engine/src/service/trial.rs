@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariants:
-//! - T1. A node has at most one spare instance for trials.
+//! - T1. A node has at most one spare instance for trial restores.
 //! - T2. A trial starts only if the process could double its memory. It ends if only [`RESERVE`] is left.
 //! - T3. A `restore` that hangs blocks no other thread for good. Time is counted in polls, so a pause of the whole
 //!   process is no hang.
@@ -226,6 +226,16 @@ impl Trials {
         let no_thread =
             |error: io::Error| NotPassed::Skipped(format!("cannot start a thread: {error}"));
         Ok(Running { blocks, thread: thread.spawn(body).map_err(no_thread)? })
+    }
+
+    /// An instance for the trial of a migration, if the memory suffices (T2). It takes no slot, because a migration
+    /// that hangs must not hold up checkpoints.
+    pub(crate) fn instance_for_migration(&self) -> Result<AnyService, String> {
+        if let Err(NotPassed::Skipped(why)) = self.check_memory(|memory| memory.used + RESERVE) {
+            return Err(why);
+        }
+        let make = self.execution.trials.lock().make.clone();
+        make.map(|make| make()).ok_or_else(|| "the program cannot create an instance".to_owned())
     }
 
     fn take_slot(&self) -> Result<Slot, NotPassed> {

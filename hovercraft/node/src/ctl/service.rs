@@ -166,7 +166,10 @@ pub(super) fn check(
             &format!("{path}&trial"),
         )
     })?;
-    if answer.trim_ascii() != b"passed" {
+    let answer = String::from_utf8_lossy(answer.trim_ascii());
+    if let Some(why) = answer.strip_prefix("skipped: ") {
+        eprintln!("warning: the leader does not try the change first, because {why}");
+    } else if answer != "passed" {
         eprintln!(
             "warning: the leader runs an earlier release, which neither tries a change nor reports its panic"
         );

@@ -69,9 +69,12 @@ fn stopping() {
     super::run_as_node_of(Runtime::<Balance<false>>::default);
 }
 
+fn program_of(name: &str) -> Program {
+    Program::test(&format!("machines::migration::{name}"))
+}
+
 /// A node in version 1, whose file has the factor 100.
-fn with_balance(program: &str, balance: u8) -> TestCluster {
-    let program = Program::test(&format!("machines::migration::{program}"));
+fn with_balance(program: Program, balance: u8) -> TestCluster {
     let site = TestCluster::processes(program).service("journal").nodes(1).start();
     replace(&site, balance);
     site.edit("service: journal", r#"service: journal, settings: "100""#);
@@ -85,7 +88,7 @@ fn replace(site: &TestCluster, balance: u8) -> u8 {
 #[test]
 fn hc23a_a_change_that_panics_in_its_trial_is_not_made() {
     concurrently(["surviving", "stopping"], |program| {
-        let site = with_balance(program, 5);
+        let site = with_balance(program_of(program), 5);
         site.ctl("upgrade --with-settings")
             .exits(1)
             .warns("panicked in a trial")
@@ -111,9 +114,10 @@ fn hc23a_a_panic_of_the_change_itself_fails_the_command() {
     concurrently(
         [("surviving", "was not migrated"), ("stopping", "It has stopped")],
         |(program, effect)| {
-            let site = with_balance(program, 5);
+            let site = with_balance(program_of(program), 5);
             site.ctl("upgrade --with-settings --skip-trial").exits(1).warns(effect);
             site.ctl("upgrade").exits(1).warns(effect);
+            site.ctl_until("health", |it| it.text().contains("its state was not migrated"));
             site.wait_for_metric(1, "service_configure_panicked", |it| it == 1.0);
         },
     );
@@ -121,7 +125,7 @@ fn hc23a_a_panic_of_the_change_itself_fails_the_command() {
 
 #[test]
 fn hc23a_the_service_keeps_serving_while_a_trial_hangs() {
-    let site = with_balance("stopping", HANGS);
+    let site = with_balance(program_of("stopping"), HANGS);
     for reason in ["Raise --trial-timeout", "an earlier trial of a change is still running"] {
         site.ctl_until("--timeout 500ms upgrade --with-settings --trial-timeout 100ms", |it| {
             !it.is_success() && it.text().contains(reason)
@@ -129,5 +133,12 @@ fn hc23a_the_service_keeps_serving_while_a_trial_hangs() {
     }
     assert_eq!(replace(&site, 2), HANGS);
     site.ctl("upgrade --with-settings --skip-trial").succeeds();
+    assert_eq!(replace(&site, 0), 200);
+}
+
+#[test]
+fn hc23a_a_change_without_a_trial_gets_a_warning() {
+    let site = with_balance(program_of("stopping").env("HOVERCRAFT_SKIP_TRIAL_RESTORES", "1"), 2);
+    site.ctl("upgrade --with-settings").succeeds().warns("does not try the change first, because");
     assert_eq!(replace(&site, 0), 200);
 }

@@ -48,6 +48,13 @@ pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
     let behind = members.iter().filter(|member| last_of(member).is_none_or(|last| last < highest));
     let behind: Vec<u8> = behind.map(|member| member.id).collect();
     let (version, mut notes) = (in_force.version, Vec::new());
+    // A finding would stop the rolling restart that installs the corrected program.
+    if members.iter().filter_map(report).any(|it| it.configure_panicked) {
+        notes.push(format!(
+            "the service panicked while it applied version {version} and its settings, so its state was not migrated. \
+             See \"Trials of changes\" in docs/guide/state-machines.md"
+        ));
+    }
     if version < highest {
         notes.push(match behind[..] {
             [] => format!(

@@ -71,7 +71,12 @@ mod tests {
             member.noticed = Some(Noticed::default());
         }
         members[0].noticed = Some(Noticed {
-            machine: Some(MachineReport { supports: (0, 1), version: 1, settings: String::new() }),
+            machine: Some(MachineReport {
+                supports: (0, 1),
+                version: 1,
+                settings: String::new(),
+                configure_panicked: false,
+            }),
             service_versions: Some((0, 1)),
             ..Noticed::default()
         });

@@ -56,6 +56,14 @@ fn a_version_that_rejects_the_settings_is_not_skipped() {
 }
 
 #[test]
+fn each_version_gets_its_own_settings() {
+    let is_long = std::env::var("HOVERCRAFT_TESTS").is_ok_and(|size| size == "long");
+    let search = in_euros().settings_from(2, "cents").allow_callback_panics();
+    let coverage = search.cover(0..if is_long { 200 } else { 4 }).unwrap();
+    assert!(coverage.contains("versions {1, 2}"), "{coverage}");
+}
+
+#[test]
 fn a_version_can_be_left_out() {
     let coverage = in_euros().versions(1..=1).cover(0..1).unwrap();
     assert!(coverage.starts_with("seeds 1, versions {1}, writes "), "{coverage}");
