@@ -38,11 +38,14 @@
 //! - `POST /reload` reloads the key file and the certificate. It returns [`crate::report::KeysReloaded`], or 409 with
 //!   the problem.
 //! - `POST /limits/apply?limits=HEX` changes the limits.
+//! - `POST /service/apply?version=N[&settings=HEX&skip-trial]` configures a state machine. `POST /service/check` only
+//!   checks the change, and with `&trial` tries it on a copy of the state (`service.rs`).
 //! - `POST /service/abort?index=I` aborts the slow entry at index I, for a service that can undo it (`abort.rs`).
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
 //!   output hashes, and `undecided=HEX` for a difference that its majority does not decide.
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
+//!   `trial` appends the result of a trial restore (`storage/backup/trailer.rs`).
 //! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
 //! - `POST /rdma?from=A&to=A&offer=HEX` accepts an RDMA connection between two data addresses, and returns this node's
 //!   offer. It needs the cluster key itself. 404: the node does not use RDMA.

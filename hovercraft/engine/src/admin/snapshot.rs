@@ -1,6 +1,8 @@
 //! `POST /snapshot`: the state as a stream of bytes, which ends with its own hash.
 
+use core::time::Duration;
 use std::io::{self, Write};
+use std::time::Instant;
 
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
 
@@ -9,7 +11,14 @@ use crate::control_plane::snapshots::Saved;
 use crate::data_path::questions::NetworkQuestion;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
 use crate::os::ffi;
+use crate::plan::Plan;
 use crate::service::snapshot_faults::{caught, read};
+use crate::service::trial::Trial;
+use crate::storage::backup::trailer;
+
+/// A trial that holds up a block for this long is abandoned, before the client's read times out.
+const TRIAL_DELAY_MAX: Duration = Duration::from_secs(5);
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// The response of a route that reads a snapshot.
 pub(super) fn from_snapshot(route: impl FnOnce() -> Result<Answer, Answer>) -> Answer {
@@ -42,14 +51,19 @@ impl Routes {
             return write(out, &refused);
         }
         match self.take(request) {
-            Ok(mut saved) => stream(&mut saved.taken, out),
+            Ok(mut saved) => stream(self.handle.plan(), request, &mut saved.taken, out),
             Err(why) => write(out, &Answer::text(Status::ServiceUnavailable, &why)),
         }
     }
 }
 
 /// Writes the response with this snapshot.
-pub(crate) fn stream(taken: &mut Taken, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn stream(
+    plan: &Plan,
+    request: &Request<'_>,
+    taken: &mut Taken,
+    out: &mut impl Write,
+) -> io::Result<()> {
     tracing::info!("a snapshot is being saved for the operator");
     // Lowering the priority is safe, because the thread ends with this request.
     ffi::lower_priority();
@@ -61,9 +75,27 @@ pub(crate) fn stream(taken: &mut Taken, out: &mut impl Write) -> io::Result<()> 
         }
     };
     write_head(out, Status::Ok, Content::Bytes, &[])?;
+    let trials = plan.trials();
+    let mut trial = request.has("trial").then(|| trials.begin());
     while len > 0 {
         out.write_all(&block[..len])?;
+        if let Some(trial) = &mut trial {
+            let began = Instant::now();
+            trial.feed(&block[..len], &mut || began.elapsed() < TRIAL_DELAY_MAX);
+        }
         len = read(taken, &mut block)?;
     }
-    Ok(())
+    trial.map_or(Ok(()), |trial| write_trailer(trial, out))
+}
+
+fn write_trailer(trial: Trial<'_>, out: &mut impl Write) -> io::Result<()> {
+    let mut due = Instant::now();
+    let result = trial.finish(&mut || {
+        if Instant::now() < due {
+            return true;
+        }
+        due = Instant::now() + KEEP_ALIVE;
+        out.write_all(b" ").and_then(|()| out.flush()).is_ok()
+    });
+    out.write_all(trailer::line(&result).as_bytes())
 }

@@ -330,6 +330,10 @@ impl Handle {
     /// # Errors
     ///
     /// [`AskError`] if the application thread does not reply.
+    ///
+    /// # Panics
+    ///
+    /// On the calling thread, if the service's snapshot panics. The node keeps serving.
     pub fn state(&self, query: Option<Vec<u8>>) -> Result<StateReport, AskError> {
         let mut view = self.ask_application(|answer| ApplicationQuestion::State(query, answer))?;
         Ok(StateReport {

@@ -57,7 +57,9 @@ impl ObserverRoutes {
             return write(out, &refused);
         }
         match self.observer.snapshot(request.has("after-panic")) {
-            Ok((mut taken, _only)) => snapshot::stream(&mut taken, out),
+            Ok((mut taken, _only)) => {
+                snapshot::stream(&self.observer.plan, request, &mut taken, out)
+            }
             Err(why) => write(out, &Answer::text(Status::ServiceUnavailable, &why)),
         }
     }

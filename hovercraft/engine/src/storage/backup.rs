@@ -1,10 +1,11 @@
 //! Writes, verifies and describes backup files, for `hovercraft-ctl snapshot` and the node's `recover`.
 
 pub mod destination;
+pub mod trailer;
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError, SnapshotHead, Summary, inspect};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use stdio::eprintln;
 
 use self::destination::{Destination, Kept};
+use self::trailer::TrialResult;
 use super::file_bytes::FileBytes;
 use crate::service::snapshot_faults;
 
@@ -21,6 +23,9 @@ use crate::service::snapshot_faults;
 const REFUSED: u8 = 1;
 /// The exit code when the file name cannot be used.
 const WRONG: u8 = 2;
+
+/// Bytes of a trailer that are read. This allows for a trial of twelve days.
+const TRAILER_MAX: u64 = 1 << 20;
 
 /// An exit code with its reason.
 pub type Failure = (u8, String);
@@ -73,21 +78,34 @@ pub fn unreadable(file: &Path, error: io::Error) -> Failure {
 
 /// Reads and checks a whole snapshot. `file` is its name for error messages.
 pub fn read(bytes: File, file: &Path) -> Result<Summary, Failure> {
-    let unreadable = |error: io::Error| unreadable(file, error);
     let mut bytes = FileBytes::from(bytes);
-    let summary = inspect(&mut bytes);
-    if let Some(error) = bytes.error {
-        return Err(unreadable(error));
+    let summary = summarize(&mut bytes, file)?;
+    match bytes.rest().map_err(|error| unreadable(file, error))? {
+        0 => Ok(summary),
+        rest => Err(damaged(file, &format!("{rest} unexpected bytes at the end"))),
     }
-    let damaged = |why: String| {
-        (REFUSED, format!("{}: not a valid snapshot: {why}. Use another file", file.display()))
-    };
-    let summary = summary.map_err(|error: SnapshotError| damaged(error.to_string()))?;
-    let rest = bytes.rest().map_err(unreadable)?;
-    if rest > 0 {
-        return Err(damaged(format!("{rest} unexpected bytes at the end")));
+}
+
+/// Like [`read`], for a downloaded snapshot with a [`trailer`]. Removes the trailer from the file.
+pub fn read_tried(bytes: File, file: &Path) -> Result<(Summary, TrialResult), Failure> {
+    let (mut bytes, mut trailer) = (FileBytes::from(bytes), Vec::new());
+    let summary = summarize(&mut bytes, file)?;
+    let read = bytes.file.by_ref().take(TRAILER_MAX).read_to_end(&mut trailer);
+    read.and_then(|_| bytes.file.get_ref().set_len(summary.bytes))
+        .map_err(|error| unreadable(file, error))?;
+    Ok((summary, TrialResult::parse(&String::from_utf8_lossy(&trailer))))
+}
+
+fn summarize(bytes: &mut FileBytes, file: &Path) -> Result<Summary, Failure> {
+    let summary = inspect(bytes);
+    if let Some(error) = bytes.error.take() {
+        return Err(unreadable(file, error));
     }
-    Ok(summary)
+    summary.map_err(|error: SnapshotError| damaged(file, &error.to_string()))
+}
+
+fn damaged(file: &Path, why: &str) -> Failure {
+    (REFUSED, format!("{}: not a valid snapshot: {why}. Use another file", file.display()))
 }
 
 pub fn report(node: Option<u8>, summary: &Summary) -> Value {

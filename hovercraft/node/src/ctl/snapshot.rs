@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Subcommand;
-use hovercraft::snapshot::{SnapshotHead, Summary};
+use hovercraft::snapshot::Summary;
 use hovercraft_engine::admin_client::auth::command_into;
 use hovercraft_engine::storage::backup::destination::{Destination, Kept};
+use hovercraft_engine::storage::backup::trailer::TrialResult;
 use hovercraft_engine::storage::backup::{
-    Failure, kept_report, kept_text, read, report, text, unreadable,
+    Failure, kept_report, kept_text, read, read_tried, report, text, unreadable,
 };
 use stdio::{eprint, eprintln};
 
@@ -32,6 +33,9 @@ pub(super) enum SnapshotCommand {
     /// The state comes from a follower if one responds. Without a leader, it includes the whole of the most advanced
     /// log. An older backup of the same cluster is replaced once the new one is complete. Any other snapshot at that
     /// path is kept under a new name, which is printed
+    ///
+    /// The node restores the backup on trial. If that fails, the backup is saved as FILE.unrestorable, and the exit
+    /// code is 1
     Save {
         /// The output file, or `-` for standard output. With `-`, the backup is staged in an unnamed file in $TMPDIR
         /// until it is complete, and messages go to standard error
@@ -50,10 +54,13 @@ pub(super) enum SnapshotCommand {
         /// partly applied in it
         #[arg(long)]
         after_panic: bool,
+        /// Do not check that the backup restores. The trial needs memory for a second copy of the state on the node
+        #[arg(long)]
+        skip_trial: bool,
         /// The default timeout is one hour
         #[command(flatten)]
         patience: Timeouts,
-        /// Print one JSON object: node, the fields of `show`, and `kept` if an existing file was renamed
+        /// Print one JSON object: node, the fields of `show`, `restores`, and `kept` if an existing file was renamed
         #[arg(long)]
         json: bool,
     },
@@ -77,6 +84,14 @@ struct Observer {
     allows_stale: bool,
 }
 
+/// How to fetch a snapshot.
+#[derive(Clone, Copy)]
+struct Options {
+    after_panic: bool,
+    skip_trial: bool,
+    end: Instant,
+}
+
 /// The result of `save` or `show`.
 struct Done {
     node: Option<u8>,
@@ -84,6 +99,20 @@ struct Done {
     kept: Option<Kept>,
     /// A warning about writes that may be missing.
     caveat: Option<String>,
+    /// `None` for `show`.
+    trial: Option<TrialResult>,
+    /// The file, if the backup does not restore.
+    saved_as: Option<PathBuf>,
+}
+
+impl Done {
+    fn new(summary: Summary) -> Self {
+        Self { node: None, summary, kept: None, caveat: None, trial: None, saved_as: None }
+    }
+
+    fn is_unrestorable(&self) -> bool {
+        self.trial.as_ref().is_some_and(|trial| trial.restores == Some(false))
+    }
 }
 
 /// Returns the exit code.
@@ -95,6 +124,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             observer,
             allow_stale,
             after_panic,
+            skip_trial,
             patience,
             json,
         } => {
@@ -105,7 +135,8 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             // An observer whose service has panicked is always behind.
             let allows_stale = *allow_stale || *after_panic;
             let observer = observer.map(|admin| Observer { admin, allows_stale });
-            let saved = save(cli, file, (*node, observer), *after_panic, end);
+            let options = Options { after_panic: *after_panic, skip_trial: *skip_trial, end };
+            let saved = save(cli, file, (*node, observer), options);
             tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
         SnapshotCommand::Show { file, json } => show(file, *json),
@@ -120,11 +151,7 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
     };
     let bytes = bytes.map_err(|error| unreadable(file, error));
     let summary = bytes.and_then(|bytes| read(bytes, file));
-    tell(
-        summary.map(|summary| Done { node: None, summary, kept: None, caveat: None }),
-        json,
-        |text| _ = say(text),
-    )
+    tell(summary.map(Done::new), json, |text| _ = say(text))
 }
 
 /// Saves a backup from any member. Returns its summary, and a warning about writes that may be missing.
@@ -133,13 +160,15 @@ pub(super) fn save_any(
     cli: &Context<'_>,
     file: &Path,
 ) -> Result<(Summary, Option<String>), Failure> {
+    let end = Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout);
     let done =
-        save(cli, file, (None, None), false, Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout))?;
+        save(cli, file, (None, None), Options { after_panic: false, skip_trial: true, end })?;
     Ok((done.summary, done.caveat))
 }
 
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
-    let Done { node, summary, kept, caveat } = match done {
+    let is_unrestorable = done.as_ref().is_ok_and(Done::is_unrestorable);
+    let Done { node, summary, kept, caveat, trial, saved_as } = match done {
         Ok(done) => done,
         Err((code, why)) => {
             eprintln!("{why}");
@@ -150,6 +179,14 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         eprintln!("{}", kept_text(kept, &summary.head));
     }
     caveat.iter().for_each(|caveat| eprintln!("{caveat}"));
+    if is_unrestorable {
+        let place =
+            saved_as.as_ref().map(|file| format!(", so it was saved as {}", file.display()));
+        eprintln!(
+            "THE BACKUP DOES NOT RESTORE{}. Keep the nodes running, and see docs/operations/snapshots.md",
+            place.unwrap_or_default()
+        );
+    }
     if json {
         let mut report = report(node, &summary);
         if let Some(caveat) = caveat {
@@ -158,19 +195,25 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         if let Some(kept) = &kept {
             report["kept"] = kept_report(kept);
         }
+        if let Some(trial) = trial {
+            report["restores"] = trial.restores.into();
+            report["trial_problem"] = trial.reason.into();
+        }
+        if let Some(file) = saved_as {
+            report["saved_as"] = file.display().to_string().into();
+        }
         say(&format!("{report}\n"));
     } else {
-        say(&text(node, &summary));
+        say(&(text(node, &summary) + &trial.map(|it| it.text()).unwrap_or_default()));
     }
-    if summary.whole { 0 } else { REFUSED }
+    if summary.whole && !is_unrestorable { 0 } else { REFUSED }
 }
 
 fn save(
     cli: &Context<'_>,
     file: &Path,
     (node, observer): (Option<u8>, Option<Observer>),
-    after_panic: bool,
-    end: Instant,
+    options: Options,
 ) -> Result<Done, Failure> {
     let is_stdout = file == Path::new("-");
     if is_stdout && io::stdout().is_terminal() {
@@ -178,42 +221,45 @@ fn save(
         return Err((WRONG, text.to_owned()));
     }
     let hold = || if is_stdout { Destination::unlinked() } else { Destination::hold(file) };
-    let deliver = |place: Destination, head: &SnapshotHead| {
-        let kept = if is_stdout { place.copy_to_stdout().map(|()| None) } else { place.keep(head) };
-        kept.map_err(|why| (REFUSED, why))
+    let deliver = |mut place: Destination, mut done: Done| -> Result<Done, Failure> {
+        if is_stdout {
+            return place.copy_to_stdout().map(|()| done).map_err(|why| (REFUSED, why));
+        }
+        done.saved_as = done.is_unrestorable().then(|| place.mark_unrestorable().to_owned());
+        let kept = place.keep(&done.summary.head).map_err(|why| (REFUSED, why))?;
+        Ok(Done { kept: done.kept.or(kept), ..done })
     };
     let mut place = hold()?;
     if let Some(observer) = observer {
-        let done = fetch_observed(cli, observer, after_panic, &mut place, end)?;
-        return Ok(Done { kept: deliver(place, &done.summary.head)?, ..done });
+        let done = fetch_observed(cli, observer, &mut place, options)?;
+        return deliver(place, done);
     }
     let sources = Sources::find(cli, node)?;
-    let (source, mut done) = fetch_applied(cli, &sources, after_panic, &mut place, end)?;
+    let (source, mut done) = fetch_applied(cli, &sources, &mut place, options)?;
     if !sources.has_unapplied(source, &done.summary.head) {
-        return Ok(Done { kept: deliver(place, &done.summary.head)?, ..done });
+        return deliver(place, done);
     }
     // An entry that crashed the other nodes can crash this one too, so the applied state is saved first.
     let mut fallback = None;
     if is_stdout {
         fallback = Some(place);
     } else {
-        done.kept = deliver(place, &done.summary.head)?;
+        done = deliver(place, done)?;
     }
     let (id, applied) = (source.id, done.summary.head.point.index.to_wire());
     eprintln!(
         "fetched the state up to index {applied}. Node {id} now executes the rest of its log"
     );
     let mut place = hold()?;
-    match fetch(cli, source.admin, "/snapshot?whole-log", &mut place, end) {
-        Ok(summary) => {
-            done.caveat = sources.judge(&summary.head).map_err(|why| (REFUSED, why))?;
-            done.kept = done.kept.or(deliver(place, &summary.head)?);
-            done.summary = summary;
+    match fetch(cli, source.admin, "/snapshot?whole-log", &mut place, options) {
+        Ok(whole) => {
+            let caveat = sources.judge(&whole.summary.head).map_err(|why| (REFUSED, why))?;
+            done = deliver(place, Done { node: done.node, kept: done.kept, caveat, ..whole })?;
         }
         Err(Trouble::Here(why) | Trouble::There(why)) => {
             eprintln!("the rest of the log of node {id} was not saved: {why}");
             if let Some(place) = fallback {
-                deliver(place, &done.summary.head)?;
+                done = deliver(place, done)?;
             }
         }
     }
@@ -224,45 +270,45 @@ fn save(
 fn fetch_observed(
     cli: &Context<'_>,
     Observer { admin: observer, allows_stale }: Observer,
-    after_panic: bool,
     place: &mut Destination,
-    end: Instant,
+    options: Options,
 ) -> Result<Done, Failure> {
     let refuse = |why| (REFUSED, format!("nothing was saved: observer {observer}: {why}"));
-    let warning = observer::check(cli, observer, allows_stale, end).map_err(refuse)?;
-    let path = if after_panic { "/snapshot?after-panic" } else { "/snapshot" };
-    let summary = fetch(cli, observer, path, place, end).map_err(|trouble| match trouble {
+    let warning = observer::check(cli, observer, allows_stale, options.end).map_err(refuse)?;
+    let path = if options.after_panic { "/snapshot?after-panic" } else { "/snapshot" };
+    let done = fetch(cli, observer, path, place, options).map_err(|trouble| match trouble {
         Trouble::Here(why) => (REFUSED, format!("nothing was saved: {why}")),
         Trouble::There(why) => refuse(why),
     })?;
     let caveat = format!(
         "saved from the observer {observer}, up to index {}. Writes that the cluster committed after that index are \
          not in this backup{}",
-        summary.head.point.index.to_wire(),
+        done.summary.head.point.index.to_wire(),
         warning.map(|why| format!(". The observer may be stale: {why}")).unwrap_or_default()
     );
-    Ok(Done { node: None, summary, kept: None, caveat: Some(caveat) })
+    Ok(Done { caveat: Some(caveat), ..done })
 }
 
 /// Fetches the applied state from the first source that provides it.
 fn fetch_applied<'a>(
     cli: &Context<'_>,
     sources: &'a Sources,
-    after_panic: bool,
     place: &mut Destination,
-    end: Instant,
+    options: Options,
 ) -> Result<(&'a Source, Done), Failure> {
     let mut refusals = Vec::new();
     // The state after a panic is used only if no node has a running service.
-    for path in ["/snapshot"].into_iter().chain(after_panic.then_some("/snapshot?after-panic")) {
+    for path in
+        ["/snapshot"].into_iter().chain(options.after_panic.then_some("/snapshot?after-panic"))
+    {
         refusals.clear();
         for source in &sources.ordered {
             let id = source.id;
-            match fetch(cli, source.admin, path, place, end).and_then(|summary| {
-                Ok((sources.judge(&summary.head).map_err(Trouble::There)?, summary))
+            match fetch(cli, source.admin, path, place, options).and_then(|done| {
+                Ok((sources.judge(&done.summary.head).map_err(Trouble::There)?, done))
             }) {
-                Ok((caveat, summary)) => {
-                    return Ok((source, Done { node: Some(id), summary, kept: None, caveat }));
+                Ok((caveat, done)) => {
+                    return Ok((source, Done { node: Some(id), caveat, ..done }));
                 }
                 // A local error would recur with every other node.
                 Err(Trouble::Here(why)) => {
@@ -287,22 +333,32 @@ fn fetch(
     at: SocketAddr,
     path: &str,
     place: &mut Destination,
-    end: Instant,
-) -> Result<Summary, Trouble> {
+    options: Options,
+) -> Result<Done, Trouble> {
     let part = place.part().to_owned();
     let here = |error: io::Error| Trouble::Here(format!("{}: {error}", part.display()));
     let bytes = place.begin().map_err(here)?;
-    match command_into(at, cli.timeout, cli.keys.as_ref(), path, end, bytes) {
-        Ok(()) => {}
-        Err(AdminError::Output(error)) => return Err(here(error)),
-        Err(error) => return Err(Trouble::There(error.to_string())),
-    }
+    let separator = if path.contains('?') { '&' } else { '?' };
+    let path = if options.skip_trial { path.to_owned() } else { format!("{path}{separator}trial") };
+    let interruption =
+        match command_into(at, cli.timeout, cli.keys.as_ref(), &path, options.end, bytes) {
+            Ok(()) => None,
+            Err(AdminError::Output(error)) => return Err(here(error)),
+            // The snapshot may be complete, and only its trial unfinished.
+            Err(error) => Some(error.to_string()),
+        };
     let bytes = place.whole().map_err(here)?;
-    let summary = read(bytes, &part).map_err(|(_, why)| Trouble::There(why))?;
+    let (summary, trial) = read_tried(bytes, &part).map_err(|(code, why)| match interruption {
+ Some(why) => Trouble::There(why),
+ None if code == WRONG => Trouble::Here(why),
+ None => Trouble::There("the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log".to_owned()),
+})?;
     if !summary.whole {
         return Err(Trouble::There(
             "the received snapshot is corrupt: its hash is wrong".to_owned(),
         ));
     }
-    Ok(summary)
+    let trial =
+        if options.skip_trial { TrialResult::unchecked("--skip-trial was given") } else { trial };
+    Ok(Done { trial: Some(trial), ..Done::new(summary) })
 }

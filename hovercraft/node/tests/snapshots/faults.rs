@@ -15,6 +15,7 @@ const PANIC_IN_SNAPSHOT: u8 = 1;
 const PANIC_IN_PIECE: u8 = 2;
 const UNREADABLE: u8 = 3;
 const PANIC_IN_RESTORE: u8 = 4;
+const HANG_IN_RESTORE: u8 = 5;
 
 const FAILING: &str = "snapshot_failing";
 
@@ -61,6 +62,9 @@ impl Service for Flawed {
         let mut reader = SnapshotReader::new(snapshot);
         [self.fault, self.writes] = reader.array()?;
         self.panic_at(PANIC_IN_RESTORE);
+        if self.fault == HANG_IN_RESTORE {
+            thread::sleep(PATIENCE);
+        }
         reader.check(self.fault != UNREADABLE)?;
         reader.end()
     }
@@ -132,6 +136,12 @@ fn a_panic_in_a_snapshot_is_a_finding_and_ends_no_node() {
 fn a_snapshot_that_does_not_restore_replaces_no_log() {
     checkpoints_survive(UNREADABLE, "cannot restore a snapshot", |cluster| {
         assert!(cluster.metric(1, r#"snapshot_trials_total result="failed""#) > Some(0.0));
+        cluster
+            .ctl_until(
+                &format!("snapshot save backup --observer {}", cluster.admin(OBSERVER)),
+                |it| it.stderr.contains("DOES NOT RESTORE"),
+            )
+            .exits(1);
     });
 }
 
@@ -158,4 +168,38 @@ fn a_transfer_that_the_service_fails_is_a_finding_until_the_cause_is_gone() {
         ],
         |(fault, trouble)| transfers_resume(fault, trouble),
     );
+}
+
+#[test]
+fn a_backup_that_does_not_restore_is_reported_and_replaces_no_other() {
+    let cluster = flawed(1).start();
+    let read = || fs::read(cluster.path("backup")).unwrap();
+    // The node may be taking a snapshot for a trial of its own.
+    let save = |words: &str| {
+        cluster.ctl_until(&format!("snapshot save {words}"), |it| {
+            !it.stderr.contains("is being saved")
+        })
+    };
+    write(&cluster, SOUND);
+    save("backup").succeeds().prints("restores       yes");
+    let good = read();
+
+    write(&cluster, UNREADABLE);
+    let report = save("backup --json").exits(1).warns("DOES NOT RESTORE").json();
+    assert!(report["restores"] == false && report["saved_as"] == "backup.unrestorable", "{report}");
+    assert_eq!(read(), good);
+    cluster.ctl("snapshot show backup.unrestorable").succeeds();
+    health_says(&cluster, "cannot restore a snapshot").exits(1);
+    save("other --skip-trial").succeeds().prints("not checked");
+    write(&cluster, SOUND);
+    cluster.ctl_until("health", Output::is_success);
+
+    write(&cluster, HANG_IN_RESTORE);
+    cluster.ctl_until("snapshot save other --timeout 1s", Output::is_success).prints("not checked");
+
+    cluster.kill(1);
+    cluster.set_program(1, program().env("HOVERCRAFT_SKIP_TRIAL_RESTORES", "1"));
+    cluster.start_with(1, "--restore backup");
+    assert_eq!(write(&cluster, UNREADABLE), 2);
+    save("third").succeeds().prints("not checked: the node runs with HOVERCRAFT_SKIP");
 }

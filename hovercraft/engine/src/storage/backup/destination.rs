@@ -7,6 +7,7 @@
 //!   with skipped entries supersedes none.
 //! - K3. A file that is not a snapshot is never changed.
 //! - K4. The next save reuses the temporary file of a killed save, so that partial files do not fill the disk.
+//! - K5. A snapshot that is known not to restore gets a name of its own, so it replaces no working backup.
 
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write as _};
@@ -92,6 +93,12 @@ impl Destination {
 
     pub fn part(&self) -> &Path {
         &self.part
+    }
+
+    /// Changes the final name to that of a snapshot which does not restore (K5), and returns it.
+    pub fn mark_unrestorable(&mut self) -> &Path {
+        self.file.as_mut_os_string().push(".unrestorable");
+        &self.file
     }
 
     /// Renames the complete snapshot `new` to its final name. Returns the previous file if it had to be kept (K2).
