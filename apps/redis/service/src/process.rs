@@ -25,13 +25,15 @@ const MACHINE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/machine.so"));
 /// The server receives the library as its standard input. It stays in memory, so no directory needs to allow execution.
 const LIBRARY: &str = "/proc/self/fd/0";
 
-const SETTINGS: [(&str, &str); 9] = [
+const SETTINGS: [(&str, &str); 10] = [
     ("--port", "0"),
     ("--unixsocket", SOCKET),
     ("--save", ""),
     ("--loglevel", "warning"),
     // Active rehashing runs for a millisecond by the clock, but the clock does not advance between entries.
     ("--activerehashing", "no"),
+    // That thread computes its deadlines from this clock. They are in the kernel's past, so it would spin.
+    ("--jemalloc-bg-thread", "no"),
     // No node may answer BUSY where another one answers.
     ("--busy-reply-threshold", "0"),
     // A corrupt value for RESTORE would crash all servers.

@@ -46,6 +46,17 @@ pub(super) fn resident_bytes(process: u64) -> u64 {
     number(&status.replace([' ', '\t'], "").replace("kB", ""), "RssAnon") << 10
 }
 
+/// Such a thread would spin, because it takes its deadlines from the log's clock.
+#[test]
+fn the_allocator_has_no_background_thread() {
+    let mut one = Alone::with(&format!("maxmemory {LIMIT}"));
+    let process = number(&one.write("info server"), "process_id");
+    for thread in std::fs::read_dir(format!("/proc/{process}/task")).unwrap() {
+        let name = std::fs::read_to_string(thread.unwrap().path().join("comm")).unwrap();
+        assert!(!name.starts_with("jemalloc"), "{name}");
+    }
+}
+
 /// Fills the memory. A queue loses one item for every two that it gets.
 fn resident_per_accounted_byte(add: &str, take: &str) -> f64 {
     let mut one = Alone::with(&format!("maxmemory {LIMIT}"));
