@@ -97,6 +97,12 @@ impl Services {
         Self(self.0.unordered_snapshot())
     }
 
+    /// Turns trial restores off for the service that was added last. Use it if its instances share state.
+    #[must_use]
+    pub fn without_trial_restores(self) -> Self {
+        Self(self.0.without_trial_restores())
+    }
+
     /// Adds the bundled services `kv` and `synthetic`. With the feature `services`, it also adds `redis` and `server`.
     #[cfg(feature = "basic-services")]
     #[must_use]

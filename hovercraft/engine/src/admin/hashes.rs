@@ -34,7 +34,7 @@ pub(super) const OUTPUT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Serializes hashing, and rate-limits background requests.
 #[derive(Debug, Default)]
 pub(super) struct Hashing {
-    one: Mutex<()>,
+    pub(super) one: Mutex<()>,
     quiet_until: Mutex<Option<Instant>>,
 }
 

@@ -102,7 +102,7 @@ impl Routes {
             tracing::warn!("the change is not tried first, because {why}");
             return Ok(Some(why));
         }
-        try_change(&self.handle, version, settings).map(|()| None)
+        try_change(&self.handle, version, settings, &self.hashing.one).map(|()| None)
     }
 
     /// A write between the trial and the entry can still make the change panic.

@@ -13,6 +13,7 @@ use crate::plan::Plan;
 use crate::plan::start_error::{StartError, StartFailure};
 use crate::program::services::Services;
 use crate::service::execution::Watched;
+use crate::service::profile::TrialRestores;
 
 /// [`StartError`] has no variant for a service that refuses its settings. `Storage` also prints a file and a reason.
 fn released(failure: StartFailure) -> StartError {
@@ -27,13 +28,18 @@ fn released(failure: StartFailure) -> StartError {
 impl Node {
     /// Opens the back end and the admin port, allocates memory, and starts the threads.
     ///
+    /// A user's service gets no trial restores, because `make` may share its state with the embedding program.
+    ///
     /// # Errors
     ///
     /// [`StartError`] with the cause and a remedy.
     pub fn start<S: Service + Send + 'static>(
-        plan: Plan,
+        mut plan: Plan,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
+        if plan.profile.trial_restores == TrialRestores::Always {
+            plan.profile.trial_restores = TrialRestores::Never;
+        }
         let service = Watched::factory(Arc::new(move || Box::new(make())), &plan.execution);
         Self::start_watched(plan, service).map_err(released)
     }

@@ -33,6 +33,14 @@ pub(crate) fn state_at(
     handle: &Handle,
     index: Option<LogIndex>,
 ) -> Result<(LogIndex, State), Answer> {
+    take_state(handle, index, true)
+}
+
+fn take_state(
+    handle: &Handle,
+    index: Option<LogIndex>,
+    waits_for_service: bool,
+) -> Result<(LogIndex, State), Answer> {
     let tell = |wanted| {
         let told = handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done));
         told.map_err(unavailable)
@@ -40,7 +48,7 @@ pub(crate) fn state_at(
     // The application thread does not answer while it takes the snapshot. Only a node that stops cannot wait for that.
     let update =
         |wanted| match handle.ask_application(|done| ApplicationQuestion::AtIndex(wanted, done)) {
-            Err(AskError::Silent(_)) if index.is_some() => Ok(()),
+            Err(AskError::Silent(_)) if waits_for_service => Ok(()),
             told => told.map(drop).map_err(unavailable),
         };
     let (to, taken) = channel::bounded(1);
@@ -83,7 +91,7 @@ pub(crate) fn state_at(
 
 /// The state after the entry that the service has reached, and that entry's index.
 fn current_state(handle: &Handle) -> Option<(LogIndex, Box<dyn Snapshot>)> {
-    state_at(handle, None).ok().map(|(index, state)| (index, state.snapshot))
+    take_state(handle, None, false).ok().map(|(index, state)| (index, state.snapshot))
 }
 
 /// `None` in memory mode, and for a replicated server, which checks every step of its replays itself.

@@ -1,7 +1,7 @@
 //! Tries a change of a machine's version or settings on a copy of its state, before the entry is appended (HC23a).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::TryLockError;
+use std::sync::{Mutex, PoisonError, TryLockError};
 
 use r2p2::service::Context;
 use r2p2::service::events::Event;
@@ -13,7 +13,14 @@ use crate::http::{Answer, Status};
 use crate::service::machine::ServiceView;
 
 /// Runs the trial on the caller's thread. The service keeps serving.
-pub(crate) fn try_change(handle: &Handle, version: u16, settings: &str) -> Result<(), Answer> {
+///
+/// `hashing` is the lock of comparisons. The application half keeps only one request for its state.
+pub(crate) fn try_change(
+    handle: &Handle,
+    version: u16,
+    settings: &str,
+    hashing: &Mutex<()>,
+) -> Result<(), Answer> {
     let _only = match handle.boards().migration_trial.try_lock() {
         Ok(only) => only,
         Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -28,7 +35,9 @@ pub(crate) fn try_change(handle: &Handle, version: u16, settings: &str) -> Resul
         Answer::text(Status::Conflict, text)
     };
     info!(version, "trying the change on a copy of the service's state");
+    let no_comparison = hashing.lock().unwrap_or_else(PoisonError::into_inner);
     let (index, mut state) = state_at(handle, None)?;
+    drop(no_comparison);
     let log_time_us = handle.view().map_err(unavailable)?.status.log_time_us;
     let restored = catch_unwind(AssertUnwindSafe(|| {
         let mut copy = handle.plan().trials().instance_for_migration()?;

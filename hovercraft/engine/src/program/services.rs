@@ -109,8 +109,11 @@ impl Services {
     #[must_use]
     pub fn with_profiles(mut self, profile_of: fn(&str) -> Profile) -> Self {
         for known in &mut self.known {
-            let Profile { has_unordered_snapshot, .. } = known.profile;
+            let Profile { has_unordered_snapshot, trial_restores, .. } = known.profile;
             known.profile = Profile { has_unordered_snapshot, ..profile_of(known.name) };
+            if trial_restores == TrialRestores::Never {
+                known.profile.trial_restores = trial_restores;
+            }
         }
         self
     }

@@ -242,7 +242,9 @@ impl Trials {
         let end = Instant::now() + BUSY_WAIT.min(self.hang_after);
         while core::mem::replace(&mut self.execution.trials.lock().is_running, true) {
             if Instant::now() >= end {
-                return Err(NotPassed::Interrupted("another trial is running on the node"));
+                let why = "another trial is running on the node";
+                self.execution.trials.lock().obstacle = Some(why.to_owned());
+                return Err(NotPassed::Interrupted(why));
             }
             thread::sleep(POLL);
         }

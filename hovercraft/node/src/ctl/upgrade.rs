@@ -63,13 +63,16 @@ pub(super) fn run(cli: &Context<'_>, args: &UpgradeArgs) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     let Some((at, leader)) = seen.leader() else { return fail(no_leader(&seen)) };
     // Neither step can be undone, so both are checked before the first.
+    let check = |version| {
+        let trial =
+            service::Trial { end: Instant::now() + trial_timeout, option: "--trial-timeout" };
+        service::check(cli, version, with_settings, (!skip_trial).then_some(trial))
+    };
+    let changes_service = |(before, highest): (u16, u16)| before != highest || with_settings;
     let plan = check_rules(cli, leader).and_then(|()| {
         let plan = service::plan_upgrade(cli, leader, with_settings)?;
-        // Without a change, the leader reports whether the last one has panicked.
-        if let Some((_, highest)) = plan {
-            let trial =
-                service::Trial { end: Instant::now() + trial_timeout, option: "--trial-timeout" };
-            service::check(cli, highest, with_settings, (!skip_trial).then_some(trial))?;
+        if let Some((_, highest)) = plan.filter(|plan| changes_service(*plan)) {
+            check(highest)?;
         }
         Ok(plan)
     });
@@ -103,7 +106,14 @@ pub(super) fn run(cli: &Context<'_>, args: &UpgradeArgs) -> u8 {
     if changed {
         text += "the cluster now follows the rules of this release. Earlier releases can no longer take part\n";
     }
-    let versions = match plan.map(|plan| service::upgrade(cli, plan, with_settings)).transpose() {
+    let upgrade_service = |(before, highest)| {
+        // Without a change, the leader reports whether the last one has panicked.
+        if !changes_service((before, highest)) {
+            check(highest)?;
+        }
+        service::upgrade(cli, (before, highest), with_settings)
+    };
+    let versions = match plan.map(upgrade_service).transpose() {
         Ok(versions) => versions,
         Err((code, why)) => {
             eprintln!("{text}{why}");

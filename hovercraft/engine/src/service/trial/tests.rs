@@ -57,6 +57,7 @@ fn t1_t3_a_hanging_trial_fails_and_no_second_one_starts() {
     let run = || trials.begin().finish(&mut || true);
     assert!(matches!(run(), Err(NotPassed::Failed(why)) if why.contains("no progress")));
     assert!(matches!(run(), Err(NotPassed::Interrupted(_))));
+    assert!(trials.execution.trials.obstacle().unwrap().contains("another trial"));
     END.wait();
 }
 
