@@ -8,8 +8,6 @@
 //! values, so that comparison names an index that is already committed.
 
 mod index;
-mod text;
-mod witnesses;
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -19,9 +17,9 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft::wire::ClusterKeys;
-use serde::{Deserialize, Serialize};
+pub use hovercraft_integrity::comparison::{Comparison, Missing, SharedState, Verdict};
+pub(crate) use hovercraft_integrity::comparison::{HASHING_SHARE, STALL_SHARE};
 
-use self::witnesses::Doubt;
 use super::auth::command;
 use super::responses::StateHash;
 use super::{AdminError, ask_each, get, hex};
@@ -35,76 +33,6 @@ const TRIES: u32 = 6;
 
 /// The start of a node's response when its wait for the index has ended.
 pub(crate) const NOT_REACHED: &str = "this node did not reach that index";
-
-/// Periodic comparisons may stall the service for one part in this many of the time.
-pub(crate) const STALL_SHARE: u32 = 10_000;
-
-/// Periodic comparisons may hash for one part in this many of the time.
-pub(crate) const HASHING_SHARE: u32 = 200;
-
-/// The outcome of a comparison.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Verdict {
-    /// All members that responded have the same state.
-    Equal,
-    /// The snapshots have the same bytes in a different order. The states themselves may or may not differ, so this is
-    /// a finding that outvotes no member.
-    Reordered,
-    /// The states differ.
-    Different,
-    /// Fewer than two members responded.
-    Unknown,
-}
-
-/// States at one index.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Comparison {
-    pub verdict: Verdict,
-    pub index: u64,
-    /// The distinct states, the most common one first.
-    pub states: Vec<SharedState>,
-    /// The members that gave no hash.
-    pub missing: Vec<Missing>,
-    /// Whether only the output hashes were compared.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) of_output: bool,
-    /// The compared members that repair themselves, each with the index of its last repair or 0.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) repaired_at: Vec<(u8, u64)>,
-    /// Whether the service declares that its snapshots have no fixed order.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) is_unordered: bool,
-    /// The members whose state is an unconfirmed copy of another member's.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) copies: Vec<u8>,
-    /// Why the majority does not outvote the other members.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) undecided: Option<Doubt>,
-    /// The pause before the next periodic comparison that the cost of this one calls for.
-    #[serde(default)]
-    pub(crate) pause_ms: u64,
-}
-
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct SharedState {
-    /// 16 hex digits.
-    pub(crate) state_hash: String,
-    /// A checksum that does not depend on the order of the bytes.
-    pub(crate) letters: String,
-    pub(crate) bytes: u64,
-    pub(crate) nodes: Vec<u8>,
-}
-
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Missing {
-    pub(crate) node: u8,
-    pub why: String,
-    /// Whether it was unreachable before the comparison began.
-    #[serde(skip)]
-    pub(crate) is_down: bool,
-}
 
 /// The IDs of the voters, each once.
 pub(crate) fn voters(members: &[MemberReport]) -> Vec<u8> {
@@ -172,7 +100,7 @@ pub fn compare(
                 missing.is_down =
                     asked.iter().any(|((id, _), silent)| *id == missing.node && silent.is_some());
             }
-            let path = comparison.path(&cluster_id);
+            let path = result_path(&comparison, &cluster_id);
             // Earlier releases and unreachable members miss the result. The leader will compare again.
             ask_each(&asked, |&(&(_, admin), silent)| match silent {
                 Some(_) => Ok(Vec::new()),
@@ -203,7 +131,7 @@ pub(crate) fn compare_outputs(
     let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
     let comparison = Comparison { of_output: true, ..judge(index, members, &voters, answers) };
     if has_alarm || comparison.verdict == Verdict::Different {
-        let path = comparison.path(cluster_id);
+        let path = result_path(&comparison, cluster_id);
         ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
     }
     comparison
@@ -238,90 +166,39 @@ fn judge(
             Err(error) => miss(error.to_string()),
         }
     }
-    let verdict = match hashes.as_slice() {
-        [] | [_] => Verdict::Unknown,
-        [first, rest @ ..] if rest.iter().all(|it| it.state_hash == first.state_hash) => {
-            Verdict::Equal
-        }
-        [first, rest @ ..] if rest.iter().all(|it| it.letters == first.letters) => {
-            Verdict::Reordered
-        }
-        _ => Verdict::Different,
+    Comparison::judge(index, &hashes, missing, voters)
+}
+
+/// The path of the command that sends a result to a member.
+fn result_path(comparison: &Comparison, cluster_id: &str) -> String {
+    let mut short = comparison.clone();
+    short.missing.iter_mut().for_each(|one| one.why.clear());
+    let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
+    // An earlier release must not take a comparison of outputs for one of states.
+    // It must not count the votes of an undecided one either.
+    let field = match comparison.undecided {
+        Some(_) => "undecided",
+        None if comparison.of_output => "outputs",
+        None => "result",
     };
-    // During a rolling upgrade, only some members run the program that declares it.
-    let is_unordered = hashes.iter().any(|it| it.is_unordered);
-    let mut comparison = Comparison {
-        verdict,
-        index,
-        states: group(&hashes, is_unordered && verdict == Verdict::Different),
-        missing,
-        of_output: false,
-        repaired_at: hashes.iter().filter_map(|it| Some((it.node, it.repaired_at?))).collect(),
-        is_unordered,
-        copies: hashes.iter().filter(|it| it.is_copy).map(|it| it.node).collect(),
-        undecided: None,
-        pause_ms: pause_ms(&hashes),
-    };
-    comparison.undecided = comparison.doubt(&hashes, voters);
-    comparison
-}
-
-/// The distinct states, the most common one first.
-fn group(hashes: &[StateHash], ignores_order: bool) -> Vec<SharedState> {
-    let mut states: Vec<SharedState> = Vec::new();
-    for StateHash { node, state_hash, letters, bytes, .. } in hashes.iter().cloned() {
-        let is_same = |it: &&mut SharedState| {
-            it.state_hash == state_hash || (ignores_order && it.letters == letters)
-        };
-        match states.iter_mut().find(is_same) {
-            Some(state) => state.nodes.push(node),
-            None => states.push(SharedState { state_hash, letters, bytes, nodes: vec![node] }),
-        }
-    }
-    states.sort_by_key(|state| core::cmp::Reverse(state.nodes.len()));
-    states
-}
-
-/// The median of the members' pauses, so that one preempted member does not suspend the comparisons.
-fn pause_ms(hashes: &[StateHash]) -> u64 {
-    let mut pauses = Vec::from_iter(hashes.iter().map(|it| {
-        let for_stall = it.stall_us.saturating_mul(STALL_SHARE.into()) / 1_000;
-        for_stall.max(it.took_ms.saturating_mul(HASHING_SHARE.into()))
-    }));
-    pauses.sort_unstable();
-    pauses.get(pauses.len() / 2).copied().unwrap_or(0)
-}
-
-impl Comparison {
-    /// Whether the members' bytes differ in a way that the service has not declared.
-    pub fn is_finding(&self) -> bool {
-        self.verdict == Verdict::Different
-            || (self.verdict == Verdict::Reordered && !self.is_unordered)
-    }
-
-    /// Whether it has compared the states of at least two members.
-    pub(crate) fn has_compared_states(&self) -> bool {
-        !self.of_output && self.verdict != Verdict::Unknown
-    }
-
-    /// The path of the command that sends this result to a member.
-    fn path(&self, cluster_id: &str) -> String {
-        let mut short = self.clone();
-        short.missing.iter_mut().for_each(|one| one.why.clear());
-        let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
-        // An earlier release must not take a comparison of outputs for one of states.
-        // It must not count the votes of an undecided one either.
-        let field = match self.undecided {
-            Some(_) => "undecided",
-            None if self.of_output => "outputs",
-            None => "result",
-        };
-        format!("/compared?cluster={cluster_id}&{field}={result}")
-    }
+    format!("/compared?cluster={cluster_id}&{field}={result}")
 }
 
 #[cfg(test)]
-pub(crate) mod fixtures;
+pub(crate) use hovercraft_integrity::comparison::fixtures;
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use hovercraft_integrity::comparison::Doubt;
+
+    use super::*;
+
+    #[test]
+    fn an_earlier_release_is_named_and_counts_no_undecided_result() {
+        let refused = AdminError::Refused { status: 404, text: "no such path".to_owned() };
+        let mut judged = judge(7, &[(4, "127.0.0.1:1".parse().unwrap())], &[4], vec![Err(refused)]);
+        assert!(judged.text(false).contains("node 4: not compared: its release does not support"));
+        judged.undecided = Some(Doubt::Copied);
+        assert!(result_path(&judged, "1").contains("&undecided="));
+    }
+}

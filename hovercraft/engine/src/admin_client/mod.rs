@@ -27,6 +27,7 @@ use std::thread;
 
 pub use evidence::hex;
 use hovercraft_config::{Group, Member};
+pub use hovercraft_integrity::comparison::names;
 
 pub(crate) use self::auth::get;
 #[cfg(test)]
@@ -68,11 +69,6 @@ pub fn ask_each<I: Sync, T: Send>(
 /// Fetches a member's `/status`.
 pub fn ask_status(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
     get_json(member.admin, "/status", timeout)
-}
-
-pub fn names(nodes: &[u8]) -> String {
-    let numbers: Vec<String> = nodes.iter().map(u8::to_string).collect();
-    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
 }
 
 /// Formats a size with a binary unit.

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use hovercraft::access::AccessList;
 use hovercraft_config::Encryption;
+pub use hovercraft_integrity::alarms::Divergence;
+pub(crate) use hovercraft_integrity::comparison::StateHash;
 use serde::{Deserialize, Serialize};
 
 use super::compare::Comparison;
@@ -198,44 +200,6 @@ pub struct Compared {
     pub comparison: Comparison,
 }
 
-/// The response to `GET /hash?index=I` and `GET /output-hash?index=I`.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct StateHash {
-    pub(crate) node: u8,
-    /// The cluster ID, as 16 hex digits.
-    pub(crate) cluster_id: String,
-    pub(crate) index: u64,
-    /// `r2p2::service::snapshot_hash` of the service, 16 hex digits.
-    pub(crate) state_hash: String,
-    /// A checksum that does not depend on the order of the bytes.
-    pub(crate) letters: String,
-    /// The size of the service's snapshot.
-    pub(crate) bytes: u64,
-    /// The time spent hashing.
-    pub(crate) took_ms: u64,
-    /// The index of its last repair, or 0. Absent unless the node repairs itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) repaired_at: Option<u64>,
-    /// Whether it has an alarm that states differ.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) has_alarm: bool,
-    /// How long the service stalled to take the snapshot.
-    #[serde(default)]
-    pub(crate) stall_us: u64,
-    /// Whether the service declares that its snapshots have no fixed order.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) is_unordered: bool,
-    /// Whether its state is a copy of another member's that no comparison has confirmed.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) is_copy: bool,
-    /// Whether its state has passed through a snapshot. Absent if the service's snapshots are known to be complete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) is_restored: Option<bool>,
-    /// Whether it is already outvoted, or its service knows that its state is wrong.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub(crate) is_wrong: bool,
-}
-
 /// The disk's status in `GET /noticed`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DiskReport {
@@ -250,37 +214,6 @@ pub struct DiskReport {
     /// Its file system is in memory. Earlier releases do not send it.
     #[serde(default)]
     pub(crate) volatile: bool,
-}
-
-/// States that differ.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Divergence {
-    pub comparison: Comparison,
-    /// The members that differ from a majority of the voters. Empty if no majority decides.
-    pub outvoted: Vec<u8>,
-    /// The members that formed that majority. Empty once two of them have differed.
-    #[serde(skip)]
-    pub(crate) majority: Vec<u8>,
-}
-
-impl Divergence {
-    pub(crate) fn new(comparison: &Comparison, voters: &[u8]) -> Self {
-        let most = comparison.majority(voters).filter(|_| comparison.undecided.is_none());
-        // Another order of the same bytes outvotes no member.
-        let others = comparison
-            .states
-            .iter()
-            .filter(|it| most.is_some_and(|most| most.letters != it.letters));
-        let outvoted = others.flat_map(|state| state.nodes.clone());
-        let majority = most.map(|state| state.nodes.clone()).unwrap_or_default();
-        Self { comparison: comparison.clone(), outvoted: outvoted.collect(), majority }
-    }
-
-    /// Whether this member may have a wrong state.
-    pub(crate) fn suspects(&self, node: u8) -> bool {
-        let compared = || self.comparison.states.iter().any(|state| state.nodes.contains(&node));
-        if self.outvoted.is_empty() { compared() } else { self.outvoted.contains(&node) }
-    }
 }
 
 /// The response to `GET /service` on a node that runs a state machine.

@@ -1,7 +1,11 @@
 //! A comparison in words, with the remedy for a difference.
 
 use super::{Comparison, Doubt, Missing, SharedState, Verdict};
-use crate::admin_client::names;
+
+pub fn names(nodes: &[u8]) -> String {
+    let numbers: Vec<String> = nodes.iter().map(u8::to_string).collect();
+    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
+}
 
 impl Comparison {
     /// Names the groups of nodes with equal state: `nodes 1, 3 differ from node 2`.
@@ -11,7 +15,7 @@ impl Comparison {
     }
 
     /// The remedy for states that differ.
-    pub(crate) fn remedy(&self, on_disk: bool) -> String {
+    pub fn remedy(&self, on_disk: bool) -> String {
         if self.verdict == Verdict::Reordered {
             return REORDERED.to_owned();
         }

@@ -1,16 +1,17 @@
 use super::*;
-use crate::admin_client::responses::Divergence;
+use crate::alarms::Divergence;
 
 /// Compares one voter for each text. Its first word is the snapshot, and other words set flags. An empty text gives no
 /// hash.
 fn judged(said: &[&str]) -> Comparison {
-    let at = "127.0.0.1:1".parse().unwrap();
-    let members = Vec::from_iter(ids(said).into_iter().map(|id| (id, at)));
-    let answers = said.iter().map(|said| {
+    let (mut hashes, mut missing) = (Vec::new(), Vec::new());
+    for (node, said) in (1..).zip(said) {
         let Some(snapshot) = said.split_whitespace().next() else {
-            return Err(AdminError::Refused { status: 404, text: "no such path".to_owned() });
+            missing.push(Missing { node, why: "it is busy".to_owned(), is_down: false });
+            continue;
         };
-        Ok(StateHash {
+        hashes.push(StateHash {
+            node,
             state_hash: snapshot.to_owned(),
             letters: snapshot.bytes().map(u64::from).sum::<u64>().to_string(),
             is_unordered: said.contains("unordered"),
@@ -18,9 +19,9 @@ fn judged(said: &[&str]) -> Comparison {
             is_restored: Some(said.contains("restored")),
             is_wrong: said.contains("wrong"),
             ..StateHash::default()
-        })
-    });
-    judge(7, &members, &ids(said), answers.collect())
+        });
+    }
+    Comparison::judge(7, &hashes, missing, &ids(said))
 }
 
 fn ids(said: &[&str]) -> Vec<u8> {
@@ -40,7 +41,7 @@ fn differing_and_missing_nodes_are_named() {
     assert_eq!(one.verdict, Verdict::Different);
     assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
     assert!(one.remedy(false).contains("Restart that node alone"));
-    assert!(one.text(false).contains("node 4: not compared: its release does not support"));
+    assert!(one.text(false).contains("node 4: not compared: it is busy"));
     assert!(!judged(&["1", "2"]).remedy(false).contains("estart"), "nobody is known to be right");
 }
 
@@ -60,7 +61,6 @@ fn hc18f_copies_do_not_decide_a_dispute() {
         (&["1", "2 restored", "2 restored"], Doubt::Restored),
     ] {
         assert_eq!((judged(said).undecided, outvoted(said)), (Some(doubt), vec![]), "{said:?}");
-        assert!(judged(said).path("1").contains("&undecided="));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Comparison, Missing, SharedState, Verdict};
 
-pub(crate) fn compared(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
+pub fn compared(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
     let state = |nodes: &&[u8]| SharedState {
         state_hash: String::new(),
         letters: format!("{nodes:?}"),
@@ -26,12 +26,12 @@ pub(crate) fn compared(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparis
     }
 }
 
-pub(crate) fn reordered(index: u64, groups: &[&[u8]]) -> Comparison {
+pub fn reordered(index: u64, groups: &[&[u8]]) -> Comparison {
     let mut comparison = Comparison { verdict: Verdict::Reordered, ..compared(index, groups, &[]) };
     comparison.states.iter_mut().for_each(|state| state.letters.clear());
     comparison
 }
 
-pub(crate) fn outputs(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
+pub fn outputs(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
     Comparison { of_output: true, ..compared(index, groups, missing) }
 }

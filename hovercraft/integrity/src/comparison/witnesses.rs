@@ -4,13 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Comparison, SharedState};
-use crate::admin_client::responses::StateHash;
+use super::{Comparison, SharedState, StateHash};
 
 /// Why a majority may share one error.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Doubt {
+pub enum Doubt {
     /// It is no majority without its unconfirmed copies.
     Copied,
     /// All its members have loaded a snapshot, and a member that differs has not.
@@ -19,7 +18,7 @@ pub(crate) enum Doubt {
 
 impl Comparison {
     /// The state that a majority of the voters has, copies included.
-    pub(crate) fn majority(&self, voters: &[u8]) -> Option<&SharedState> {
+    pub fn majority(&self, voters: &[u8]) -> Option<&SharedState> {
         let votes =
             |state: &SharedState| voters.iter().filter(|id| state.nodes.contains(id)).count();
         self.states.iter().find(|state| 2 * votes(state) > voters.len())
@@ -47,7 +46,7 @@ impl Comparison {
     }
 
     /// Whether a copy on this node counts as a vote from now on. Equal output can hide different states.
-    pub(crate) fn confirms(&self, node: u8, voters: &[u8]) -> bool {
+    pub fn confirms(&self, node: u8, voters: &[u8]) -> bool {
         let Some(own) = self.states.iter().find(|it| it.nodes.contains(&node)) else {
             return false;
         };
