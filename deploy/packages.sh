@@ -147,8 +147,12 @@ test_program() {
         --test "$1" --no-run --message-format json) | jq -r --arg name "$1" 'select(.target.name == $name).executable'
 }
 
+# compiling COMMAND...: the compiler's jemalloc uses transparent huge pages, which saves about a tenth of its CPU time.
+# Do not run tests under it, because Redis reads the same variable.
+compiling() { MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always} "$@"; }
+
 # linted CARGO_ARGUMENT...: runs Cargo with clippy as the compiler of this workspace's crates.
-linted() { RUSTC_WORKSPACE_WRAPPER=$deploy_directory/testing/lint.sh cargo "$@"; }
+linted() { RUSTC_WORKSPACE_WRAPPER=$deploy_directory/testing/lint.sh compiling cargo "$@"; }
 
 # document ARGUMENT...: `cargo doc` on top of what the lints have checked, which halves its time.
 document() { linted doc --locked --no-deps "$@"; }

@@ -81,7 +81,7 @@ build_for() {
     # In a subshell, because paths in the options are relative to the caller's directory.
     (
         cd "$(dirname "${BASH_SOURCE[0]}")/../.." &&
-            cargo_with_progress build --locked --profile "$profile" "${overrides[@]}" --no-default-features \
+            compiling cargo_with_progress build --locked --profile "$profile" "${overrides[@]}" --no-default-features \
                 --features "${features[*]}" "${crates[@]/#/--package=}" "${programs[@]/#/--bin=}"
     ) || exit 1
     printf 'ready after %d s\n' "$((SECONDS - start))" >&2

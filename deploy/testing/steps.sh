@@ -47,7 +47,7 @@ source_checksum() {
 
 # The one build of the ordinary run. `build_tests debug` reuses it.
 compile_tests() {
-    cargo test --locked "${OTHERS[@]}" --no-run --message-format json-render-diagnostics | list_tests >"$TARGET/gate/tests.tsv"
+    compiling cargo test --locked "${OTHERS[@]}" --no-run --message-format json-render-diagnostics | list_tests >"$TARGET/gate/tests.tsv"
 }
 
 # plain_cargo_test ARGUMENT...: runs `cargo test` as a user does. Its programs have no DPDK, so they get their own directory.
@@ -70,7 +70,7 @@ test_without_programs() {
 # build_tests BUILD CARGO_ARGUMENT...: builds tests and examples. `nextest BUILD` then runs them without Cargo and its lock.
 build_tests() {
     cargo metadata --locked --format-version 1 --all-features --no-deps >"$TARGET/gate/$1-crates.json"
-    cargo nextest list --locked --list-type binaries-only --message-format json "${@:2}" >"$TARGET/gate/$1-tests.json"
+    compiling cargo nextest list --locked --list-type binaries-only --message-format json "${@:2}" >"$TARGET/gate/$1-tests.json"
 }
 
 # nextest BUILD ARGUMENT...: runs tests through runner.sh, which decides whether a test is repeated.
@@ -88,10 +88,10 @@ nextest() {
 # in_full COMMAND...: tests then run all their cases instead of a sample.
 in_full() { HOVERCRAFT_TESTS=long FUZZ_RUNS=1000000 FUZZ_SEED=$SEED "$@"; }
 
-# keeping_memory COMMAND...: glibc keeps freed memory. That halves the time of simulations that copy large replicas.
-keeping_memory() { GLIBC_TUNABLES=glibc.malloc.trim_threshold=1073741824:glibc.malloc.mmap_threshold=33554432 "$@"; }
+# keeping_memory COMMAND...: glibc keeps freed memory, in huge pages. That halves the time of simulations that copy large replicas.
+keeping_memory() { GLIBC_TUNABLES=glibc.malloc.trim_threshold=1073741824:glibc.malloc.mmap_threshold=33554432:glibc.malloc.hugetlb=1 "$@"; }
 
-sim() { "$TARGET/proof/hovercraft-sim" "$@"; }
+sim() { keeping_memory "$TARGET/proof/hovercraft-sim" "$@"; }
 model() { "$TARGET/proof/hovercraft-model" "$@"; }
 lab() { "$RELEASE/hovercraft-lab" --name "gate-$$" "$@"; }
 chaos() { lab chaos --seed "$SEED" --json "$TARGET/gate/$0.json" "$@"; }
@@ -138,7 +138,7 @@ instructions() {
 build_release() {
     local examples=() name
     ! has_dpdk || examples=(heavy lossy stale)
-    cargo build --locked --release --features "$FEATURES,hovercraft-lab/etcd" --bins "${examples[@]/#/--example=}"
+    compiling cargo build --locked --release --features "$FEATURES,hovercraft-lab/etcd" --bins "${examples[@]/#/--example=}"
     rm -rf "$RELEASE"
     mkdir -p "$RELEASE/examples"
     find "$TARGET/release" -maxdepth 1 -type f -executable -exec cp -t "$RELEASE" {} +

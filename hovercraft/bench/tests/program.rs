@@ -6,8 +6,13 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
+/// Makes glibc reuse the memory of dropped replicas. Otherwise page faults take half of these short runs.
+const KEEP_MEMORY: &str = "glibc.malloc.trim_threshold=4000000000:glibc.malloc.mmap_max=0:\
+                           glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1";
+
 fn bench(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_hovercraft-bench")).args(args).output().unwrap()
+    let mut command = Command::new(env!("CARGO_BIN_EXE_hovercraft-bench"));
+    command.env("GLIBC_TUNABLES", KEEP_MEMORY).args(args).output().unwrap()
 }
 
 fn file(name: &str) -> PathBuf {

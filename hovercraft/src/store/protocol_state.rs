@@ -52,8 +52,15 @@ impl Store {
     ) -> Vec<BodyState> {
         let kept = self.kept.iter().rev().take_while(|(at, _)| *at > index).map(|(_, at)| *at);
         let others = logged.map(|at| at.0).chain(kept).map(|at| &self.slots[at as usize]);
-        let waiting = self.waiting_slots().enumerate().map(|(at, slot)| state(slot, Some(at)));
-        waiting.chain(others.filter(|slot| slot.used).map(|slot| state(slot, None))).collect()
+        // The simulator calls this after each burst, so the vector is allocated once and filled in place.
+        let mut bodies = Vec::with_capacity(self.bodies());
+        for (at, slot) in self.waiting_slots().enumerate() {
+            bodies.push(state(slot, Some(at)));
+        }
+        for slot in others.filter(|slot| slot.used) {
+            bodies.push(state(slot, None));
+        }
+        bodies
     }
 
     /// How many bodies are here, in any state.
@@ -67,6 +74,7 @@ impl Store {
     }
 }
 
+#[inline(always)]
 fn state(slot: &Slot, waits: Option<usize>) -> BodyState {
     BodyState {
         waits,
