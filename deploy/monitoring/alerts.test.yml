@@ -254,6 +254,17 @@ tests:
           - {labels: '{alertname="HovercraftStatesDiffer"}', value: 1}
           - {labels: '{alertname="HovercraftDiskWentBack"}', value: 2}
 
+  - name: Snapshots that keep failing fire an alert, and a single failure does not
+    interval: 1m
+    input_series:
+      - {series: 'hovercraft_snapshot_failing{job="hovercraft", instance="lasting"}', values: 0 1 1 1}
+      - {series: 'hovercraft_snapshot_failing{job="hovercraft", instance="once"}', values: 0 0 0 1}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HovercraftSnapshotFailing", instance="lasting"}', value: 1}
+
   - name: Observers that are down, cut off or stuck, beside a busy and an idle one
     interval: 30s
     input_series:

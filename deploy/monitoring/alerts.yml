@@ -147,6 +147,18 @@ groups:
           description: Run `hovercraft-ctl health` and read its advice before you remove any data directory.
           docs: docs/operations/health.md, check history
 
+      - alert: HovercraftSnapshotFailing
+        expr: hovercraft_snapshot_failing == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The service on {{ $labels.instance }} of {{ $labels.job }} cannot write or restore its snapshots.
+          description: >-
+            Keep all data directories, and restart no node in memory mode. Find the cause in the node's log
+            (docs/operations/snapshots.md).
+          docs: docs/operations/health.md, check snapshot
+
       - alert: HovercraftBodyLost
         expr: hovercraft_body_lost == 1
         labels:
