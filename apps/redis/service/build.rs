@@ -6,6 +6,11 @@ use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=../machine/src");
+    let output = var("OUT_DIR")? + "/machine.so";
+    // Clippy never loads the library, and has its own output directory.
+    if cfg!(clippy) {
+        return Ok(std::fs::write(output, [])?);
+    }
     let mut rustc = Command::new(var("RUSTC")?);
     rustc.args([
         "../machine/src/lib.rs",
@@ -25,6 +30,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         rustc.args(["-Copt-level=3", "-Ccodegen-units=1"]);
     }
     rustc.args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    let status = rustc.arg("-o").arg(var("OUT_DIR")? + "/machine.so").status()?;
+    let status = rustc.arg("-o").arg(output).status()?;
     if status.success() { Ok(()) } else { Err(format!("rustc: {status}").into()) }
 }

@@ -7,7 +7,8 @@ use std::process::Command;
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=../runtime");
     let (output, target) = (var("OUT_DIR")? + "/runtime", var("TARGET")?);
-    if !target.starts_with("x86_64-") {
+    // Clippy never runs the program, and has its own output directory.
+    if cfg!(clippy) || !target.starts_with("x86_64-") {
         return Ok(std::fs::write(output, [])?);
     }
     let mut rustc = Command::new(var("RUSTC")?);
