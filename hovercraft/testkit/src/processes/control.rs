@@ -3,6 +3,8 @@
 use core::fmt::Display;
 use std::ffi::OsStr;
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Instant;
 
 use super::{CONFIG, Network, OBSERVER, Processes, Program, lock};
 use crate::TestCluster;
@@ -141,7 +143,10 @@ impl TestCluster<Processes> {
     /// Repeats [`ctl`](Self::ctl) until its result has this property. A failed test shows the last result.
     #[track_caller]
     pub fn ctl_until(&self, line: &str, mut is_it: impl FnMut(&Output) -> bool) -> Output {
+        let start = Instant::now();
         wait_for(&format!("the expected result of `hovercraft-ctl {line}`"), || {
+            // Each attempt starts a process, so a long wait would otherwise occupy a core.
+            thread::sleep(start.elapsed() / 20);
             let output = self.ctl(line);
             let _ = std::fs::write(self.backend.log_file("ctl"), output.to_string());
             Some(output).filter(&mut is_it)
