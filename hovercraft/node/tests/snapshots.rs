@@ -6,6 +6,8 @@ use std::process::Command;
 use crate::support::*;
 
 mod faults;
+mod redis;
+mod slow;
 
 #[test]
 fn a_backup_is_whole_or_not_there() {

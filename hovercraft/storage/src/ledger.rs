@@ -8,6 +8,7 @@
 //!   precede any commit could wait for a snapshot that covers it.
 //! - L4. The limit does not apply from the start of a snapshot's check, or from a panic of its reader, until a snapshot
 //!   is accepted. The log may then be the only way to restore the state.
+//! - L5. The log that is written while a snapshot is postponed does not count towards the limit.
 
 use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +24,9 @@ const AHEAD: u64 = 3;
 
 /// The log's size limit, as a multiple of the size at which a snapshot is due.
 const BOUND: u64 = 4;
+
+/// A snapshot can be postponed until the log has this multiple of the size at which it is due.
+const POSTPONED_MAX: u64 = 4;
 
 /// The space accounting of one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -57,6 +61,9 @@ pub(crate) struct Accounts {
     pub(crate) saving: bool,
     /// L4.
     pub(crate) is_unbounded: bool,
+    /// L5. The bytes of log by which a snapshot was postponed, and the index of the one before it.
+    postponed_bytes: u64,
+    postponed_after: LogIndex,
     /// Which operations found the disk full at their last attempt.
     pub(crate) no_file: bool,
     pub(crate) no_snapshot: bool,
@@ -75,6 +82,8 @@ impl Ledger {
             awaited: LogIndex::ZERO,
             saving: false,
             is_unbounded: false,
+            postponed_bytes: 0,
+            postponed_after: LogIndex::ZERO,
             no_file: false,
             no_snapshot: false,
             no_write: false,
@@ -107,6 +116,25 @@ impl Ledger {
         let enough =
             if accounts.is_short() { accounts.file_bytes + 1 } else { accounts.due_after() };
         accounts.awaited > accounts.covered() || accounts.needed_bytes() >= enough
+    }
+
+    /// Like [`Self::wants_snapshot`], but postpones a snapshot while the log may still grow. `free_if_early` returns
+    /// the free bytes of the disk if the caller prefers to wait.
+    #[must_use]
+    pub fn wants_snapshot_now(&self, free_if_early: impl FnOnce() -> Option<u64>) -> bool {
+        if !self.wants_snapshot() {
+            return false;
+        }
+        let free = free_if_early();
+        let mut accounts = self.accounts();
+        let is_postponed = free.is_some_and(|free| accounts.can_postpone(free));
+        if is_postponed {
+            accounts.postponed_bytes = accounts.needed_bytes().saturating_sub(accounts.due_after());
+            accounts.postponed_after = accounts.covered();
+        } else if accounts.postponed_after != accounts.covered() {
+            accounts.postponed_bytes = 0;
+        }
+        !is_postponed
     }
 
     /// Whether the [`Keeper`](crate::Keeper) has work to do.
@@ -145,6 +173,15 @@ impl Accounts {
         self.snapshot_after.max(self.snapshot_bytes()).max(2 * self.file_bytes)
     }
 
+    /// The disk must keep twice the space for a snapshot that has grown by the whole log, and for the log's limit.
+    fn can_postpone(&self, free: u64) -> bool {
+        let is_urgent = self.awaited > self.covered() || self.is_short() || self.no_snapshot;
+        !is_urgent
+            && !self.saving
+            && self.needed_bytes() < POSTPONED_MAX * self.due_after()
+            && free / 2 >= self.snapshot_bytes() + (POSTPONED_MAX + BOUND) * self.due_after()
+    }
+
     /// The first file to keep (L2). Files are released one by one, and a power failure may leave any of them as the
     /// first.
     fn first_needed(&self) -> u64 {
@@ -168,13 +205,13 @@ impl Accounts {
 
     /// Whether the preallocated files last until the next snapshot is written.
     pub(crate) fn has_enough(&self) -> bool {
-        self.ahead() > 2 * AHEAD + self.due_after() / self.file_bytes
+        self.ahead() > 2 * AHEAD + (self.due_after() + self.postponed_bytes) / self.file_bytes
     }
 
-    /// Whether the log's size limit blocks writes (L3, L4).
+    /// Whether the log's size limit blocks writes (L3 to L5).
     fn is_at_bound(&self) -> bool {
         ((self.saving && !self.is_unbounded) || self.no_snapshot)
-            && self.needed_bytes() >= BOUND * self.due_after()
+            && self.needed_bytes() >= BOUND * self.due_after() + self.postponed_bytes
     }
 
     pub(crate) fn wants_file(&self) -> bool {

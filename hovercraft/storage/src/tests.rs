@@ -304,3 +304,22 @@ fn l4_a_rejected_snapshot_replaces_nothing_and_blocks_no_write() {
     while running.keeper.step().unwrap() {}
     assert_eq!(replayed(&disk), Vec::from_iter((2..50).map(|index| (index, 1))));
 }
+
+#[test]
+fn l5_a_snapshot_is_postponed_within_limits_and_blocks_no_write_sooner() {
+    // Returns the entries until a snapshot begins, and the further ones that the log takes while it is written.
+    let entries = |free_if_early: Option<u64>| {
+        let (_disk, mut running) = bootstrapped();
+        let ledger = running.ledger.clone();
+        let mut writes =
+            (1..).map(|index| write(&mut running, [entry(index, 1, FILE / 2)]).unwrap());
+        let before = writes.position(|_| ledger.wants_snapshot_now(|| free_if_early)).unwrap() + 1;
+        ledger.accounts().saving = true;
+        (before, writes.position(|is_written| !is_written).unwrap())
+    };
+    let (due, headroom) = entries(None);
+    assert_eq!(entries(Some(FILE as u64)), (due, headroom), "the disk has no space for more");
+    let (postponed, left) = entries(Some(u64::MAX));
+    assert!((3 * due..=5 * due).contains(&postponed), "{postponed} for {due}");
+    assert!(left.abs_diff(headroom) <= 2, "{left} of {headroom}");
+}

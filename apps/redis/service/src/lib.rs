@@ -11,11 +11,13 @@
 //! - R3. An incomplete snapshot never appears complete.
 //! - R4. If the server's flavour or version differs from what the log or a snapshot records, the node logs this and
 //!   exits.
+//! - R5. R1 and R4 do not apply to the start and the restore of a spare server.
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 use hovercraft_machine::Runtime;
 use r2p2::service::{
@@ -37,6 +39,7 @@ mod server;
 use folder::Folder;
 pub use image::is_rdb;
 pub use machine::RedisMachine;
+use process::Role;
 use server::Server;
 
 /// An error in starting or running the server.
@@ -73,6 +76,8 @@ pub enum ServerError {
 pub struct Redis {
     program: PathBuf,
     server: RefCell<Server>,
+    /// Only a spare server has it.
+    obstacle: Option<Arc<OnceLock<String>>>,
 }
 
 impl Redis {
@@ -92,9 +97,26 @@ impl Redis {
     ///
     /// [`ServerError`]
     pub fn start_program(program: &Path) -> Result<Self, ServerError> {
+        Self::start_as(Role::Live, program)
+    }
+
+    /// Starts a server for a trial restore, which is all that it may be used for (R5). It ends with the calling thread.
+    /// `obstacle` gets the reason if the restore fails because of this machine.
+    ///
+    /// # Errors
+    ///
+    /// [`ServerError`]
+    #[doc(hidden)]
+    pub fn start_spare(obstacle: Arc<OnceLock<String>>) -> Result<Self, ServerError> {
+        let spare =
+            Self::start_as(Role::Spare, &process::find().ok_or(ServerError::NotInstalled)?)?;
+        Ok(Self { obstacle: Some(obstacle), ..spare })
+    }
+
+    fn start_as(role: Role, program: &Path) -> Result<Self, ServerError> {
         Folder::remove_abandoned();
-        let server = Server::start(program, Folder::new().map_err(ServerError::Folder)?)?;
-        Ok(Self { program: program.to_owned(), server: RefCell::new(server) })
+        let server = Server::start(role, program, Folder::new().map_err(ServerError::Folder)?)?;
+        Ok(Self { program: program.to_owned(), server: RefCell::new(server), obstacle: None })
     }
 
     /// Like [`Self::start`], but logs the cause and exits the process on failure.
@@ -184,16 +206,23 @@ impl Service for Redis {
     /// Restores a snapshot of this service, or a bare RDB file. A snapshot from a different server version exits the
     /// process (R4).
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let role = if self.obstacle.is_some() { Role::Spare } else { Role::Live };
         let mut offset = 0;
         let started = match image::unpack(snapshot, &mut offset) {
             Ok(None) => return Err(RestoreError { offset }),
-            Ok(Some(folder)) => Server::start(&self.program, folder),
+            Ok(Some(folder)) => Server::start(role, &self.program, folder),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 error!("cannot load a snapshot: {error}");
                 return Err(RestoreError { offset });
             }
             Err(error) => Err(ServerError::Folder(error)),
         };
+        if let (Err(error), Some(obstacle)) = (&started, &self.obstacle)
+            && !matches!(error, ServerError::Failed(..))
+        {
+            obstacle.get_or_init(|| error.to_string());
+            return Err(RestoreError { offset });
+        }
         if let Err(error @ ServerError::OtherVersion(..)) = &started {
             // Asking the other nodes for the snapshot again would only cost them forks.
             end(error);

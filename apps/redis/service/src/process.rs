@@ -76,6 +76,13 @@ pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
     }
 }
 
+/// Whether a server executes the log, or only loads a snapshot on trial.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Role {
+    Live,
+    Spare,
+}
+
 #[derive(Debug)]
 struct Running {
     child: Child,
@@ -98,7 +105,7 @@ pub(crate) struct Process {
 type Order = (Command, Sender<io::Result<Child>>);
 
 /// A child inherits the priority and CPU affinity of the thread that spawned it, and is killed when that thread exits.
-/// All servers are therefore spawned by one long-lived thread, created at node start, and not by background snapshot
+/// Live servers are therefore spawned by one long-lived thread, created at node start, and not by background snapshot
 /// threads.
 static PARENT: LazyLock<Sender<Order>> = LazyLock::new(|| {
     let (orders, ordered) = mpsc::channel::<Order>();
@@ -108,6 +115,18 @@ static PARENT: LazyLock<Sender<Order>> = LazyLock::new(|| {
     let _ = thread::Builder::new().name("hc-redis-parent".to_owned()).spawn(body);
     orders
 });
+
+fn spawn(role: Role, mut command: Command) -> io::Result<Child> {
+    if role == Role::Spare {
+        let child = command.spawn()?;
+        // If memory runs out, the kernel then kills this process first.
+        let _ = std::fs::write(format!("/proc/{}/oom_score_adj", child.id()), "1000");
+        return Ok(child);
+    }
+    let (to, started) = mpsc::channel();
+    let _ = PARENT.send((command, to));
+    started.recv().map_err(io::Error::other)?
+}
 
 /// The server loads only a module that is executable, which with `vm.memfd_noexec=1` a memfd is only on request.
 fn executable_memfd<T>(create: impl Fn(MemfdFlags) -> Result<T, Errno>) -> io::Result<T> {
@@ -122,7 +141,7 @@ fn executable_memfd<T>(create: impl Fn(MemfdFlags) -> Result<T, Errno>) -> io::R
 }
 
 impl Process {
-    pub(crate) fn start(program: &Path, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn start(role: Role, program: &Path, folder: &Path) -> io::Result<Self> {
         // Settings that come later would not change how the RDB file's values are stored.
         let encodings = setup::server_arguments(&image::setup(folder)?);
         let mut library =
@@ -140,9 +159,7 @@ impl Process {
             .envs(env::vars_os().filter(|(name, _)| name == "PATH" || name == "LD_LIBRARY_PATH"));
         command.env("LD_PRELOAD", LIBRARY).current_dir(folder).process_group(0);
         command.stdin(library).stdout(output.try_clone()?).stderr(output);
-        let (to, started) = mpsc::channel();
-        let _ = PARENT.send((command, to));
-        let child = started.recv().map_err(io::Error::other)??;
+        let child = spawn(role, command)?;
         let (life, (to, ended)) =
             (Arc::new(Mutex::new(Running { child, is_needed: false })), mpsc::channel());
         let program = program.to_owned();

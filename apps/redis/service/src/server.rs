@@ -11,7 +11,7 @@ use redis_machine::resp;
 use redis_machine::wire::{BEGIN, CLOCK, ENTRY, Place};
 
 use crate::folder::Folder;
-use crate::process::{self, Process};
+use crate::process::{self, Process, Role};
 use crate::{ServerError, end, image};
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -36,14 +36,14 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts a server with the data in `folder`.
-    pub(crate) fn start(program: &Path, folder: Folder) -> Result<Self, ServerError> {
+    pub(crate) fn start(role: Role, program: &Path, folder: Folder) -> Result<Self, ServerError> {
         // At each start: a package upgrade may have replaced the program under a running node.
         let name = process::identify(program)?;
         let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
         if let Some(recorded) = recorded.filter(|recorded| *recorded != name) {
             return Err(ServerError::OtherVersion(program.to_owned(), name, recorded)); // R4
         }
-        let process = Process::start(program, folder.path());
+        let process = Process::start(role, program, folder.path());
         let process = process.map_err(|error| {
             ServerError::Failed(program.to_owned(), format!("cannot be started: {error}"))
         })?;
@@ -66,7 +66,9 @@ impl Server {
         };
         server.prepare().map_err(|error| server.process.blame(&error))?;
         drop(folder); // R2
-        server.process.rely()?;
+        if role == Role::Live {
+            server.process.rely()?;
+        }
         Ok(server)
     }
 

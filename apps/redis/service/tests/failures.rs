@@ -4,6 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
+use std::sync::Arc;
 use std::{env, fmt, fs, io, thread};
 
 use r2p2::service::{Context, Reply, Service, SnapshotBytes, state_hash};
@@ -151,6 +152,19 @@ fn r4_the_record_is_in_no_digest_and_in_no_rdb_file() {
         // A proxy of the old cluster is still at work.
         assert_eq!(execute(&mut new, RECORD_SERVER, b"Redis 7.0.1"), [Said::Forgotten as u8]);
         assert_eq!(execute(&mut new, Ask::Hello as u8, &[0]), b"\0Redis 8.0.0");
+    });
+    assert_eq!(status, Some(0), "{log}");
+}
+
+#[test]
+fn r5_a_spare_server_of_another_version_is_only_an_obstacle() {
+    testing::needs!("redis-server");
+    let (status, log) = in_child(|| {
+        let (mut live, obstacle) = (server("Redis", "7.0.1"), Arc::default());
+        connect(&mut live);
+        let mut spare = Redis::start_spare(Arc::clone(&obstacle)).unwrap();
+        spare.restore(&mut *live.snapshot()).unwrap_err();
+        assert!(obstacle.get().unwrap().contains("belongs to Redis 7.0.1"));
     });
     assert_eq!(status, Some(0), "{log}");
 }

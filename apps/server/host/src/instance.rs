@@ -100,6 +100,9 @@ impl Instance {
         let cpu = restore::unpack(checkpoint, &directory)?;
         may_run.then(|| cpu.check_host()).transpose()?;
         let mut instance = Self::new(Process::spawn(directory)?, cpu, options);
+        if options.is_spare {
+            instance.process.make_expendable();
+        }
         if !may_run {
             // The runtime then does not try to intercept `cpuid`.
             put(&mut instance.message, p::CPU, 0, 1, &[]);

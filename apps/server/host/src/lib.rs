@@ -123,13 +123,15 @@ pub struct Options {
     /// What answers the server's reads of host files. Without it, the runtime reads them directly. So does the runtime
     /// in a checkpoint of a release that lacks this field.
     pub host: Option<Arc<Mutex<dyn Host>>>,
+    /// Whether a restored instance gets the priority of the calling thread, and is killed first if memory runs out.
+    pub is_spare: bool,
 }
 
 impl Default for Options {
     /// Servers inherit the priority and CPU affinity of the first thread that calls this.
     fn default() -> Self {
         process::prepare_spawner();
-        Self { directory: std::env::temp_dir(), trace: false, host: None }
+        Self { directory: std::env::temp_dir(), trace: false, host: None, is_spare: false }
     }
 }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use app_common::directory::Directory;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, getpriority_process, kill_process_group, setpriority_process};
 
 use crate::protocol::{self as p, records};
 use crate::query::read_chunks;
@@ -192,6 +192,13 @@ impl Process {
 
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// See [`Options::is_spare`](crate::Options::is_spare). The server's processes inherit both settings.
+    pub(crate) fn make_expendable(&self) {
+        let child = Some(Pid::from_child(&self.child));
+        let _ = getpriority_process(None).and_then(|own| setpriority_process(child, own));
+        let _ = fs::write(format!("/proc/{}/oom_score_adj", self.id()), "1000");
     }
 
     /// The records of the last reply.

@@ -103,7 +103,8 @@ fn the_data_is_exported_from_the_cluster_and_from_a_backup() {
     server(nodes, &format!("export out {omit}")).succeeds().warns("out/space");
     shell.run("echo two >a; rm space/table");
     server(nodes, "export out/").exits(1).warns("out exists");
-    nodes.ctl("--timeout 30s snapshot save backup").succeeds();
+    nodes.ctl("--timeout 30s snapshot save backup").succeeds().prints("restores       yes");
+    assert_eq!(shell.run("cat a"), "two");
     nodes.kill_all();
 
     on_host(nodes, "rm cluster.ron; head -c 100000 backup >cut");

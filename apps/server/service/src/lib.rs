@@ -37,10 +37,11 @@ mod trial;
 pub mod wire;
 
 use core::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hovercraft_config::Group;
 use hovercraft_types::steps::Arbiter;
+pub use local::work_dir;
 pub use restart::OutsideData;
 use server_host::Program;
 pub use steps::STEPS_FROM;
@@ -76,6 +77,16 @@ impl Server {
             proxies: proxies::Proxies::default(),
             local: local::Local::new(group, storage),
         }
+    }
+
+    /// A machine for a trial restore, which is all that it may be used for. It has a work directory of its own, and no
+    /// data directory. If the restore fails because of this machine, `obstacle` gets the reason, and S1 does not apply.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spare(group: &Group, obstacle: Arc<OnceLock<String>>) -> Self {
+        let mut spare = Self::new(group);
+        spare.local.obstacle = Some(obstacle);
+        spare
     }
 
     /// Makes the machine follow the log's verdicts on slow steps. All nodes of a cluster need that, or none.

@@ -40,6 +40,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The parent of the work directories of this group's servers.
+#[doc(hidden)]
+#[must_use]
+pub fn work_dir(group: &Group) -> PathBuf {
+    group.server.as_ref().and_then(|it| it.work_dir.as_deref()).unwrap_or(WORK_DIR).into()
+}
+
 pub(crate) struct Local {
     work_dir: PathBuf,
     secret_file: Option<String>,
@@ -55,6 +62,8 @@ pub(crate) struct Local {
     pub(crate) replay: RefCell<ReplayCheck>,
     pub(crate) storage: Storage,
     pub(crate) arbiter: Option<Arc<dyn Arbiter>>,
+    /// Only a spare machine has it.
+    pub(crate) obstacle: Option<Arc<OnceLock<String>>>,
     log: VecDeque<u8>,
     pub(crate) notices: VecDeque<String>,
     pub(crate) notices_total: u64,
@@ -71,7 +80,7 @@ impl Local {
     pub(crate) fn new(group: &Group, storage: Storage) -> Self {
         let server = group.server.clone().unwrap_or_default();
         Self {
-            work_dir: server.work_dir.as_deref().unwrap_or(WORK_DIR).into(),
+            work_dir: work_dir(group),
             secret_file: server.secret_file,
             key_file: server.cluster_key_file,
             options: Options::default(),
@@ -83,6 +92,7 @@ impl Local {
             replay: ReplayCheck::new(storage.clone()).into(),
             storage,
             arbiter: None,
+            obstacle: None,
             log: VecDeque::with_capacity(LOG_MAX),
             notices: VecDeque::new(),
             notices_total: 0,
@@ -115,7 +125,16 @@ impl Local {
         let mut options = self.options.clone();
         directory.path().clone_into(&mut options.directory);
         options.host = Some(Arc::<Mutex<Journal>>::clone(&self.journal));
+        options.is_spare = self.obstacle.is_some();
         Ok(options)
+    }
+
+    /// Reports that this machine can restore no checkpoint. Only a spare one returns (S1).
+    pub(crate) fn cannot_restore(&self, why: String) {
+        match &self.obstacle {
+            Some(obstacle) => drop(obstacle.set(why)),
+            None => or_exit(Err(why)),
+        }
     }
 
     /// Call this before the server is loaded or runs.

@@ -14,11 +14,11 @@ use r2p2::service::{RestoreError, Snapshot};
 use server_host::{Checkpoint, Instance};
 use tracing::error;
 
+use crate::Server;
 use crate::proxies::Proxies;
 use crate::storage::Own;
 use crate::supervisor::{State, Supervisor};
 use crate::wire::{Phase, Put, Take};
-use crate::{Server, or_exit};
 
 const MAGIC: [u8; 10] = *b"HCSERVER\x00\x01";
 
@@ -116,11 +116,17 @@ pub(crate) fn restore(
     // The old server's memory is released first.
     (server.supervisor, server.proxies) = (None, proxies);
     if let Some(state) = state {
-        match Instance::restore(&mut input, &or_exit(server.local.options())) {
+        let options = server.local.options().map_err(|why| {
+            server.local.cannot_restore(why);
+            input.error()
+        })?;
+        match Instance::restore(&mut input, &options) {
             Ok(instance) => server.supervisor = Some(Supervisor::restored(state, instance)),
             // Asking the other nodes again would only cost them checkpoints.
             Err(error) if error.is_incompatible() => {
-                or_exit(Err(format!("this node cannot run the server of the snapshot: {error}")))
+                let why = format!("this node cannot run the server of the snapshot: {error}");
+                server.local.cannot_restore(why);
+                return Err(input.error());
             }
             Err(error) => {
                 error!("cannot restore the server's checkpoint: {error}");

@@ -63,7 +63,7 @@ fn probe(handle: &Handle) {
     // The lock is released at once, so that operators can save a backup.
     let Ok(mut taken) = handle.snapshot(false).map(|saved| saved.taken) else { return };
     let (faults, trials) = (&handle.plan().execution.snapshots, handle.plan().trials());
-    if trials.why_off().is_some() {
+    if trials.why_no_restores().is_some() {
         // Only a transfer can have failed, and the node has caught up since.
         faults.restored(faults.failures());
     }

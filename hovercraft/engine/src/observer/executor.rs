@@ -15,7 +15,7 @@ use hovercraft::wire::{self, GroupConfig};
 use r2p2::service::Service;
 use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::receiver::{Input, build};
 use super::store::{Directory, Store};
@@ -24,7 +24,7 @@ use crate::access::Publishing;
 use crate::gateway::Port;
 use crate::shipping::frames::Record;
 use crate::shipping::tap::Tap;
-use crate::storage::disk::WRITTEN_WITH_KEY;
+use crate::storage::disk::{WRITTEN_WITH_KEY, retry_pause};
 use crate::storage::replay::{Replay, new_halves};
 
 /// How often an idle executor frees buffers and completes a checkpoint.
@@ -40,6 +40,8 @@ pub(super) struct Executor<S> {
     /// The limit in force, in bytes.
     reply_max: usize,
     store: Option<Store>,
+    /// When to try again to store a received state. Until that succeeds, entries do not continue the stored log.
+    store_again_at: Option<Instant>,
     /// When the last batch arrived.
     stored_at: Instant,
     /// The last executed entry, or 0 without a state.
@@ -66,6 +68,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             reply_max,
             tap,
             store: None,
+            store_again_at: None,
             stored_at: began,
             applied: 0,
             began,
@@ -165,7 +168,7 @@ impl<S: Service + Send + 'static> Executor<S> {
 
     /// Stores the entries before the batch's first snapshot.
     fn store_entries(&mut self, batch: &VecDeque<Input>) -> Result<(), String> {
-        let Some(store) = &mut self.store else { return Ok(()) };
+        let (Some(store), None) = (&mut self.store, self.store_again_at) else { return Ok(()) };
         for input in batch {
             let Input::Entries(records, _) = input else { break };
             store.append(records)?;
@@ -174,9 +177,19 @@ impl<S: Service + Send + 'static> Executor<S> {
     }
 
     fn store_state(&mut self) -> Result<(), String> {
+        let began = Instant::now();
         let taken = self.store.is_some().then(|| self.snapshot(false)).transpose()?;
         let Some((store, mut taken)) = self.store.as_mut().zip(taken) else { return Ok(()) };
-        store.install(&taken.head().clone(), &mut *taken)
+        let is_stored = store.install(&taken.head().clone(), &mut *taken)?;
+        match (is_stored, self.store_again_at) {
+            (false, None) => {
+                warn!("the observer continues in memory until its service can write a snapshot")
+            }
+            (true, Some(_)) => info!("the data directory is up to date again"),
+            _ => {}
+        }
+        self.store_again_at = (!is_stored).then(|| Instant::now() + retry_pause(began.elapsed()));
+        Ok(())
     }
 
     fn publish(&mut self) {
@@ -242,13 +255,15 @@ impl<S: Service + Send + 'static> Executor<S> {
 
     /// Starts or completes a checkpoint, which lets the store delete its log.
     fn checkpoint(&mut self) -> Result<(), String> {
-        if !self.store.as_mut().map_or(Ok(false), Store::needs_checkpoint)? {
+        if let Some(due) = self.store_again_at {
+            return if Instant::now() < due { Ok(()) } else { self.store_state() };
+        }
+        let trials = self.observer.plan.trials();
+        if !self.store.as_mut().map_or(Ok(false), |store| store.needs_checkpoint(&trials))? {
             return Ok(());
         }
         let taken = self.snapshot(false)?;
-        self.store
-            .as_mut()
-            .map_or(Ok(()), |store| store.start_checkpoint(taken, self.observer.plan.trials()))
+        self.store.as_mut().map_or(Ok(()), |store| store.start_checkpoint(taken, trials))
     }
 
     fn snapshot(&mut self, after_panic: bool) -> Result<Box<Taken>, String> {

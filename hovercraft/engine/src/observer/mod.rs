@@ -12,6 +12,7 @@
 //! - V1. The state is the cluster's state at one committed index, and that index never decreases.
 //! - V2. The first snapshot fixes the cluster ID. No later input of another cluster is accepted.
 //! - V3. With a data directory, an entry is durable before it is executed, and a snapshot before its index is reported.
+//!   The exception is a received state whose snapshot the service cannot write. That is a finding.
 //! - V4. After an entry that it cannot execute, the observer executes nothing more, and reports why.
 
 mod connection;

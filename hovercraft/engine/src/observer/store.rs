@@ -4,6 +4,7 @@
 //! thread of their own.
 
 use std::fs;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -173,6 +174,7 @@ impl Contents<'_> {
             running.map_err(|error| failure(&path, &error))?;
         Ok(Store {
             path,
+            folder: self.directory.folder.clone(),
             writer,
             keeper,
             saver: Some(saver),
@@ -185,12 +187,22 @@ impl Contents<'_> {
     }
 }
 
+/// A snapshot of the service. The saver would take its I/O error for a full disk, which stops an observer.
+struct OfService<'a>(&'a mut dyn Snapshot);
+
+impl Snapshot for OfService<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        caught(|| self.0.read(buffer)).unwrap_or_else(|why| resume_unwind(Box::new(why)))
+    }
+}
+
 /// The thread that writes a checkpoint. It returns the saver.
 type Checkpoint = JoinHandle<(Saver<Folder>, Result<Option<Saved>, StorageError>)>;
 
 /// Writes a directory. It must not be used after an error.
 pub(super) struct Store {
     path: PathBuf,
+    folder: Folder,
     writer: Writer<Folder>,
     keeper: Keeper<Folder>,
     /// `None` while `checkpoint` has it.
@@ -223,21 +235,24 @@ impl Store {
         self.push(disk::Record::Committed(self.last))
     }
 
-    /// Replaces the state durably with this snapshot, unless the log has reached it.
+    /// Replaces the state durably with this snapshot, unless the log has reached it. Returns false if the service
+    /// fails to write it. The directory then keeps its state.
     pub(super) fn install(
         &mut self,
         head: &SnapshotHead,
         bytes: &mut dyn Snapshot,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let point @ Point { index, term } = Point::from(head);
         if index <= self.last {
-            return Ok(());
+            return Ok(true);
         }
         self.raise_term(head.point.known_in)?;
         self.flush()?;
         self.finish_checkpoint()?;
         let saver = self.saver.as_mut().ok_or("an earlier checkpoint has failed")?;
-        let saved = caught(|| saver.save(point, bytes, || true))?;
+        let Ok(saved) = caught(|| saver.save(point, &mut OfService(bytes), || true)) else {
+            return Ok(false);
+        };
         self.check_saved(saved)?;
         if self.last == LogIndex::ZERO {
             let (epoch, outgoing, learners) = Default::default();
@@ -249,7 +264,7 @@ impl Store {
         }
         self.last = index;
         self.push(disk::Record::Behind { index, term })?;
-        self.flush()
+        self.flush().map(|()| true)
     }
 
     /// `hovercraft-node recover` accepts only entries up to the stored term.
@@ -295,14 +310,15 @@ impl Store {
     }
 
     /// Completes a checkpoint that has been written, and releases its log. Returns whether the next one is due.
-    pub(super) fn needs_checkpoint(&mut self) -> Result<bool, String> {
+    pub(super) fn needs_checkpoint(&mut self, trials: &Trials) -> Result<bool, String> {
         if self.checkpoint.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish_checkpoint()?;
             while self.manage_files()? {}
         }
+        let free_if_early = || trials.postpones_checkpoint().then(|| self.folder.free().ok())?;
         Ok(self.checkpoint.is_none()
             && Instant::now() >= self.attempt_at
-            && self.ledger.wants_snapshot()
+            && self.ledger.wants_snapshot_now(free_if_early)
             && self.last > self.ledger.usage().covered)
     }
 
@@ -317,7 +333,7 @@ impl Store {
         self.checkpoint = Some(spawn("hc-checkpoint", move || {
             let saved = saver.save_checked(
                 Point::from(taken.head()),
-                &mut *taken,
+                &mut OfService(&mut *taken),
                 || true,
                 |file| trials.accepts(file, &mut || true),
             );

@@ -49,6 +49,34 @@ impl Memory {
     }
 }
 
+/// The anonymous and shared memory of this process's descendants, in bytes.
+pub(crate) fn of_descendants() -> u64 {
+    descendants_in(Path::new("/proc"), std::process::id().into())
+}
+
+fn descendants_in(proc: &Path, ancestor: u64) -> u64 {
+    let with_parent = |entry: std::fs::DirEntry| {
+        let id: u64 = entry.file_name().to_str()?.parse().ok()?;
+        Some((id, field(&entry.path().join("status"), "PPid:")?))
+    };
+    let mut others: Vec<_> =
+        proc.read_dir().into_iter().flatten().flatten().filter_map(with_parent).collect();
+    let (mut ancestors, mut total) = (vec![ancestor], 0);
+    while let Some(ancestor) = ancestors.pop() {
+        for (id, _) in others.extract_if(.., |(_, parent)| *parent == ancestor) {
+            let sum = |file: &str, names: [&str; 2]| -> Option<u64> {
+                let text = read_to_string(proc.join(format!("{id}/{file}"))).ok()?;
+                names.into_iter().map(|name| number(&text, name)).sum()
+            };
+            // Proportional sizes count the pages that a server shares with its forks once.
+            let proportional = sum("smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]);
+            total += proportional.or_else(|| sum("status", ["RssAnon:", "RssShmem:"])).unwrap_or(0);
+            ancestors.push(id);
+        }
+    }
+    total << 10
+}
+
 impl Hierarchy {
     fn available(&self, root: &Path) -> Option<u64> {
         let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
@@ -65,15 +93,31 @@ impl Hierarchy {
     }
 }
 
-/// The number after this start of a line.
 fn field(file: &Path, name: &str) -> Option<u64> {
-    let text = read_to_string(file).ok()?;
+    number(&read_to_string(file).ok()?, name)
+}
+
+/// The number after this start of a line.
+fn number(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn children_and_their_children_count() {
+        let scratch = crate::testing::Scratch::new();
+        let proc = scratch.path();
+        for (id, parent) in [(7, 1), (8, 7), (3, 8), (9, 1)] {
+            std::fs::create_dir(proc.join(id.to_string())).unwrap();
+            let status = format!("PPid:\t{parent}\nRssAnon:\t100 kB\nRssShmem:\t20 kB\n");
+            std::fs::write(proc.join(format!("{id}/status")), status).unwrap();
+        }
+        std::fs::write(proc.join("3/smaps_rollup"), "Pss_Anon: 4 kB\nPss_Shmem: 1 kB\n").unwrap();
+        assert_eq!(descendants_in(proc, 7), 125 << 10);
+    }
 
     #[test]
     fn the_tightest_limit_counts() {

@@ -11,6 +11,7 @@ use crate::plan::{Plan, PlanError};
 use crate::service::Make;
 use crate::service::execution::{AnyService, Watched};
 use crate::service::profile::{Profile, TrialRestores};
+use crate::service::trial::spare::{Isolated, MakeIsolated};
 
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
@@ -39,6 +40,13 @@ pub(crate) struct Known {
     /// The first version that has steps.
     steps_from: Option<u16>,
     pub(crate) profile: Profile,
+    isolation: Option<Isolation>,
+}
+
+/// The arguments of [`Services::with_isolated_trials`].
+struct Isolation {
+    make: MakeIsolated,
+    directory: fn(&Group) -> PathBuf,
 }
 
 impl Known {
@@ -52,6 +60,10 @@ impl Known {
         let (make, group) = (Arc::clone(&self.make), plan.group.clone());
         let steps = Arc::clone(&plan.execution.steps);
         self.steps_from.inspect(|&version| _ = steps.first_version.set(version));
+        if let Some(Isolation { make, directory }) = self.isolation {
+            let isolated = Isolated { make, directory: directory(&group), group: group.clone() };
+            plan.execution.trials.set_isolated(isolated);
+        }
         let make = move || make(&group, &data_dirs, Arc::clone(&steps) as _);
         Watched::factory(Arc::new(make), &plan.execution)
     }
@@ -66,7 +78,13 @@ impl Services {
         make: impl Fn(&Group, &DataDirs) -> S + Send + Sync + 'static,
     ) -> Self {
         let make: Arc<MakeService> = Arc::new(move |group, dirs, _| Box::new(make(group, dirs)));
-        self.known.push(Known { name, make, steps_from: None, profile: Profile::default() });
+        self.known.push(Known {
+            name,
+            make,
+            steps_from: None,
+            profile: Profile::default(),
+            isolation: None,
+        });
         self
     }
 
@@ -86,6 +104,7 @@ impl Services {
             make,
             steps_from: Some(first_version),
             profile: Profile::default(),
+            isolation: None,
         });
         self
     }
@@ -124,6 +143,22 @@ impl Services {
     pub fn without_trial_restores(mut self) -> Self {
         if let Some(known) = self.known.last_mut() {
             known.profile.trial_restores = TrialRestores::Never;
+            known.isolation = None;
+        }
+        self
+    }
+
+    /// Runs the trial restores of the service that was added last in instances from `make`, which unpack a snapshot in
+    /// `directory`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_isolated_trials(
+        mut self,
+        make: MakeIsolated,
+        directory: fn(&Group) -> PathBuf,
+    ) -> Self {
+        if let Some(known) = self.known.last_mut() {
+            known.isolation = Some(Isolation { make, directory });
         }
         self
     }

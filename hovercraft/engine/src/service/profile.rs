@@ -14,7 +14,8 @@ pub enum TrialRestores {
     Always,
     /// Some of them, because tests cover the service's snapshots.
     Sampled,
-    /// None, and no backup either, because a second instance has side effects.
+    /// None, and no backup either, because a second instance has side effects. A service with isolated instances is
+    /// sampled in those.
     Never,
 }
 

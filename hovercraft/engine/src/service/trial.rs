@@ -6,38 +6,46 @@
 //!
 //! Invariants:
 //! - T1. A node has at most one spare instance for trial restores.
-//! - T2. A trial starts only if the process could double its memory. It ends if only [`RESERVE`] is left.
+//! - T2. A trial starts only if the node and its servers could double their memory. It ends if only [`RESERVE`] is left,
+//!   or if its files would take more than half of the free space.
 //! - T3. A `restore` that hangs blocks no other thread for good. Time is counted in polls, so a pause of the whole
 //!   process is no hang.
 //! - T4. After a failed restore, only a checkpoint that passes its trial is accepted.
+//! - T5. The trials of checkpoints take one part in [`SHARE`] of the time. An early checkpoint is not tried if trials
+//!   are sampled. Otherwise it is postponed, as far as the log may grow.
 
 use core::fmt;
 use core::time::Duration;
-use std::io::{self, Cursor, Read as _};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use crossbeam::channel::{self, Receiver, SendTimeoutError, Sender};
-use hovercraft::snapshot::{BLOCK_LEN, Beginning, SnapshotError};
+use crossbeam::channel::{self, SendTimeoutError, Sender};
+use hovercraft::snapshot::{BLOCK_LEN, SnapshotError};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use r2p2::service::Snapshot;
+use rustix::time::{ClockId, clock_gettime};
 use tracing::warn;
 
+use self::spare::{Blocks, Isolated, restore};
 use super::Make;
-use super::execution::{AnyService, Execution, Watched};
+use super::execution::{AnyService, Execution};
 use super::profile::TrialRestores;
-use super::snapshot_faults::{caught, read};
+use super::snapshot_faults::read;
 use crate::admin_client::size;
 use crate::http::metrics::{count, describe};
 use crate::os::ffi;
-use crate::os::memory::Memory;
+use crate::os::memory::{self, Memory};
 
+pub(crate) mod spare;
 #[cfg(test)]
 mod tests;
 
 const SKIP_VARIABLE: &str = "HOVERCRAFT_SKIP_TRIAL_RESTORES";
+const EVERY_VARIABLE: &str = "HOVERCRAFT_TRY_EVERY_SNAPSHOT";
 
 /// T2, in bytes. The available memory is checked each time that `CHECK_EVERY` bytes were passed on.
 const RESERVE: u64 = 64 << 20;
@@ -55,8 +63,17 @@ const BUSY_WAIT: Duration = Duration::from_secs(5);
 /// A `restore` hangs if it neither reads nor returns for this long, plus a microsecond for each byte that it got.
 const HANG_AFTER: Duration = Duration::from_secs(60);
 
-/// Sampled trials take at most one part in this many of the time.
-const SAMPLE_SHARE: u32 = 100;
+/// T5.
+const SHARE: u32 = 100;
+
+fn is_set(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| value == "1")
+}
+
+/// The CPU time of the calling thread.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
 
 /// Why a snapshot has not passed a trial.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -76,12 +93,16 @@ pub(crate) struct TrialRecord(Mutex<Record>);
 #[derive(Default)]
 struct Record {
     make: Option<Make<AnyService>>,
+    /// Replaces `make` in trial restores.
+    isolated: Option<Arc<Isolated>>,
     is_running: bool,
     passed: u64,
     failed: u64,
     skipped: u64,
     total_time: Duration,
+    cpu_time: Duration,
     next_sample: Option<Instant>,
+    next_checkpoint: Option<Instant>,
     /// Why the last trial could not run, unless trials are off.
     obstacle: Option<String>,
 }
@@ -101,25 +122,34 @@ impl TrialRecord {
         self.lock().make = Some(make);
     }
 
+    pub(crate) fn set_isolated(&self, isolated: Isolated) {
+        self.lock().isolated = Some(Arc::new(isolated));
+    }
+
     /// Why the last trial could not run, unless trials are off.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.lock().obstacle.clone()
     }
 
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let Record { passed, failed, skipped, total_time, .. } = *self.lock();
+        let Record { passed, failed, skipped, total_time, cpu_time, .. } = *self.lock();
         let help = "Trial restores by result: passed, failed, or skipped because none could run";
         let mut trials = describe(encoder, "snapshot_trials", help, MetricType::Counter)?;
         for (result, total) in [("passed", passed), ("failed", failed), ("skipped", skipped)] {
             count(&mut trials.encode_family(&[("result", result)])?, total)?;
         }
-        describe(
-            encoder,
-            "snapshot_trial_seconds",
-            "Duration of all trial restores",
-            MetricType::Counter,
-        )?
-        .encode_counter::<[(&str, &str); 0], _, f64>(&total_time.as_secs_f64(), None)
+        for (name, help, time) in [
+            ("snapshot_trial_seconds", "Duration of all trial restores", total_time),
+            (
+                "snapshot_trial_cpu_seconds",
+                "CPU time of trial restores in the node's own process",
+                cpu_time,
+            ),
+        ] {
+            describe(encoder, name, help, MetricType::Counter)?
+                .encode_counter::<[(&str, &str); 0], _, f64>(&time.as_secs_f64(), None)?;
+        }
+        Ok(())
     }
 }
 
@@ -134,7 +164,7 @@ impl Drop for Slot {
         let (mut record, took) = (self.execution.trials.lock(), self.began.elapsed());
         record.is_running = false;
         record.total_time += took;
-        record.next_sample = Some(self.began + took * SAMPLE_SHARE);
+        record.next_sample = Some(self.began + took * SHARE);
     }
 }
 
@@ -160,24 +190,52 @@ impl Trials {
         }
     }
 
-    /// Why this node runs no trials at all.
+    /// Why this node runs no trial in an ordinary instance of its service.
     pub(crate) fn why_off(&self) -> Option<String> {
         if self.policy == TrialRestores::Never {
             return Some("a second instance of this service would have side effects".to_owned());
         }
-        let is_set = std::env::var_os(SKIP_VARIABLE).is_some_and(|value| value == "1");
-        is_set.then(|| format!("the node runs with {SKIP_VARIABLE}=1"))
+        Self::why_turned_off()
+    }
+
+    fn why_turned_off() -> Option<String> {
+        is_set(SKIP_VARIABLE).then(|| format!("the node runs with {SKIP_VARIABLE}=1"))
+    }
+
+    /// Why this node runs no trial restores, not even in an isolated instance.
+    pub(crate) fn why_no_restores(&self) -> Option<String> {
+        let is_isolated = self.execution.trials.lock().isolated.is_some();
+        if is_isolated { Self::why_turned_off() } else { self.why_off() }
+    }
+
+    /// Whether the next checkpoint should wait (T5).
+    pub(crate) fn postpones_checkpoint(&self) -> bool {
+        self.execution.trials.lock().next_checkpoint.is_some_and(|next| Instant::now() < next)
     }
 
     /// Whether this checkpoint may replace the previous one and the log.
     pub(crate) fn accepts(&self, checkpoint: &mut dyn Snapshot, go_on: GoOn<'_>) -> bool {
-        let has_failed = self.execution.snapshots.is_unrestorable() && self.why_off().is_none();
-        let Record { is_running, next_sample, .. } = *self.execution.trials.lock();
+        let has_failed =
+            self.execution.snapshots.is_unrestorable() && self.why_no_restores().is_none();
+        let Record { is_running, next_sample, cpu_time: earlier_trials, .. } =
+            *self.execution.trials.lock();
         let is_early = is_running || next_sample.is_some_and(|next| Instant::now() < next);
-        if self.policy == TrialRestores::Sampled && is_early && !has_failed {
+        let is_sampled = self.policy != TrialRestores::Always && !is_set(EVERY_VARIABLE);
+        if is_sampled && is_early && !has_failed {
             return true;
         }
-        match self.run(checkpoint, go_on) {
+        let (began, before_reading) = (Instant::now(), cpu_time());
+        let result = self.run(checkpoint, go_on);
+        let mut record = self.execution.trials.lock();
+        record.cpu_time += cpu_time().saturating_sub(before_reading);
+        // The CPU time lacks that of an isolated instance's processes.
+        let cost = if record.isolated.is_some() {
+            began.elapsed()
+        } else {
+            record.cpu_time.saturating_sub(earlier_trials)
+        };
+        record.next_checkpoint = (result.is_ok() && !is_sampled).then(|| began + cost * SHARE);
+        match result {
             Ok(()) => true,
             Err(NotPassed::Skipped(_)) => !has_failed, // T4
             Err(NotPassed::Failed(_) | NotPassed::Interrupted(_)) => false,
@@ -212,20 +270,27 @@ impl Trials {
     }
 
     fn spawn(&self) -> Result<Running, NotPassed> {
-        self.why_off().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
+        self.why_no_restores().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
         let slot = self.take_slot()?;
         let make = self.execution.trials.lock().make.clone();
-        self.check_memory(|memory| memory.used + RESERVE)?;
+        let isolated = self.execution.trials.lock().isolated.clone();
+        // A server loads its data only after the last block, so its memory must stay available until then.
+        let reserve = RESERVE + isolated.as_ref().map_or(0, |_| memory::of_descendants());
+        self.check_memory(|memory| memory.used + reserve)?;
         let (blocks, queue) = channel::bounded(BLOCKS_WAITING);
+        let may_end = Arc::new(AtomicBool::new(isolated.is_none()));
+        let input = Blocks::new(queue, Arc::clone(&may_end));
         let body = move || {
-            let _slot = slot;
             ffi::lower_priority();
-            restore(make.as_ref(), Blocks { queue, block: Cursor::default() })
+            let result = restore(make.as_ref(), isolated.as_deref(), input);
+            slot.execution.trials.lock().cpu_time += cpu_time();
+            drop(slot);
+            result
         };
         let thread = thread::Builder::new().name("hc-trial".to_owned()).stack_size(STACK_BYTES);
         let no_thread =
             |error: io::Error| NotPassed::Skipped(format!("cannot start a thread: {error}"));
-        Ok(Running { blocks, thread: thread.spawn(body).map_err(no_thread)? })
+        Ok(Running { blocks, may_end, reserve, thread: thread.spawn(body).map_err(no_thread)? })
     }
 
     /// An instance for the trial of a migration, if the memory suffices (T2). It takes no slot, because a migration
@@ -252,7 +317,7 @@ impl Trials {
     }
 
     /// T2.
-    fn check_memory(&self, needed: fn(Memory) -> u64) -> Result<(), NotPassed> {
+    fn check_memory(&self, needed: impl Fn(Memory) -> u64) -> Result<(), NotPassed> {
         Err(NotPassed::Skipped(match (self.memory)() {
             Some(memory) if memory.available >= needed(memory) => return Ok(()),
             Some(memory) => format!(
@@ -262,6 +327,13 @@ impl Trials {
             ),
             None => "the node cannot read its available memory from /proc".to_owned(),
         }))
+    }
+
+    /// T2, after `bytes` of the snapshot.
+    fn check_resources(&self, reserve: u64, bytes: u64) -> Result<(), NotPassed> {
+        self.check_memory(|_| reserve)?;
+        let isolated = self.execution.trials.lock().isolated.clone();
+        isolated.map_or(Ok(()), |isolated| spare::check_space(&isolated.directory, RESERVE + bytes))
     }
 
     /// T3. `is_done` waits for up to [`POLL`].
@@ -288,6 +360,7 @@ impl Trials {
     }
 
     fn record(&self, result: &Result<(), NotPassed>, earlier_failures: u64) {
+        let is_on = self.why_no_restores().is_none();
         let (faults, mut record) = (&self.execution.snapshots, self.execution.trials.lock());
         match result {
             Ok(()) => {
@@ -300,8 +373,7 @@ impl Trials {
             }
             Err(NotPassed::Skipped(why)) => {
                 record.skipped += 1;
-                let is_new =
-                    self.why_off().is_none() && record.obstacle.replace(why.clone()).is_none();
+                let is_new = is_on && record.obstacle.replace(why.clone()).is_none();
                 if is_new {
                     warn!("a snapshot was not restored on trial: {why}");
                 } else if record.skipped == 1 {
@@ -323,22 +395,26 @@ pub(crate) struct Trial<'a> {
 
 struct Running {
     blocks: Sender<Vec<u8>>,
+    /// See [`Blocks`].
+    may_end: Arc<AtomicBool>,
+    /// The memory that must stay available, in bytes.
+    reserve: u64,
     thread: JoinHandle<Result<(), NotPassed>>,
 }
 
 impl Trial<'_> {
     /// Passes the snapshot's next bytes to the spare instance.
     pub(crate) fn feed(&mut self, block: &[u8], go_on: GoOn<'_>) {
-        let Ok(Running { blocks, .. }) = &self.running else { return };
-        let checks = self.bytes / CHECK_EVERY;
+        let Ok(Running { blocks, reserve, .. }) = &self.running else { return };
+        let checks = self.bytes.div_ceil(CHECK_EVERY);
         self.bytes += block.len() as u64;
         // A closed channel means that the thread has its result.
         let send = || {
             !matches!(blocks.send_timeout(block.to_vec(), POLL), Err(SendTimeoutError::Timeout(_)))
         };
         let mut result = self.trials.wait(self.bytes, go_on, send);
-        if self.bytes / CHECK_EVERY > checks {
-            result = result.and_then(|()| self.trials.check_memory(|_| RESERVE));
+        if self.bytes.div_ceil(CHECK_EVERY) > checks {
+            result = result.and_then(|()| self.trials.check_resources(*reserve, self.bytes));
         }
         if let Err(why) = result {
             self.running = Err(why);
@@ -347,7 +423,8 @@ impl Trial<'_> {
 
     /// Waits for the result after the last block, and records it.
     pub(crate) fn finish(self, go_on: GoOn<'_>) -> Result<(), NotPassed> {
-        let result = self.running.and_then(|Running { blocks, thread }| {
+        let result = self.running.and_then(|Running { blocks, may_end, thread, .. }| {
+            may_end.store(true, Ordering::Release);
             drop(blocks);
             self.trials.wait(self.bytes, go_on, || {
                 thread::sleep(POLL);
@@ -359,30 +436,5 @@ impl Trial<'_> {
         });
         self.trials.record(&result, self.earlier_failures);
         result
-    }
-}
-
-/// Reads the snapshot as `--restore` does.
-fn restore(make: Option<&Make<AnyService>>, mut blocks: Blocks) -> Result<(), NotPassed> {
-    let Some(Ok(service)) = make.map(|make| caught(&**make)) else {
-        return Err(NotPassed::Skipped(
-            "the program cannot create a second instance of the service".to_owned(),
-        ));
-    };
-    let restored = Beginning::read(Watched::new(service, &Arc::default(), &[]), &mut blocks);
-    restored.map(drop).map_err(|error| NotPassed::Failed(error.to_string()))
-}
-
-struct Blocks {
-    queue: Receiver<Vec<u8>>,
-    block: Cursor<Vec<u8>>,
-}
-
-impl Snapshot for Blocks {
-    fn read(&mut self, buffer: &mut [u8]) -> usize {
-        if self.block.position() == self.block.get_ref().len() as u64 {
-            self.block = Cursor::new(self.queue.recv().unwrap_or_default());
-        }
-        self.block.read(buffer).unwrap_or(0)
     }
 }

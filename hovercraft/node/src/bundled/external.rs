@@ -7,14 +7,24 @@ use hovercraft_engine::{DataDirs, Services};
 use hovercraft_machine::Runtime;
 use hovercraft_storage::Name;
 use hovercraft_types::steps::Arbiter;
+use redis_service::Redis;
 use server_service::{Server, Storage};
 
 pub(super) fn add_to(services: Services) -> Services {
-    services.with("redis", |_, _| redis_service::Redis::start_or_end().into_machine()).with_steps(
-        server_service::NAME,
-        server_service::STEPS_FROM,
-        make_server,
-    )
+    services
+        .with("redis", |_, _| Redis::start_or_end().into_machine())
+        .with_isolated_trials(
+            |_, obstacle| match Redis::start_spare(obstacle) {
+                Ok(spare) => Ok(Box::new(spare.into_machine())),
+                Err(error) => Err(error.to_string()),
+            },
+            |_| std::env::temp_dir(),
+        )
+        .with_steps(server_service::NAME, server_service::STEPS_FROM, make_server)
+        .with_isolated_trials(
+            |group, obstacle| Ok(Box::new(Runtime::new(Server::spare(group, obstacle)))),
+            server_service::work_dir,
+        )
 }
 
 fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {

@@ -17,7 +17,7 @@ pub(crate) fn of(service: &str) -> Profile {
     profile.has_complete_snapshot = matches!(service, "kv" | "redis" | "server");
     profile.trial_restores = match service {
         "kv" => TrialRestores::Sampled,
-        // An instance starts a process whose memory the node cannot bound, and ends the node if that start fails.
+        // An ordinary instance ends the node if its process fails. `bundled` registers isolated ones.
         "redis" | "server" => TrialRestores::Never,
         _ => TrialRestores::Always,
     };

@@ -7,6 +7,7 @@ use hovercraft_testkit::processes::OBSERVER;
 use r2p2::service::{
     Context, NextPiece, Outcome, Pieces, Reply, RestoreError, Service, Snapshot, SnapshotReader,
 };
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::*;
 
@@ -16,6 +17,12 @@ const PANIC_IN_PIECE: u8 = 2;
 const UNREADABLE: u8 = 3;
 const PANIC_IN_RESTORE: u8 = 4;
 const HANG_IN_RESTORE: u8 = 5;
+/// `snapshot` panics only in an instance that was restored.
+const PANIC_IN_COPY: u8 = 6;
+/// The same with an I/O error, like that of a Redis server that cannot fork.
+const ERROR_IN_COPY: u8 = 7;
+/// `restore` takes 300 ms of CPU time.
+const COSTLY_RESTORE: u8 = 8;
 
 const FAILING: &str = "snapshot_failing";
 
@@ -24,6 +31,7 @@ const FAILING: &str = "snapshot_failing";
 struct Flawed {
     fault: u8,
     writes: u8,
+    is_copy: bool,
 }
 
 impl Flawed {
@@ -55,13 +63,23 @@ impl Service for Flawed {
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
         self.panic_at(PANIC_IN_SNAPSHOT);
+        if self.is_copy {
+            self.panic_at(PANIC_IN_COPY);
+            if self.fault == ERROR_IN_COPY {
+                resume_unwind(Box::new(std::io::Error::other("as asked")));
+            }
+        }
         Box::new(Pieces::new(Unwritten(Some(*self))))
     }
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let mut reader = SnapshotReader::new(snapshot);
         [self.fault, self.writes] = reader.array()?;
+        self.is_copy = true;
         self.panic_at(PANIC_IN_RESTORE);
+        while self.fault == COSTLY_RESTORE
+            && clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 300_000_000
+        {}
         if self.fault == HANG_IN_RESTORE {
             thread::sleep(PATIENCE);
         }
@@ -73,7 +91,10 @@ impl Service for Flawed {
 #[test]
 #[ignore = "a node's process, which other tests start"]
 fn node() {
-    let services = Services::new().with("flawed", |_| Flawed::default());
+    let services = Services::new()
+        .with("shared", |_| Flawed::default())
+        .without_trial_restores()
+        .with("flawed", |_| Flawed::default());
     run_as_node(|words| hovercraft_node::follow("test", &services, words));
 }
 
@@ -91,7 +112,7 @@ fn write(cluster: &TestCluster, fault: u8) -> u8 {
 }
 
 /// Makes a checkpoint due, with 20 writes.
-fn fill_log(cluster: &TestCluster, fault: u8) {
+pub(super) fn fill_log(cluster: &TestCluster, fault: u8) {
     let mut client = cluster.client();
     (0..20).for_each(|_| drop(client.call(Kind::Write, &vec![fault; 60_000]).unwrap()));
 }
@@ -202,4 +223,60 @@ fn a_backup_that_does_not_restore_is_reported_and_replaces_no_other() {
     cluster.start_with(1, "--restore backup");
     assert_eq!(write(&cluster, UNREADABLE), 2);
     save("third").succeeds().prints("not checked: the node runs with HOVERCRAFT_SKIP");
+}
+
+#[test]
+fn a_service_whose_instances_may_share_state_gets_no_trial() {
+    let declared = TestCluster::processes(program()).service("shared").nodes(1).start();
+    let embedded = flawed(1).create();
+    let _nodes = threads(&embedded, Flawed::default);
+    for cluster in [&declared, &embedded] {
+        write(cluster, UNREADABLE);
+        cluster
+            .ctl_until("snapshot save backup", |it| it.stdout.contains("restores"))
+            .succeeds()
+            .prints("not checked: a second instance");
+    }
+}
+
+#[test]
+fn t5_a_costly_trial_postpones_the_next_compaction_until_the_log_is_too_long() {
+    let cluster = flawed(1).on_disk().config(EARLY_SNAPSHOTS).start();
+    let (began, snapshots) = (Instant::now(), "disk_snapshots_total");
+    fill_log(&cluster, COSTLY_RESTORE);
+    cluster.wait_for_metric(1, snapshots, |it| it > 0.0);
+    assert!(cluster.metric(1, "snapshot_trial_cpu_seconds_total") >= Some(0.3));
+    (0..2).for_each(|_| fill_log(&cluster, SOUND));
+    thread::sleep(Duration::from_millis(500));
+    assert!(
+        cluster.metric(1, snapshots) == Some(1.0) || began.elapsed() >= Duration::from_secs(30)
+    );
+    (0..2).for_each(|_| fill_log(&cluster, SOUND));
+    cluster.wait_for_metric(1, snapshots, |it| it > 1.0);
+}
+
+#[test]
+fn an_observer_that_cannot_store_a_received_state_keeps_applying() {
+    concurrently([PANIC_IN_COPY, ERROR_IN_COPY], |fault| {
+        let cluster = flawed(1).start();
+        let has_applied = |index: u64| {
+            cluster.wait_for_metric(OBSERVER, "observer_applied_index", |it| {
+                it >= f64::from(u32::try_from(index).unwrap())
+            })
+        };
+        write(&cluster, fault);
+        cluster.start_with(OBSERVER, "--data-dir observer");
+        health_says(&cluster, "its service cannot write a snapshot").exits(1);
+        has_applied(cluster.write([fault]).unwrap().index);
+
+        write(&cluster, SOUND);
+        cluster.wait_for_log(OBSERVER, "the data directory is up to date again");
+        cluster.wait_for_metric(OBSERVER, FAILING, |it| it == 0.0);
+        let last = cluster.write([SOUND]).unwrap().index;
+        has_applied(last);
+        cluster.kill(1);
+        cluster.kill(OBSERVER);
+        cluster.start_with(OBSERVER, "--data-dir observer");
+        has_applied(last);
+    });
 }

@@ -80,3 +80,19 @@ fn t4_sampling_ends_with_a_failure() {
     trials.execution.snapshots.not_restored("a backup");
     assert!(!accepts_garbage(&trials));
 }
+
+#[test]
+fn t2_an_isolated_instance_leaves_space_to_the_live_one() {
+    // This file system has no free space.
+    let full = spare::check_space("/proc".as_ref(), RESERVE);
+    assert!(matches!(full, Err(NotPassed::Skipped(why)) if why.contains("64.0 MiB free in /proc")));
+    assert_eq!(spare::check_space(&std::env::temp_dir(), 1), Ok(()));
+}
+
+#[test]
+fn t2_an_isolated_instance_never_sees_the_end_of_an_abandoned_snapshot() {
+    for may_end in [false, true] {
+        let mut blocks = Blocks::new(channel::bounded(1).1, Arc::new(may_end.into()));
+        assert_eq!(read(&mut blocks, &mut [0]).is_ok(), may_end);
+    }
+}

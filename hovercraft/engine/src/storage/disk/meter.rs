@@ -16,6 +16,7 @@ use raft_core::ids::LogIndex;
 
 use crate::admin_client::responses::DiskReport;
 use crate::service::steps::Steps;
+use crate::service::trial::Trials;
 
 /// How long a slow sync is remembered.
 const OF_LATE: Duration = Duration::from_secs(60);
@@ -101,10 +102,11 @@ impl Meter {
     }
 
     /// The index that the next snapshot must cover, if one is due.
-    pub(super) fn snapshot_due(&self) -> Option<LogIndex> {
+    pub(super) fn snapshot_due(&self, trials: &Trials) -> Option<LogIndex> {
         let (covered, numbers) = (self.ledger.usage().covered, *self.numbers());
         let is_long = numbers.has_long_replay(self.steps.state().work);
-        (self.ledger.wants_snapshot() || covered < numbers.trusted_from || is_long)
+        let free_if_early = || numbers.free.filter(|_| trials.postpones_checkpoint());
+        (self.ledger.wants_snapshot_now(free_if_early) || covered < numbers.trusted_from || is_long)
             .then(|| covered.next().max(numbers.trusted_from))
     }
 

@@ -42,6 +42,7 @@ struct Crew {
     ledger: Ledger,
     news: Arc<News>,
     meter: Arc<Meter>,
+    trials: Trials,
     network: Option<Waker>,
     threads: [OnceLock<Thread>; 3],
 }
@@ -60,13 +61,14 @@ pub(super) fn start(
         ledger,
         news: Arc::clone(&news),
         meter: Arc::clone(&meter),
+        trials,
         network,
         threads: Default::default(),
     });
     let mut port = DiskPort { writes, news, told: 0, threads: Vec::new(), checkpoints, meter };
     port.threads.push(crew.spawn(WRITER, move |crew| crew.write(writer, ring))?);
     port.threads.push(crew.spawn(KEEPER, move |crew| crew.keep(keeper, &folder))?);
-    port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &trials, &taken))?);
+    port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &taken))?);
     Ok(port)
 }
 
@@ -157,7 +159,7 @@ impl Crew {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
         }
-        if self.meter.snapshot_due().is_some() {
+        if self.meter.snapshot_due(&self.trials).is_some() {
             self.wake(SAVER);
         }
         let (room, folder) = (self.ledger.room(), self.meter.path.display());
@@ -192,13 +194,12 @@ impl Crew {
     fn save(
         &self,
         mut saver: Saver<Folder>,
-        trials: &Trials,
         taken: &Receiver<Box<Taken>>,
     ) -> Result<(), StorageError> {
         while self.goes_on() {
             // A request that was repeated during a slow entry is answered twice. The next save must not get that state.
             taken.try_iter().for_each(drop);
-            let Some(needs) = self.meter.snapshot_due() else {
+            let Some(needs) = self.meter.snapshot_due(&self.trials) else {
                 thread::park();
                 continue;
             };
@@ -209,7 +210,7 @@ impl Crew {
                 point,
                 &mut *taken,
                 || self.goes_on(),
-                |file| trials.accepts(file, &mut || self.goes_on()),
+                |file| self.trials.accepts(file, &mut || self.goes_on()),
             )?;
             drop(taken);
             self.wake(WRITER);
