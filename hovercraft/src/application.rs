@@ -21,6 +21,7 @@ use r2p2::buffer::{Pool, copy_short};
 use r2p2::opening::OpeningReply;
 use r2p2::pacing::{self, LongSends};
 use r2p2::refusal::Reason;
+use r2p2::service::events::Caller;
 use r2p2::service::{ChangesState, Context, Outcome, Service};
 use r2p2::signed;
 use raft_core::ids::LogIndex;
@@ -329,7 +330,8 @@ impl<S: Service + 'static> Application<S> {
     fn run(&mut self, execute: &Execute) -> Ended {
         let context = Context { index: execute.index.to_wire(), log_time_us: execute.stamp_us };
         if let Some(to) = execute.answer.as_ref().filter(|_| !execute.replicated) {
-            self.name_caller(&context, to.session, to);
+            // Mode `unreplicated` has no access list.
+            self.name_caller(&context, || Caller::new(to.session, to.client).with_operate(true));
         }
         if execute.read {
             self.counters.reads += 1;
@@ -453,7 +455,7 @@ impl<S: Service + 'static> Application<S> {
         let ended = if self.stopped {
             Ended::Refused(Reason::Failed)
         } else {
-            self.name_caller(&context, 0, to);
+            self.name_caller(&context, || Caller::new(0, to.client));
             self.read(&context, body, self.settings.reply_max, Some(to))
         };
         if refuse || ended != Ended::Refused(Reason::ChangesState) {

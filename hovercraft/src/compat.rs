@@ -15,6 +15,7 @@ use r2p2::buffer::Body;
 use r2p2::refusal::Reason;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::Service;
+use r2p2::service::events::Caller;
 use raft_core::ids::LogIndex;
 
 use crate::access::CLUSTER;
@@ -90,7 +91,10 @@ impl Command {
 /// It allocates only for an expiry or a configuration.
 fn encode(Events { index, stamp_us, cluster, kind }: Events) -> Command {
     let (code, session, client, data) = match kind {
-        EventKind::Caller(session, client) => (0, session, client, Vec::new()),
+        EventKind::Caller(it) => {
+            let code = if it.may_operate() { 6 } else { 0 };
+            (code, it.session().unwrap_or(0), it.client(), Vec::new())
+        }
         EventKind::Opened(session, client) => (1, session, client, Vec::new()),
         EventKind::Closed(session) => (2, session, CLUSTER, Vec::new()),
         EventKind::Expired(all) => {
@@ -116,7 +120,7 @@ fn decode(body: &[u8], to: &AnswerTo) -> Option<Events> {
     let (index, rest) = rest.split_first_chunk()?;
     let (time, data) = rest.split_first_chunk()?;
     let kind = match code {
-        0 => EventKind::Caller(to.session, to.client),
+        0 | 6 => EventKind::Caller(Caller::new(to.session, to.client).with_operate(*code == 6)),
         1 => EventKind::Opened(to.session, to.client),
         2 => EventKind::Closed(to.session),
         3 => {
@@ -185,7 +189,8 @@ mod tests {
     fn events_pass_through_the_released_type_and_no_query_is_taken_for_one() {
         let (index, client) = (LogIndex::from_wire(3), ClientAddress { ip: [1; 16], port: 2 });
         for kind in [
-            EventKind::Caller(7, client),
+            EventKind::Caller(Caller::new(7, client)),
+            EventKind::Caller(Caller::new(7, client).with_operate(true)),
             EventKind::Opened(7, client),
             EventKind::Closed(7),
             EventKind::Expired(vec![7, 8, 9]),
@@ -196,6 +201,7 @@ mod tests {
             let released = Command::from_ring(Working::Events(events));
             assert_eq!(released.entry_index(), Some(index));
             let Working::Events(back) = released.clone().into_ring() else { panic!("{kind:?}") };
+            assert_eq!(format!("{:?}", back.kind), format!("{kind:?}"), "with the permission");
             assert_eq!((back.index, back.stamp_us, back.cluster, back.kind), (index, 4, 5, kind));
             let Command::Query { body, to, refuse } = released else { panic!("{released:?}") };
             let query =

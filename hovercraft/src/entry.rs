@@ -38,7 +38,7 @@ pub(crate) enum ServiceEntry {
 pub struct Request {
     /// Session and number, or address and number. An opening has session 0 and its nonce for a number.
     pub id: RequestId,
-    /// Where the answer goes; without a session it is `id.client`.
+    /// Where the answer goes; without a session it is `id.client`. An operator's address can have a mark (HC16f).
     pub client: ClientAddress,
     /// Whether the request and its reply use standard R2P2, without the session extension.
     pub plain: bool,
@@ -93,7 +93,9 @@ impl Request {
     }
 
     /// Whether the body of this entry is a client access list (HC16d).
-    pub(crate) fn is_access_list(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_access_list(&self) -> bool {
         self.client == CLUSTER && self.upgrade_level().is_none() && self.service_entry().is_none()
     }
 }

@@ -96,8 +96,8 @@ pub struct Events {
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum EventKind {
-    /// The session and address of the request that the next command executes.
-    Caller(u64, ClientAddress),
+    /// The client of the request that the next command executes.
+    Caller(Caller),
     Opened(u64, ClientAddress),
     Closed(u64),
     Expired(Vec<u64>),
@@ -120,9 +120,7 @@ impl Events {
     pub(crate) fn for_each(&self, mut handle: impl FnMut(Event<'_>)) {
         let cluster = self.cluster;
         match self.kind {
-            EventKind::Caller(session, client) => {
-                handle(Event::Caller { cluster, caller: Caller::new(session, client) });
-            }
+            EventKind::Caller(caller) => handle(Event::Caller { cluster, caller }),
             EventKind::Opened(session, client) => {
                 handle(Event::Opened { cluster, caller: Caller::new(session, client) });
             }

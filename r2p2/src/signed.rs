@@ -57,6 +57,8 @@ const KEYED: u8 = 0xFF;
 /// Bits of its second byte: the address has lost an IPv6 prefix, and its client encrypts.
 const HAS_PREFIX: u8 = 1;
 const ENCRYPTS: u8 = 0x80;
+/// One more bit of that byte, which only log entries have: the key may operate.
+const OPERATES: u8 = 0x40;
 
 /// Identifies a key within a cluster. It is a hash of the key.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -233,6 +235,35 @@ impl ClientAddress {
     pub fn without_key(mut self) -> Self {
         if self.key().is_some() {
             self.ip[..4].fill(0);
+        }
+        self
+    }
+
+    /// This address, which has a key, as a log entry records it for an operator (design HC16f). The other methods need
+    /// the [`unmarked`](Self::unmarked) address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn marked_as_operator(mut self) -> Self {
+        debug_assert!(self.key().is_some());
+        self.ip[1] |= OPERATES;
+        self
+    }
+
+    /// Whether this is a result of [`Self::marked_as_operator`].
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_marked_as_operator(&self) -> bool {
+        self.ip[0] == KEYED && self.ip[1] & OPERATES != 0
+    }
+
+    /// Undoes [`Self::marked_as_operator`].
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn unmarked(mut self) -> Self {
+        if self.is_marked_as_operator() {
+            self.ip[1] &= !OPERATES;
         }
         self
     }

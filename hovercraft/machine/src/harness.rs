@@ -107,6 +107,12 @@ impl Session {
         self.0
     }
 
+    /// The same session, for requests whose client [may operate](Caller::may_operate). A new session may not.
+    #[must_use]
+    pub fn as_operator(self) -> Self {
+        Self(self.0.with_operate(true))
+    }
+
     fn id(self) -> u64 {
         self.0.session().unwrap_or_default()
     }

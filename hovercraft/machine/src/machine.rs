@@ -28,8 +28,15 @@ pub trait Machine {
     /// requests take the node's fast path.
     const TRACKS_CLIENTS_FROM: Option<u16> = Some(1);
 
+    /// The first version in which [`Caller::may_operate`] can be true. It needs [`Self::TRACKS_CLIENTS_FROM`] at or below
+    /// that version. A service that is already deployed must name a new version.
+    const PERMISSIONS_FROM: Option<u16> = None;
+
     /// The writes that need the permission `operate`, each as the first version with that rule and the bytes that the
     /// request begins with. Under an access list, such a write of any other client reaches [`Self::query`] instead.
+    ///
+    /// This is safe only if a request has no other encoding, as with a leading opcode. With JSON, Protocol Buffers or
+    /// text, check [`Caller::may_operate`] after parsing.
     const OPERATOR_REQUESTS: &'static [(u16, &'static [u8])] = &[];
 
     /// Executes a request that may change state, and writes its reply.

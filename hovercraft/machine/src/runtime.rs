@@ -50,12 +50,17 @@ impl<M: Machine> Runtime<M> {
     ///
     /// # Panics
     ///
-    /// If [`Machine::VERSIONS`] has no version above 0.
+    /// If [`Machine::VERSIONS`] has no version above 0, or if a version has permissions but no callers.
     #[must_use]
     pub fn new(machine: M) -> Self {
         assert!(
             !M::VERSIONS.is_empty() && *M::VERSIONS.end() > 0,
             "Machine::VERSIONS must include a version above 0"
+        );
+        assert!(
+            M::PERMISSIONS_FROM
+                .is_none_or(|first| M::TRACKS_CLIENTS_FROM.is_some_and(|it| it.max(1) <= first)),
+            "Machine::PERMISSIONS_FROM must be at least 1, and at least TRACKS_CLIENTS_FROM"
         );
         Self {
             machine,
@@ -160,7 +165,7 @@ impl<M: Machine> Runtime<M> {
         self.enter_cluster(cluster);
         if let Some(session) = caller.session().filter(|&it| self.sessions.get(it).is_none()) {
             self.sessions.insert(session, caller.client());
-            self.notify(|machine, env| machine.on_session_open(env, caller));
+            self.notify(|machine, env| machine.on_session_open(env, caller.with_operate(false)));
         }
     }
 
@@ -359,6 +364,8 @@ impl<M: Machine> Service for Runtime<M> {
                 if Bug::ReadFiresTimers.is_planted() {
                     self.begin(context);
                 }
+                let asks = M::PERMISSIONS_FROM.is_some_and(|first| self.env.version >= first);
+                let caller = caller.with_operate(asks && caller.may_operate());
                 self.callers_cluster = cluster;
                 self.next_caller.set(Some((context.index, caller)));
             }
@@ -383,6 +390,7 @@ impl<M: Machine> MachineInfo for Runtime<M> {
     fn support(&self) -> Support {
         let mut support = Support::new(M::VERSIONS, M::TRACKS_CLIENTS_FROM.is_some());
         support.operator_requests = M::OPERATOR_REQUESTS;
+        support.permissions_from = M::PERMISSIONS_FROM;
         support
     }
 

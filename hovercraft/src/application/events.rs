@@ -8,7 +8,6 @@ use raft_core::ids::LogIndex;
 
 use super::timing::Begun;
 use super::{Application, Done};
-use crate::command::AnswerTo;
 use crate::ring::{EventKind, Events};
 
 impl<S: Service + 'static> Application<S> {
@@ -48,10 +47,9 @@ impl<S: Service + 'static> Application<S> {
 
     /// Names the caller of a request that no entry describes: a stale read, or any request in mode `unreplicated`.
     #[inline]
-    pub(super) fn name_caller(&mut self, context: &Context, session: u64, to: &AnswerTo) {
+    pub(super) fn name_caller(&mut self, context: &Context, caller: impl FnOnce() -> Caller) {
         if self.service.machine_info().is_some() {
-            let caller = Caller::new(session, to.client);
-            self.service.handle_event(context, Event::Caller { cluster: 0, caller });
+            self.service.handle_event(context, Event::Caller { cluster: 0, caller: caller() });
         }
     }
 }

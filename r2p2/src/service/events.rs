@@ -68,18 +68,42 @@ pub enum Event<'a> {
     },
 }
 
-/// The client that sent a request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// The client that sent a request. Comparisons ignore its permission, which belongs to one request.
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct Caller {
     session: u64,
     client: ClientAddress,
+    may_operate: bool,
+}
+
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        self.session == other.session && self.client == other.client
+    }
 }
 
 impl Caller {
-    /// A client with this session, or with none if `session` is 0.
+    /// A client with this session, or with none if `session` is 0. It may not operate.
     #[must_use]
     pub fn new(session: u64, client: ClientAddress) -> Self {
-        Self { session, client }
+        Self { session, client, may_operate: false }
+    }
+
+    /// The same client, with or without the permission `operate`.
+    #[inline]
+    #[must_use]
+    pub fn with_operate(self, may_operate: bool) -> Self {
+        Self { may_operate, ..self }
+    }
+
+    /// Whether the client had the permission `operate` when its request was ordered. In a cluster without an access
+    /// list, every client has it. All replicas and replays get the same result.
+    ///
+    /// It is `false` before the version `Machine::PERMISSIONS_FROM`, in session events, and in stale reads.
+    #[inline]
+    #[must_use]
+    pub fn may_operate(&self) -> bool {
+        self.may_operate
     }
 
     /// The client's session. Standard R2P2 clients and stale reads have none. In mode `unreplicated`, only ordered
@@ -119,13 +143,15 @@ pub struct Support {
     pub tracks_clients: bool,
     /// The writes that need the permission `operate`: the first version with that rule, and their first bytes.
     pub operator_requests: &'static [(u16, &'static [u8])],
+    /// The first version that needs [`Caller::may_operate`].
+    pub permissions_from: Option<u16>,
 }
 
 impl Support {
-    /// Creates a value without operator requests.
+    /// Creates a value without operator requests and permissions.
     #[must_use]
     pub fn new(versions: RangeInclusive<u16>, tracks_clients: bool) -> Self {
-        Self { versions, tracks_clients, operator_requests: &[] }
+        Self { versions, tracks_clients, operator_requests: &[], permissions_from: None }
     }
 }
 

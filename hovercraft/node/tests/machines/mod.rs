@@ -11,6 +11,7 @@ mod disputes;
 mod feed;
 mod journal;
 mod migration;
+mod permissions;
 pub(crate) mod streams;
 
 /// A release of the service in journal.rs.

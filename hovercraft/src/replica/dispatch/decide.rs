@@ -103,7 +103,9 @@ impl Replica {
         let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
         let answer = answers.then(|| AnswerTo {
             // HC3e: behind some NATs, each node sees a different client address.
-            client: body.and_then(|body| self.store.sender(body)).unwrap_or(request.client),
+            client: body
+                .and_then(|body| self.store.sender(body))
+                .unwrap_or_else(|| request.client.unmarked()),
             plain: request.plain,
             session: request.id.session,
             number: request.id.number,

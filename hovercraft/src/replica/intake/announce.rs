@@ -31,7 +31,7 @@ impl Replica {
         });
         let recent = requests.take_while(|request| request.stamp_us >= oldest_us);
         let mut clients: Vec<_> =
-            recent.map(|request| (request.id.session, request.client)).collect();
+            recent.map(|request| (request.id.session, request.client.unmarked())).collect();
         // The sort is stable, so a session's newest address stays.
         clients.sort_by_key(|(session, _)| *session);
         clients.dedup_by_key(|(session, _)| *session);

@@ -102,8 +102,10 @@ impl Replica {
         let Some(support) = &self.machine.support else { return true };
         let (lowest, highest) = (*support.versions.start(), self.machine.first_version);
         let can_run = self.machine.status.version >= lowest;
-        (can_run && self.machine.bootstraps_in.is_none())
-            || self.start_service(now, lowest, highest)
+        let permissions_from = support.permissions_from;
+        let is_started = (can_run && self.machine.bootstraps_in.is_none())
+            || self.start_service(now, lowest, highest);
+        is_started && permissions_from.is_none_or(|first| self.knows_permissions(first))
     }
 
     /// Configures the service with the highest version that all members support and that accepts the settings.

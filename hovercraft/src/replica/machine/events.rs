@@ -44,8 +44,8 @@ impl Replica {
         runs_read: bool,
     ) {
         let kind = match *decision {
-            Decision::Execute { .. } => EventKind::Caller(entry.id.session, entry.client),
-            Decision::ExecuteRead if runs_read => EventKind::Caller(entry.id.session, entry.client),
+            Decision::Execute { .. } => EventKind::Caller(self.caller_of(entry)),
+            Decision::ExecuteRead if runs_read => EventKind::Caller(self.caller_of(entry)),
             Decision::Opened { session, .. } => EventKind::Opened(session, entry.client),
             Decision::Closed => EventKind::Closed(entry.id.session),
             _ => return,
@@ -60,7 +60,8 @@ impl Replica {
         session: u64,
         client: ClientAddress,
     ) {
-        self.command(self.events(index, stamp_us, EventKind::Caller(session, client)));
+        let caller = self.current_caller(session, client);
+        self.command(self.events(index, stamp_us, EventKind::Caller(caller)));
     }
 
     /// Dispatches a tick or a configuration. An ordinary service gets them too, and stops at a configuration.

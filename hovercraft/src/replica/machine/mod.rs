@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `configure.rs` | entries that set the version and the settings (HC23a) |
 //! | `events.rs` | commands for callers, sessions, ticks and configurations (HC23b) |
+//! | `permissions.rs` | whether a caller may operate (HC16f) |
 //! | `steps.rs` | verdicts on slow steps, and the renewal of sessions during a backlog (HC29) |
 //! | `ticks.rs` | entries that advance log time for timers and sessions (HC23c) |
 //!
@@ -20,6 +21,7 @@ use crate::entry::ServiceEntry;
 
 mod configure;
 mod events;
+mod permissions;
 mod steps;
 mod ticks;
 
@@ -105,6 +107,13 @@ impl Machine {
     #[inline]
     pub(super) fn operator_requests(&self) -> &'static [(u16, &'static [u8])] {
         self.support.as_ref().map_or(&[], |support| support.operator_requests)
+    }
+
+    /// Whether the applied version needs its callers' permissions (HC16f).
+    #[inline]
+    pub(super) fn asks_for_permissions(&self) -> bool {
+        let first = self.support.as_ref().and_then(|support| support.permissions_from);
+        first.is_some_and(|first| self.status.version >= first)
     }
 
     /// The additional commands that one entry can need: expiries, and a caller or a session event.

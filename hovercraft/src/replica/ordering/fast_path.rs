@@ -55,7 +55,9 @@ impl Replica {
         let stamp = LastStamp { stamp_us, appended_at: now, term: self.core.term() };
         let (inlines, checks_access) =
             (self.settings.mode == Mode::Raft, self.intake.checks_access());
-        if checks_access && !self.machine.operator_requests().is_empty() {
+        if checks_access
+            && (self.machine.asks_for_permissions() || !self.machine.operator_requests().is_empty())
+        {
             return;
         }
         assert!(

@@ -1,0 +1,64 @@
+//! Tells a state machine whether its caller may operate (design HC16f).
+//!
+//! A replica cannot always decrypt the access list of an old entry, for example in a replay after a key rotation. The
+//! leader therefore records the permission in the entry.
+//!
+//! Invariants:
+//! - M1. The permission of an entry follows from the log alone, without any key.
+//! - M2. An entry has a mark only under a version that asks for permissions. Earlier releases would misread the mark,
+//!   and their programs lack that version.
+
+use r2p2::request_id::ClientAddress;
+use r2p2::service::events::Caller;
+
+use crate::access::{AccessList, Right};
+use crate::entry::{EntryKind, Request};
+use crate::replica::Replica;
+
+impl Replica {
+    /// Whether this leader can record the permissions of the next entry. They begin with the version `first`.
+    #[inline(never)]
+    pub(super) fn knows_permissions(&self, first: u16) -> bool {
+        if !self.intake.checks_access() {
+            true
+        } else if self.machine.status.version >= first {
+            // While only the configuration file has a list, replicas would take every client for an operator.
+            self.dispatch.table().access.is_some()
+        } else {
+            let configured = self.machine.configured.in_term(self.core.term());
+            self.is_status_current() && configured.index <= self.dispatch.applied()
+        }
+    }
+
+    /// The client's address for a new entry (M2).
+    #[inline]
+    pub(in crate::replica) fn client_for_entry(
+        &self,
+        client: ClientAddress,
+        kind: EntryKind,
+    ) -> ClientAddress {
+        let is_marked = self.machine.asks_for_permissions()
+            && matches!(kind, EntryKind::Write | EntryKind::Read)
+            && self.has_operator_key(client);
+        if is_marked { client.marked_as_operator() } else { client }
+    }
+
+    /// The caller of the entry that is being dispatched (M1).
+    #[inline]
+    pub(super) fn caller_of(&self, entry: &Request) -> Caller {
+        let is_open =
+            self.dispatch.table().access.as_deref().is_none_or(AccessList::is_sealed_open);
+        Caller::new(entry.id.session, entry.client.unmarked())
+            .with_operate(is_open || entry.client.is_marked_as_operator())
+    }
+
+    /// The caller of a read without an entry, under the access list in force.
+    pub(super) fn current_caller(&self, session: u64, client: ClientAddress) -> Caller {
+        let may_operate = !self.intake.checks_access() || self.has_operator_key(client);
+        Caller::new(session, client).with_operate(may_operate)
+    }
+
+    fn has_operator_key(&self, client: ClientAddress) -> bool {
+        client.key().is_some() && self.access().right_of(client) == Some(Right::Operate)
+    }
+}
