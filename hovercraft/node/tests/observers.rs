@@ -222,6 +222,30 @@ fn the_log_needs_the_cluster_key() {
 }
 
 #[test]
+fn status_keeps_the_old_key_while_an_observer_sends_with_it() {
+    let cluster = &nodes(1).start();
+    Observer::start(cluster, "").reaches(1);
+    let [old, new] = [9, 5].map(|byte| hovercraft::wire::KeyCheck::of(&[byte; 32]));
+    let status_with = |text: &str| cluster.ctl_until("status", |it| it.stdout.contains(text));
+    for keys in [[9, 5], [5, 9]] {
+        write_keys(cluster, &keys);
+        cluster.ctl_until("reload", Output::is_success);
+    }
+    let name = format!("observer {}", cluster.admin(OBSERVER));
+    status_with(&format!("hash key encrypted with {new}"));
+    let status = status_with(&format!("{name}: sends under key {old}, accepts no other"));
+    assert!(
+        !status.prints(&format!("unlike {name}. Drop no key")).stdout.contains("may be dropped")
+    );
+
+    cluster.signal(OBSERVER, Signal::HUP);
+    status_with(&format!("{name}: sends under key {new}, accepts {old}")).prints("may be dropped");
+    write_keys(cluster, &[5]);
+    cluster.ctl_until("reload", Output::is_success);
+    Observer(cluster, OBSERVER).reaches(put(&mut cluster.client(), b"k", b"v"));
+}
+
+#[test]
 fn the_backup_of_an_observer_that_missed_a_key_rotation_fails() {
     let encryption = hovercraft_config::Encryption::Preferred;
     let cluster = &nodes(1).encryption(encryption).start();

@@ -8,15 +8,17 @@
 //! | `from=I` | sends the entries from this index on, or a snapshot first. Without it, only the position is sent |
 //! | `retain` | keeps new entries for a while, because the observer may fail over to this node |
 //! | `observer=HEX`, `stale=HEX` | the observer at this address is stale for this reason, or without `stale` is not |
+//! | `address=HEX`, `keys=A,B` | the observer's admin address, and the check values of its one or two cluster keys |
 
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use hovercraft::wire::MacKey;
+use hovercraft::wire::{ClusterKeys, KeyCheck, MacKey};
 use tracing::info;
 
 use super::auth::Guard;
 use crate::admin_client::hex;
+use crate::admin_client::responses::ObserverKeys;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
 use crate::shipping::frames::{Frame, FrameWriter, Position};
 use crate::shipping::{Shipping, Stream};
@@ -33,11 +35,17 @@ pub(crate) fn answer(
     request: &Request<'_>,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    let own_keys = guard.cluster.clone();
     let granted = |key: MacKey| Ok((key, grant(shipping, group, request)?));
     let (key, granted) = match guard.cluster_key_of(request).and_then(granted) {
         Ok(both) => both,
         Err(refused) => return write(out, &refused),
     };
+    if let Some(own) = &own_keys {
+        shipping
+            .observer_keys
+            .report(reported_keys(request).unwrap_or_else(|| used_key(own, &key)));
+    }
     write_head(out, Status::Ok, Content::Bytes, &[])?;
     let mut frames = FrameWriter::new(out, key, request.target);
     match granted {
@@ -49,6 +57,25 @@ pub(crate) fn answer(
             Ok(())
         }
     }
+}
+
+fn reported_keys(request: &Request<'_>) -> Option<ObserverKeys> {
+    let address = text_of(hex::parse(request.field("address")?)?)?.parse().ok()?;
+    let check =
+        |digits| Some(KeyCheck::from_wire(u32::from_str_radix(digits, 16).ok()?).to_string());
+    let mut keys = request.field("keys")?.split(',').map_while(check);
+    Some(ObserverKeys {
+        address: Some(address),
+        sends: keys.next()?,
+        accepts: keys.next(),
+        silent_ms: 0,
+    })
+}
+
+/// What the MAC of its request shows about an observer of an earlier release.
+fn used_key(own: &ClusterKeys, used: &MacKey) -> ObserverKeys {
+    let key = own.second().filter(|_| *used != own.first_mac()).unwrap_or(own.first());
+    ObserverKeys { sends: KeyCheck::of(key).to_string(), ..ObserverKeys::default() }
 }
 
 fn text_of(bytes: Vec<u8>) -> Option<String> {

@@ -118,6 +118,7 @@ impl Notices {
             repairs: handle.boards().divergence.repairs(),
             rerouted_hosts: handle.boards().network.read().get("rerouted_hosts"),
             stale_observers: shipping.stale_observers.list(),
+            observer_keys: shipping.observer_keys.list(),
             encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
             is_encryption_overruled: handle.plan().credentials.is_overruled(),
             snapshot_fault: handle.plan().execution.snapshots.open(),

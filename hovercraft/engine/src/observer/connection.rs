@@ -5,7 +5,8 @@ use core::time::Duration;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
-use hovercraft::wire::{ClusterKeys, MacKey};
+use dataplane::udp::stable_source_towards;
+use hovercraft::wire::{ClusterKeys, KeyCheck, MacKey};
 use hovercraft_tls::Stream;
 
 use super::Observer;
@@ -32,10 +33,11 @@ impl Connection {
     ) -> Result<Self, String> {
         let cluster_id = observer.state().bound_to;
         let target = format!(
-            "/log?group={}&nonce={}{}{fields}",
+            "/log?group={}&nonce={}{}{}{fields}",
             hex::digits(observer.plan.group.name.as_bytes()),
             hex::digits(&rand::random::<[u8; 16]>()),
             cluster_id.map_or_else(String::new, |id| format!("&cluster={id:016x}")),
+            identity(observer, address),
         );
         let opened =
             authorized(address, timeout, observer.keys().as_ref(), &target, |key, headers| {
@@ -63,6 +65,19 @@ impl Connection {
     pub(super) fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         self.frames.get_mut().get_ref().socket().set_read_timeout(Some(timeout))
     }
+}
+
+/// The query fields that tell a source this observer's address and cluster keys.
+fn identity(observer: &Observer, source: SocketAddr) -> String {
+    let mut own = observer.options.address;
+    // Observers on several hosts can have the same wildcard or loopback address.
+    if own.ip().is_unspecified() || (own.ip().is_loopback() && !source.ip().is_loopback()) {
+        own.set_ip(stable_source_towards(source).unwrap_or(own.ip()));
+    }
+    let keys = observer.keys().unwrap_or(ClusterKeys::NONE);
+    let keys = [Some(keys.first()), keys.second()].into_iter().flatten();
+    let checks = Vec::from_iter(keys.map(|key| format!("{:08x}", KeyCheck::of(key).to_wire())));
+    format!("&address={}&keys={}", hex::digits(own.to_string().as_bytes()), checks.join(","))
 }
 
 /// The text of a stream's error.

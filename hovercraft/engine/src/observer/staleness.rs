@@ -35,16 +35,18 @@ pub(super) fn watch(observer: &Observer) {
     }
 }
 
-/// Tells the sources while the observer is stale or its snapshots fail, and once when that ends.
+/// Tells the sources while the observer is stale or its snapshots fail, and once when that ends or its keys change.
 pub(super) fn report(observer: &Observer) {
     // A previous process at this address may have left a report.
     let (mut polls, mut is_reported) = (0_u32, true);
+    let mut keys = observer.keys();
     loop {
         thread::sleep(POLL_EVERY);
         let reason = observer.staleness().or_else(|| observer.plan.execution.snapshots.open());
         polls = if reason.is_some() { polls.wrapping_add(1) } else { 0 };
         let is_due = if reason.is_some() { polls.is_multiple_of(POLLS) } else { is_reported };
-        if !is_due {
+        let previous = core::mem::replace(&mut keys, observer.keys());
+        if !is_due && previous == keys {
             continue;
         }
         is_reported = reason.is_some();

@@ -9,6 +9,7 @@
 //! | `tap.rs` | moves records from the replica into the ring |
 //! | `backlog.rs` | the latest records |
 //! | `frames.rs` | the format of the stream |
+//! | `observer_keys.rs` | the cluster keys that observers report |
 //! | `stale.rs` | the reports of stale observers |
 //!
 //! Invariants:
@@ -21,6 +22,7 @@
 
 mod backlog;
 pub(crate) mod frames;
+mod observer_keys;
 mod stale;
 pub(crate) mod tap;
 
@@ -36,6 +38,7 @@ use tracing::info;
 
 use self::backlog::{Backlog, Unavailable};
 use self::frames::{Frame, FrameWriter, Position};
+use self::observer_keys::KeyReports;
 use self::stale::StaleObservers;
 use self::tap::{Tap, TapReader};
 use crate::service::snapshot_faults;
@@ -76,6 +79,7 @@ pub(crate) struct Shipping {
     /// `None` while the tap is off.
     active: Mutex<Option<Active>>,
     pub(crate) stale_observers: StaleObservers,
+    pub(crate) observer_keys: KeyReports,
 }
 
 struct Active {
@@ -102,6 +106,7 @@ impl Shipping {
             source: Box::new(source),
             active: Mutex::new(None),
             stale_observers: StaleObservers::default(),
+            observer_keys: KeyReports::default(),
         })
     }
 

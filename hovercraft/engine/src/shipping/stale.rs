@@ -9,7 +9,7 @@ use std::time::Instant;
 /// A report is forgotten after this time, so a removed observer leaves no finding. A stale one repeats it sooner.
 const REPORT_LASTS: Duration = Duration::from_secs(10);
 
-const OBSERVERS_MAX: usize = 64;
+pub(super) const OBSERVERS_MAX: usize = 64;
 
 /// The time and the reason of each observer's last report.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hovercraft_config::{Cluster, Group};
 use hovercraft_engine::admin_client::auth::command;
-use hovercraft_engine::admin_client::responses::Reloaded;
+use hovercraft_engine::admin_client::responses::{ObserverKeys, Reloaded};
 use serde_json::{Value, json};
 use stdio::eprintln;
 
@@ -69,8 +69,8 @@ fn as_text(sends: &str, accepts: Option<&str>) -> String {
 }
 
 /// One line if all members use the same single key. During a rotation, one line per member and the next safe step.
-/// Empty if the cluster has no key.
-pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
+/// Each observer has a line too. Empty if the cluster has no key.
+pub(super) fn lines(rows: &[Row<'_>], reports: &[ObserverKeys]) -> Vec<String> {
     let known = rows.iter().filter_map(|(member, row)| {
         let keys = row.as_ref().ok()?.keys.as_ref()?;
         Some((member.id.number(), keys))
@@ -78,11 +78,58 @@ pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     let statuses = rows.iter().filter_map(|(_, row)| row.as_ref().ok());
     let leader = statuses.filter(|it| it.role == "leader").max_by_key(|it| it.term);
     let current = leader.and_then(|it| it.keys.as_ref()?.wraps.as_ref());
-    describe(&Vec::from_iter(known), rows.len(), current)
+    let observers = newest(reports);
+    let members = describe(&Vec::from_iter(known), &observers, rows.len(), current);
+    observers.iter().map(|it| observer_line(it)).chain(members).collect()
+}
+
+/// The newest of the members' reports on each observer.
+fn newest(reports: &[ObserverKeys]) -> Vec<&ObserverKeys> {
+    let mut all = Vec::from_iter(reports);
+    all.sort_by_key(|it| (it.address.ok_or(&it.sends), it.silent_ms));
+    all.dedup_by(|one, other| one.is_same_observer(other));
+    all
+}
+
+fn observer_name(observer: &ObserverKeys) -> String {
+    observer.address.map_or_else(
+        || "an observer of an earlier release".to_owned(),
+        |it| format!("observer {it}"),
+    )
+}
+
+fn observer_line(observer: &ObserverKeys) -> String {
+    let keys = match observer.address {
+        Some(_) => as_text(&observer.sends, observer.accepts.as_deref()),
+        None => format!("sends under key {}", observer.sends),
+    };
+    let mut line = format!("{}: {keys}", observer_name(observer));
+    if observer.silent_ms >= ObserverKeys::SILENT_MS {
+        line += &format!(". It has been SILENT for {} s", observer.silent_ms / 1_000);
+    }
+    line
+}
+
+/// The advice if observers do not send with the key that all members send with.
+fn observers_behind(observers: &[&ObserverKeys], sends: &str) -> Option<String> {
+    let behind =
+        Vec::from_iter(observers.iter().filter(|it| it.sends != sends).map(|it| observer_name(it)));
+    (!behind.is_empty()).then(|| {
+        format!(
+            "all members send with {sends}, unlike {}. Drop no key yet. Copy the members' key file to each such \
+             observer, and send it SIGHUP. Restart one that has no `key_file`",
+            behind.join(" and ")
+        )
+    })
 }
 
 /// `current` is the key that encrypts the hash key on the leader.
-fn describe(known: &[(u8, &KeysStatus)], members: usize, current: Option<&String>) -> Vec<String> {
+fn describe(
+    known: &[(u8, &KeysStatus)],
+    observers: &[&ObserverKeys],
+    members: usize,
+    current: Option<&String>,
+) -> Vec<String> {
     let Some((_, one)) = known.first() else { return Vec::new() };
     let settled = |keys: &KeysStatus| {
         keys.sends == one.sends
@@ -90,8 +137,11 @@ fn describe(known: &[(u8, &KeysStatus)], members: usize, current: Option<&String
             && keys.lacks.is_none()
             && keys.wraps.as_ref().is_none_or(|wraps| *wraps == one.sends)
     };
+    let is_unanimous = known.iter().all(|(_, keys)| keys.sends == one.sends);
+    let for_observers = observers_behind(observers, &one.sends).filter(|_| is_unanimous);
+    let for_observers = for_observers.map(|advice| format!("keys: {advice}"));
     if known.iter().all(|(_, keys)| settled(keys)) {
-        return vec![format!("cluster key {}", one.sends)];
+        return [format!("cluster key {}", one.sends)].into_iter().chain(for_observers).collect();
     }
     let mut lines = Vec::new();
     let mut is_one_behind = false;
@@ -119,7 +169,7 @@ fn describe(known: &[(u8, &KeysStatus)], members: usize, current: Option<&String
     lines.push(if is_one_behind {
         "keys: wait until all members have caught up before a rotation step".to_owned()
     } else {
-        format!("keys: {}", next(known, known.len() == members))
+        for_observers.unwrap_or_else(|| format!("keys: {}", next(known, known.len() == members)))
     });
     lines
 }
@@ -163,7 +213,7 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
             };
             format!(
                 "{step}. If it is the old key, it may be dropped: all members send with {sends}, which also encrypts \
-                 the hash key. Observers and switches are not checked"
+                 the hash key. Switches and unlisted observers are not checked"
             )
         }
         (Some(sends), None) if accepts.len() > 1 && wraps.iter().all(|wraps| **wraps == sends) => {
@@ -195,7 +245,7 @@ mod tests {
         let [old, new] = ["old", "new"].map(str::to_owned);
         let (wraps, lacks) = (Some(old.clone()), Some(old.clone()));
         let keys = KeysStatus { sends: new.clone(), accepts: None, wraps, lacks };
-        let text = |current| describe(&[(3, &keys)], 1, current).join("\n");
+        let text = |current| describe(&[(3, &keys)], &[], 1, current).join("\n");
         for needed in [text(None), text(Some(&old))] {
             assert!(needed.contains("It LACKS key old: add"), "{needed}");
         }

@@ -6,7 +6,7 @@ use std::thread;
 
 use hovercraft_config::Member;
 use hovercraft_engine::admin_client::health::encryption;
-use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, PATH};
+use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, ObserverKeys, PATH};
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
 
@@ -34,8 +34,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
             (NO_LEADER, (REFUSED, _)) => (REFUSED, String::new()),
             (code, _) => (code, String::new()),
         };
-        let text =
-            if json { json_of(&rows) } else { table(&rows) + &encryption(cli, &rows) + &note };
+        let text = if json { json_of(&rows) } else { text_of(cli, &rows) + &note };
         if watch && !json && std::io::stdout().is_terminal() {
             // Clears the screen.
             say("\x1b[2J\x1b[H");
@@ -47,8 +46,8 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
     }
 }
 
-/// The lines about the setting `encryption`. They are empty if no node encrypts.
-fn encryption(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
+/// The table, and the lines about the setting `encryption` if a node encrypts.
+fn text_of(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
     let answered = rows.iter().filter_map(|(member, row)| Some((member.admin, row.as_ref().ok()?)));
     let noticed = ask_each(&Vec::from_iter(answered), |&(admin, status)| match status.keys {
         Some(_) => Ok((status, get_json::<Noticed>(admin, "/noticed", cli.timeout)?)),
@@ -56,7 +55,11 @@ fn encryption(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
     });
     let nodes = || noticed.iter().flatten().map(|(status, noticed)| (*status, noticed));
     let summary = encryption::summary(nodes().map(|(status, noticed)| (status.id, noticed)));
-    summary.into_iter().chain(encryption::not_in_effect(nodes())).map(|line| line + "\n").collect()
+    let observers = Vec::from_iter(nodes().flat_map(|(_, it)| it.observer_keys.iter().cloned()));
+    let is_partial = noticed.iter().any(|it| matches!(it, Err(AdminError::Silent(_))));
+    let partial = is_partial.then(|| "a member did not list its observers in time".to_owned());
+    let lines = partial.into_iter().chain(summary).chain(encryption::not_in_effect(nodes()));
+    lines.fold(table(rows, &observers), |text, line| text + &line + "\n")
 }
 
 /// A JSON array on one line, with null for a member that does not respond.
@@ -69,7 +72,7 @@ pub(super) fn json_of(rows: &[Row<'_>]) -> String {
 
 /// Formats the table. `lag` is the highest commit index of any member minus this node's applied index. `queue` is the
 /// node's queue depth as its leader counts it.
-pub(super) fn table(rows: &[Row<'_>]) -> String {
+pub(super) fn table(rows: &[Row<'_>], observers: &[ObserverKeys]) -> String {
     let answered = || rows.iter().filter_map(|(_, row)| row.as_ref().ok());
     let commit = answered().map(|status| status.commit).max().unwrap_or(0);
     let leader = answered().filter(|status| status.role == "leader").max_by_key(|s| s.term);
@@ -117,7 +120,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
         lines.push(line);
     }
     let mut text = aligned(&lines);
-    for line in keys::lines(rows).into_iter().chain(trouble) {
+    for line in keys::lines(rows, observers).into_iter().chain(trouble) {
         text.push_str(&line);
         text.push('\n');
     }
