@@ -130,7 +130,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
         let ignores_log = Bug::HintInPartition.is_planted() && self.suspects_leader();
         let log_end = if ignores_log { self.log_end() } else { (last_term, last_index) };
-        let as_new = log_end >= self.log_end();
+        let as_new = log_end >= self.log_end() && !self.abstains(); // HC18b
         if pre {
             // I4
             let rank = Rank { log_end, id: Reverse(from.id) };
@@ -295,8 +295,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     fn begin_term(&mut self, term: Term) {
+        self.election.vote = self.vote_in_new_term();
         self.election.term = term;
-        self.election.vote = None;
         self.election.unsaved = true;
         self.election.heard = None;
         self.election.successor = None;
@@ -328,8 +328,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     pub(crate) fn may_stand(&mut self) -> bool {
-        if !self.election.standing.stands {
-            return false; // HC11
+        if !self.election.standing.stands || self.abstains() {
+            return false; // HC11, HC18b
         }
         if self.election.term.next().is_none() {
             self.counters.term_at_limit += 1;

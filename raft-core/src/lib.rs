@@ -99,6 +99,7 @@ mod quorum;
 pub mod raft;
 mod reads;
 mod replicate;
+mod rollback;
 mod rounds;
 mod steady;
 mod succession;

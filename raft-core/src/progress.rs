@@ -6,7 +6,8 @@
 //! and says where to resume.
 //!
 //! Invariants:
-//! - P1. `matched` never falls while the leader leads (faults.md R6).
+//! - P1. `matched` never falls while the leader leads (faults.md R6), unless the follower has lost entries
+//!   (`rollback.rs`).
 //! - P2. `next > matched` (R7).
 //! - P3. At most `inflight_max` appends with entries are unanswered.
 

@@ -5,6 +5,7 @@ mod handed_over;
 mod install;
 mod paper;
 mod protocol_state;
+mod rollback;
 mod scripts;
 mod simulation;
 mod support;

@@ -152,6 +152,7 @@ pub(super) enum Kind {
     Half = 32,
     ReadQuery = 33,
     ReadReply = 34,
+    RolledBack = 35,
 }
 
 const REQUEST: u8 = 5;
@@ -171,7 +172,7 @@ mod uses {
 }
 
 impl Kind {
-    const ALL: [Self; 34] = [
+    const ALL: [Self; 35] = [
         Self::RequestVote,
         Self::Vote,
         Self::Append,
@@ -206,6 +207,7 @@ impl Kind {
         Self::Half,
         Self::ReadQuery,
         Self::ReadReply,
+        Self::RolledBack,
     ];
 
     /// The kind with this number.
@@ -234,6 +236,9 @@ impl Kind {
             Self::Probe => (REQUEST, TROUBLE, ROUND),
             Self::Echo => (REPLY, LONG, ROUND),
             Self::Relay => (ONE_WAY, 0, TERM | ROUND),
+            Self::RolledBack => {
+                (ONE_WAY, 0, COUNT | TERM | PREVIOUS_INDEX | PREVIOUS_TERM | COMMIT | ROUND)
+            }
             Self::Half => (ONE_WAY, LAST, ROUND),
             Self::RequestsWait => (ONE_WAY, 0, COUNT | TERM | ROUND),
             Self::Configure => (REQUEST, 0, COUNT | EPOCH | TERM | COMMIT | ROUND),

@@ -56,7 +56,7 @@ pub use hovercraft_types::{FAST_VERSION, MAC_LEN, PACKET_MAX, fast_mac, keys};
 pub use layout::SWITCH_NUMBERS;
 pub use leave::{Leave, Word};
 pub(crate) use notice::{NOTICES, PROGRESS, READS, is_about_reads};
-pub use notice::{Notice, ReadReply, parse_notice};
+pub use notice::{Notice, ReadReply, Rollback, parse_notice};
 pub use parse::parse;
 pub(crate) use parse::{parse_ack, parse_aggregate, parse_requests};
 pub use slots::{
@@ -81,7 +81,8 @@ pub const VERSION: u8 = 1;
 /// - 6 adds messages 28 to 34, which report progress, route around faults and confirm reads. Its upgrade entry enables
 ///   the faster body hash and client MAC, and access lists that are sealed under the cluster key. Its nodes accept
 ///   encrypted packets.
-pub const PROTOCOL: u16 = 6;
+/// - 7 adds message 35, which tells a follower that its disk was rolled back.
+pub const PROTOCOL: u16 = 7;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.
 pub(crate) const ORDERED_SESSIONS: u16 = 5;

@@ -1,7 +1,7 @@
 //! Messages between nodes that came after [`NodeMessage`](super::NodeMessage) was frozen. [`parse`](super::parse())
 //! refuses their kinds.
 
-use raft_core::ids::{LogIndex, NodeSet, Term};
+use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet, Term};
 use zerocopy::byteorder::network_endian::{U16, U64};
 
 use super::encode::{flag, of_term};
@@ -16,6 +16,8 @@ pub(crate) const NOTICES: u16 = 4;
 pub(crate) const PROGRESS: u16 = 6;
 /// The level that introduced the messages of design HC28.
 pub(crate) const READS: u16 = 6;
+/// The level that introduced the message of design HC18b.
+const ROLLBACKS: u16 = 7;
 
 /// What such a message says.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -57,6 +59,24 @@ pub enum Notice {
     ReadQuery(u64),
     /// The answer to that.
     ReadReply(ReadReply),
+    /// The leader suspects that the receiver has lost entries.
+    RolledBack(Rollback),
+}
+
+/// What a leader knows about the log of a follower that rejects entries which it has acknowledged.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub struct Rollback {
+    /// The leader's term.
+    pub term: Term,
+    /// The follower. Another node or incarnation has acknowledged other entries.
+    pub follower: Member,
+    /// The last entry that the follower has acknowledged.
+    pub acknowledged: LogIndex,
+    /// The term of that entry, or zero if the leader has compacted it.
+    pub acknowledged_term: Term,
+    /// The end of the leader's log. It also covers acknowledgements that the leader has not seen.
+    pub required: LogIndex,
 }
 
 /// A member's state when it received a [`Notice::ReadQuery`]. The indexes are zero unless it is a leader that has
@@ -89,6 +109,7 @@ impl Notice {
         match self {
             Self::SnapshotPending(_) | Self::CatchingUp(..) => NOTICES,
             Self::ReadQuery(_) | Self::ReadReply(_) => READS,
+            Self::RolledBack(_) => ROLLBACKS,
             Self::Counted { .. } | Self::Probe { .. } | Self::Echo { .. } | Self::Relay(..) => {
                 PROGRESS
             }
@@ -123,6 +144,16 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
                 [raw.epoch, raw.previous_index, raw.commit].map(|it| LogIndex::from_wire(it.get()));
             Notice::ReadReply(ReadReply { number, term, epoch, index, commit })
         }
+        Kind::RolledBack => Notice::RolledBack(Rollback {
+            term,
+            follower: Member {
+                id: NodeId::new(u8::try_from(raw.count.get()).ok()?)?,
+                incarnation: Incarnation::from_wire(number),
+            },
+            acknowledged: LogIndex::from_wire(raw.previous_index.get()),
+            acknowledged_term: Term::from_wire(raw.previous_term.get()),
+            required: LogIndex::from_wire(raw.commit.get()),
+        }),
         _ => return None,
     };
     let is_padded = matches!(notice, Notice::Probe { is_long: true, .. });
@@ -164,6 +195,17 @@ impl Encoder {
                 let round = U64::new(number);
                 (Kind::ReadReply, RawHead { epoch, previous_index, commit, round, ..of_term(term) })
             }
+            Notice::RolledBack(rollback) => {
+                let raw = RawHead {
+                    count: U16::new(rollback.follower.id.number().into()),
+                    round: U64::new(rollback.follower.incarnation.to_wire()),
+                    previous_index: U64::new(rollback.acknowledged.to_wire()),
+                    previous_term: U64::new(rollback.acknowledged_term.to_wire()),
+                    commit: U64::new(rollback.required.to_wire()),
+                    ..of_term(rollback.term)
+                };
+                (Kind::RolledBack, raw)
+            }
             Notice::Relay(term, host) => {
                 (Kind::Relay, RawHead { round: U64::new(host), ..of_term(term) })
             }
@@ -174,8 +216,6 @@ impl Encoder {
 
 #[cfg(test)]
 mod tests {
-    use raft_core::ids::{Incarnation, Member, NodeId};
-
     use super::*;
     use crate::wire::{HEAD_LEN, Way, WireError, parse};
 
@@ -187,6 +227,9 @@ mod tests {
         let catching_up = Notice::CatchingUp(Term::from_wire(3), LogIndex::from_wire(5));
         let (key, mut packet) = (MacKey::derive(&[1; 32]), [0; PACKET_MAX]);
         let (term, voters) = (Term::from_wire(3), NodeSet::from_wire(5));
+        let [acknowledged, required] = [4, 5].map(LogIndex::from_wire);
+        let rollback =
+            Rollback { term, follower: sender, acknowledged, acknowledged_term: term, required };
         for (notice, r2p2, kind, at) in [
             (Notice::SnapshotPending(5), 0x61, 26, 79),
             (catching_up, 0x71, 27, 47),
@@ -194,6 +237,7 @@ mod tests {
             (Notice::Probe { number: 5, is_long: false, is_narrow: true }, 0x51, 29, 79),
             (Notice::Echo { number: 5, is_long: true }, 0x61, 30, 79),
             (Notice::Relay(term, 5), 0x71, 31, 79),
+            (Notice::RolledBack(rollback), 0x71, 35, 71),
         ] {
             let len = Encoder::new(None).notice(&mut packet, &head, notice);
             assert_eq!((len, packet[2], packet[9], packet[at]), (HEAD_LEN, r2p2, kind, 5));

@@ -205,6 +205,7 @@ fn read_message<'a>(
         | Kind::Relay
         | Kind::ReadQuery
         | Kind::ReadReply
+        | Kind::RolledBack
         | Kind::Half => return Err(WireError::Kind(raw.kind)),
         Kind::Aggregate => NodeMessage::Aggregate(read_aggregate(raw, tail)?),
         Kind::Configure => NodeMessage::Configure(Configure::parse(raw, tail)?),

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use hovercraft::limits::Limits;
 use hovercraft::replica::{Role, Suspicions};
+use raft_core::ids::NodeId;
 use tracing::{error, info, warn};
 
 use crate::admin_client::limits::difference;
@@ -30,7 +31,7 @@ impl Upkeep {
     pub(super) fn poll(&mut self, handle: &Handle) {
         let Ok(view) = handle.view() else { return };
         self.follow_limits(handle, view.limits);
-        self.log(view.suspicions);
+        self.log(view.status.id, view.suspicions);
         if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {
             return;
         }
@@ -61,7 +62,7 @@ impl Upkeep {
         }
     }
 
-    fn log(&mut self, now: Suspicions) {
+    fn log(&mut self, me: NodeId, now: Suspicions) {
         let before = core::mem::replace(&mut self.suspicions, now);
         if let Some(conflict) = now.conflict.filter(|_| before.conflict.is_none()) {
             error!(
@@ -72,13 +73,23 @@ impl Upkeep {
                 remedies::HISTORY
             );
         }
-        for id in now.rolled_back.without(before.rolled_back).iter() {
+        // A repair can begin and end between two polls.
+        for id in
+            NodeId::all().filter(|id| now.rollbacks[id.place()] > before.rollbacks[id.place()])
+        {
             error!(
                 node = id.number(),
-                "{}. {}",
-                remedies::ROLLED_BACK_TROUBLE,
-                remedies::FRESH_DIRECTORY
+                "{}. Sending it the entries again",
+                remedies::ROLLED_BACK_TROUBLE
             );
+        }
+        match [before, now].map(|it| it.rolled_back.contains(me)) {
+            [false, true] => error!(
+                "this node does not vote until it has caught up: {}",
+                remedies::ROLLED_BACK_TROUBLE
+            ),
+            [true, false] => info!("this node has caught up after the rollback, and votes again"),
+            _ => {}
         }
         if let Some((id, from)) = now.wrong_address.filter(|_| before.wrong_address.is_none()) {
             warn!(node = id.number(), %from, "ignoring a member at an unknown address. {}", remedies::ADDRESS);

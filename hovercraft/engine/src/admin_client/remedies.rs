@@ -11,6 +11,12 @@ pub(crate) const REPLACED_TROUBLE: &str = "its data directory belongs to an inca
 pub(crate) const ROLLED_BACK_TROUBLE: &str =
     "it lacks entries that it has acknowledged, so its disk was rolled back to an older state";
 
+pub(crate) const ROLLED_BACK: &str = "Keep the leader running, and wait until it has sent the entries again. If the \
+    leader runs an earlier release, stop this node, move its data directory aside, and start it on an empty one";
+
+pub(crate) const ROLLED_BACK_WITHOUT_LEADER: &str =
+    "It does not vote until a leader has sent it the entries again. Start all other voters";
+
 pub(crate) const HISTORY: &str = "This node may hold the only copy of acknowledged writes. Stop it, and save them \
     with `hovercraft-node recover --output FILE DIRECTORY`. To keep the other nodes' history, move the directory \
     aside and start the node. To keep this node's history, restore FILE on all nodes (docs/operations/recovery.md)";

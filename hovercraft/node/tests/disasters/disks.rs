@@ -1,5 +1,9 @@
 //! Data directories that were rolled back, were not mounted, or lost files.
 
+use hovercraft::disk::{Record, Write};
+use hovercraft_storage::{Folder, Opened, survey};
+use raft_core::ids::{Incarnation, Member, Seq};
+
 use super::page::Step;
 use super::site::{Site, value_of};
 use crate::support::*;
@@ -15,10 +19,10 @@ fn term(site: &Site, id: u8) -> u64 {
 }
 
 #[test]
-fn a_follower_that_was_rolled_back_is_named_and_not_counted() {
+fn a_follower_that_was_rolled_back_is_named_and_repaired() {
     let mut site = Site::serving(true, &[]);
     // A new leader would let the follower catch up. Then the rollback is made again.
-    let id = wait_for("a rollback within one term", || {
+    wait_until("a rollback within one term", || {
         let id = site.leader() % 3 + 1;
         site.kill(id);
         site.copy_directory(id, "older");
@@ -31,16 +35,47 @@ fn a_follower_that_was_rolled_back_is_named_and_not_counted() {
         put_back(&site, id, "older");
         site.start(id);
         let is_named =
-            || site.findings().iter().any(|(of, one)| *of == id && one["check"] == "rolled-back");
-        wait_for("a finding or an election", || {
-            if is_named() { Some(Some(id)) } else { (term(&site, other) > before).then_some(None) }
-        })
+            || ALL.iter().any(|id| site.log(id).contains("Sending it the entries again"));
+        wait_until("a verdict or an election", || is_named() || term(&site, other) > before);
+        is_named()
     });
+    site.assert_whole();
+}
+
+/// Stores the record of a node that has been told of its rollback. A real repair ends too soon to be observed.
+fn store_abstention(site: &Site, id: u8) {
+    let files = Folder::take(&site.directory(id)).unwrap();
+    let survey = survey(&files).unwrap();
+    let incarnation = Incarnation::from_wire(survey.identity.incarnation.to_wire() + 1_000_000);
+    let vote = Some(Member { id: survey.identity.owner.member, incarnation });
+    let what = Record::Vote { term: survey.standing.term, vote };
+    let mut writer = Opened { files, survey }.start(1 << 20).unwrap().writer;
+    writer.push(&Write { seq: Seq::ZERO, what });
+    writer.seal();
+    writer.flush().unwrap();
+}
+
+#[test]
+fn a_follower_that_knows_of_its_rollback_is_not_counted_until_it_is_repaired() {
+    let mut site = Site::serving(true, &[]);
+    let id = site.leader() % 3 + 1;
+    site.kill(id);
+    store_abstention(&site, id);
+    site.start(id);
     let drain = site.ctl(&format!("drain --node {}", id % 3 + 1));
     let is_still_named = site.findings().iter().any(|(_, one)| one["check"] == "rolled-back");
     assert!(!drain.is_success() || !is_still_named, "{drain}");
+
+    site.kill(id);
+    site.write(2);
+    let [second, third] = [id % 3 + 1, (id + 1) % 3 + 1];
+    site.kill_each(&[second, third]);
+    store_abstention(&site, id);
+    site.start_each(&[id, second]);
+    site.advises(id, "rolled-back", "Start all other voters");
+    site.wait_for_log(id, "this node does not vote");
     site.run(Step::SaveSurvivors, 0, &[]);
-    site.renew(id);
+    site.start(third);
     site.assert_whole();
     // The backup has not come from the rolled-back node.
     site.written.pop();

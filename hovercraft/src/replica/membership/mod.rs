@@ -11,6 +11,7 @@
 //! | `families.rs` | members with an IPv4 and an IPv6 address |
 //! | `moved.rs` | members that restart from disk at another address (HC11d, HC18c) |
 //! | `releases.rs` | clusters of mixed releases (HC14) |
+//! | `rollbacks.rs` | detection and repair of a follower whose disk was rolled back (HC18b) |
 //! | `suspects.rs` | members that diverged, were rolled back or were copied (HC18) |
 
 use core::net::SocketAddr;
@@ -33,6 +34,7 @@ mod leave;
 mod moved;
 mod reconfigure;
 mod releases;
+mod rollbacks;
 mod suspects;
 #[cfg(test)]
 pub(super) mod test_hooks;
@@ -167,6 +169,12 @@ impl Membership {
         self.suspects.trusted_of(repliers)
     }
 
+    /// The followers that this leader repairs after a rollback (HC18b).
+    #[inline]
+    pub(super) fn rolled_back(&self) -> NodeSet {
+        self.suspects.rollbacks.in_repair
+    }
+
     /// Whether all of `nodes` have advertised the faster MAC.
     #[inline]
     pub(super) fn understand_fast_mac(&self, nodes: NodeSet) -> bool {
@@ -228,7 +236,7 @@ impl Membership {
     pub(super) fn reset_for_new_leader(&mut self) {
         self.roster.reset();
         self.leavers.reset();
-        self.suspects.forget_rollbacks();
+        self.suspects.rollbacks.reset();
     }
 
     /// The state that status reports read.
@@ -237,7 +245,7 @@ impl Membership {
         View {
             leaves: self.leavers.protocol_state(),
             has_conflict: self.suspects.conflict.is_some(),
-            rollbacks: self.suspects.rollbacks,
+            rollbacks: self.suspects.rollbacks.counts.into_iter().map(u64::from).sum(),
             wrong_address_packets: self.suspects.wrong_address_packets,
         }
     }

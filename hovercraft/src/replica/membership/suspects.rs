@@ -14,10 +14,11 @@ use core::time::Duration;
 use r2p2::Instant;
 use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Term};
-use raft_core::message::{Append, Message};
+use raft_core::message::Append;
 
 use super::addresses::newest_configuration;
 use super::changes::answered_recently;
+use super::rollbacks::Rollbacks;
 use crate::entry::Request;
 use crate::replica::Replica;
 use crate::wire::{Head, MemberAddress, Way};
@@ -41,8 +42,11 @@ pub struct Conflict {
 pub struct Suspicions {
     /// Why this node has stopped.
     pub conflict: Option<Conflict>,
-    /// Followers that lack entries which they acknowledged to this leader.
+    /// Followers that lack entries which they acknowledged to this leader. A follower that has been told so lists
+    /// itself, and does not vote.
     pub rolled_back: NodeSet,
+    /// How many rollbacks of each node this node has detected as leader, by [`NodeId::place`].
+    pub rollbacks: [u32; NodeId::MAX_NODES as usize],
     /// The member that last sent from a wrong address, and that address.
     pub wrong_address: Option<(NodeId, SocketAddr)>,
 }
@@ -51,24 +55,16 @@ pub struct Suspicions {
 pub(super) struct Suspects {
     pub(super) conflict: Option<Conflict>,
     diverged: NodeSet,
-    rolled_back: NodeSet,
-    /// Since when each follower has rejected every round below its acknowledged index.
-    rejecting_since: [Option<Instant>; NodeId::MAX_NODES as usize],
     wrong_address: Option<(NodeId, SocketAddr, Instant)>,
-    pub(super) rollbacks: u64,
+    pub(super) rollbacks: Rollbacks,
     pub(super) wrong_address_packets: u64,
 }
 
 impl Suspects {
     /// S2.
     pub(super) fn trusted_of(&self, repliers: NodeSet) -> NodeSet {
-        let trusted = repliers.without(self.diverged.or(self.rolled_back));
+        let trusted = repliers.without(self.diverged.or(self.rollbacks.in_repair));
         if trusted.is_empty() { repliers } else { trusted }
-    }
-
-    /// A new leader has seen no acknowledgement yet.
-    pub(super) fn forget_rollbacks(&mut self) {
-        (self.rolled_back, self.rejecting_since) = Default::default();
     }
 }
 
@@ -76,11 +72,14 @@ impl Replica {
     /// The inconsistencies that this node has detected.
     #[must_use]
     pub fn suspicions(&self, now: Instant) -> Suspicions {
-        let Suspects { conflict, rolled_back, wrong_address, .. } = self.membership.suspects;
+        let Suspects { conflict, rollbacks, wrong_address, .. } = self.membership.suspects;
         let wrong_address = wrong_address.filter(|&(.., at)| now < at + REPORTED_FOR);
+        let own =
+            if self.core.abstains() { NodeSet::only(self.settings.me) } else { NodeSet::EMPTY };
         Suspicions {
             conflict,
-            rolled_back: if self.leads() { rolled_back } else { NodeSet::EMPTY },
+            rolled_back: if self.leads() { rollbacks.in_repair } else { own },
+            rollbacks: rollbacks.counts,
             wrong_address: wrong_address.map(|(id, from, _)| (id, from)),
         }
     }
@@ -108,7 +107,7 @@ impl Replica {
                     .membership
                     .suspects
                     .diverged
-                    .or(self.membership.suspects.rolled_back)
+                    .or(self.membership.suspects.rollbacks.in_repair)
                     .contains(one.member.id)
         });
         let best = sound.max_by_key(|one| one.matched).map(|one| one.member.id);
@@ -160,34 +159,6 @@ impl Replica {
             contradicts(*index, theirs.term) || core.entry(*index).is_some_and(is_other)
         };
         held.find(differs).map(|(index, _)| index)
-    }
-
-    /// Checks a follower's answer to a new round for lost entries. One late rejection proves nothing, so the rejections
-    /// must last for an election timeout.
-    pub(in crate::replica) fn watch_for_rollback(
-        &mut self,
-        now: Instant,
-        follower: Member,
-        answer: &Message,
-    ) {
-        let Some(progress) = self.core.followers().iter().find(|one| one.member == follower) else {
-            return;
-        };
-        let forgot = matches!(*answer, Message::Reject { hint, .. } if hint < progress.matched);
-        let since = &mut self.membership.suspects.rejecting_since[follower.id.place()];
-        *since = forgot.then(|| since.unwrap_or(now));
-        let is_certain =
-            since.is_some_and(|since| now >= since + self.settings.election_timeout_max);
-        if is_certain == self.membership.suspects.rolled_back.contains(follower.id) {
-            return;
-        }
-        if is_certain {
-            self.membership.suspects.rolled_back.insert(follower.id);
-            self.membership.suspects.rollbacks += 1;
-        } else {
-            self.membership.suspects.rolled_back.remove(follower.id);
-        }
-        self.forget_eligible();
     }
 
     /// S3: whether the message is to be ignored.

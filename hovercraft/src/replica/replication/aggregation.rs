@@ -367,6 +367,13 @@ impl Replica {
             (heard[count], reported[count]) = ((member, held.max(applied)), (member, applied));
             count += 1;
         }
+        let rolled_back = self.membership.rolled_back();
+        if !rolled_back.is_empty() {
+            // HC18b: the aggregator remembers what they acknowledged before.
+            for (_, held) in heard.iter_mut().filter(|one| rolled_back.contains(one.0.id)) {
+                *held = LogIndex::ZERO;
+            }
+        }
         core.held(&heard[..count]);
         // An applied index of zero means that the voter has not reported (HC4).
         for &(member, applied) in reported[..count].iter().filter(|one| one.1 > LogIndex::ZERO) {

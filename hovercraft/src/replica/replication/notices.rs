@@ -79,6 +79,7 @@ impl Replica {
             Notice::Relay(term, host) if is_recent && term == self.core.term() => {
                 self.on_relay(now, host);
             }
+            Notice::RolledBack(notice) => return self.on_rolled_back(now, head.sender, notice),
             Notice::ReadQuery(number) => self.on_read_query(now, from, number),
             Notice::ReadReply(reply) => self.on_read_reply(now, head.sender, reply),
             Notice::CatchingUp(..) | Notice::Counted { .. } | Notice::Relay(..) => return false,

@@ -82,7 +82,7 @@ impl Replica {
             commit: commit.to_wire(),
             applied: self.dispatch.applied().to_wire(),
             last: last.to_wire(),
-            caught_up: self.dispatch.has_caught_up().into(),
+            caught_up: (self.dispatch.has_caught_up() && !self.core.abstains()).into(),
             in_place: self.is_in_place().into(),
             leaving: (self.leaving() != Leaving::Stays).into(),
             overloaded: (self.is_overloaded() || self.intake.is_overload_reported()).into(),

@@ -22,13 +22,19 @@ pub(super) fn outdated_directories(seen: &Survey, members: &mut [Verdict]) {
     let noticed = members.iter().filter_map(|member| member.noticed.as_ref());
     let rolled_back: Vec<u8> = noticed.flat_map(|noticed| noticed.rolled_back.clone()).collect();
     let newest = newest_configuration(seen, members);
-    let remedy = if seen.leader().is_some() { FRESH_DIRECTORY } else { SEE_CLUSTER };
+    let (replace, repair) = match seen.leader() {
+        Some(_) => (FRESH_DIRECTORY, remedies::ROLLED_BACK),
+        None => (SEE_CLUSTER, remedies::ROLLED_BACK_WITHOUT_LEADER),
+    };
     for member in members {
-        let finding = |check: &str, trouble: &str| Finding::new(check, trouble, remedy);
         if newest.as_ref().is_some_and(|(said, cluster)| is_replaced(member, said, cluster)) {
-            member.findings.push(finding("replaced", remedies::REPLACED_TROUBLE));
+            member.findings.push(Finding::new("replaced", remedies::REPLACED_TROUBLE, replace));
         } else if rolled_back.contains(&member.id) && is_voter(member) {
-            member.findings.push(finding("rolled-back", remedies::ROLLED_BACK_TROUBLE));
+            member.findings.push(Finding::new(
+                "rolled-back",
+                remedies::ROLLED_BACK_TROUBLE,
+                repair,
+            ));
         }
         if member.has(&UNCOUNTED) {
             member.findings.retain(|finding| !CONSEQUENCES.contains(&finding.check.as_str()));

@@ -195,6 +195,9 @@ trait Property {
 
     /// A node's life has ended, and another one begins.
     fn begins_anew(&mut self, _place: usize) {}
+
+    /// A node's disk was replaced with an older copy.
+    fn rolls_back(&mut self, _node: NodeId) {}
 }
 
 /// One command done.
@@ -266,6 +269,11 @@ impl Checks {
     #[must_use]
     pub fn book(&self) -> &Book {
         &self.book
+    }
+
+    /// Notes that a scenario has replaced this node's disk with an older copy (HC18b).
+    pub fn note_rollback(&mut self, node: NodeId) {
+        self.properties.iter_mut().for_each(|property| property.rolls_back(node));
     }
 
     /// Looks at a node that has taken a step.

@@ -1,8 +1,9 @@
 //! HC1b as the leader sees it: a follower's match index never falls within a term, and the follower held the entry there.
+//! It may fall once after a real rollback (HC18b), so this also finds a false verdict.
 
 use std::collections::BTreeMap;
 
-use raft_core::ids::Member;
+use raft_core::ids::{Member, NodeId, NodeSet};
 
 use super::{Found, Property, View, holds};
 
@@ -10,9 +11,14 @@ use super::{Found, Property, View, holds};
 pub(super) struct Matched {
     /// By leader, term and follower.
     seen: BTreeMap<(Member, u64, Member), u64>,
+    rolled_back: NodeSet,
 }
 
 impl Property for Matched {
+    fn rolls_back(&mut self, node: NodeId) {
+        self.rolled_back.insert(node);
+    }
+
     fn look(&mut self, view: &View<'_>) -> Found {
         if !view.leads {
             return Ok(());
@@ -27,6 +33,10 @@ impl Property for Matched {
         for follower in view.core.followers() {
             let (who, matched) = (follower.member, follower.matched.to_wire());
             let seen = self.seen.entry((me, mirror.term, who)).or_default();
+            if matched < *seen && self.rolled_back.contains(who.id) {
+                self.rolled_back.remove(who.id);
+                *seen = 0;
+            }
             if *seen == matched {
                 continue;
             }
