@@ -1,9 +1,10 @@
 //! Rotates the cluster key of real nodes under load, in an operator's steps (HC6b, HC13). No request is delayed or
-//! rejected, and a rejected key file changes nothing.
+//! rejected, and a rejected key file changes nothing. A restart that would skip a step is refused (HC30g).
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use hovercraft::wire::KeyCheck;
+use hovercraft_config::Encryption;
 use hovercraft_node::report::KeysStatus;
 
 use crate::support::*;
@@ -159,4 +160,55 @@ fn hc13_a_first_key_that_a_peer_would_reject_is_refused() {
         (1..=2).for_each(|id| drop(reload(id, keys).succeeds()));
     }
     cluster.wait_for_log(1, "cannot check that node 3 accepts the key");
+}
+
+/// Stops node 1 as a rolling restart does. Neither the check before that nor the start accepts other.ron.
+#[track_caller]
+fn assert_refused(cluster: &TestCluster, cause: &str) {
+    let refused = |options| run(&mut cluster.node_command(1, options)).exits(1).warns(cause);
+    refused("--config other.ron --check-config");
+    cluster.stop(1);
+    refused("--config other.ron").warns("Restart no other node");
+    cluster.start(1);
+    cluster.wait_until_ready(1);
+}
+
+#[test]
+fn hc30g_a_rolling_restart_requires_encryption_only_by_way_of_preferred() {
+    let cluster = &nodes(3).client_keys().encryption(Encryption::Off).start();
+    increment_once(&mut cluster.client(), b"n");
+    cluster.variant("other.ron", &[("encryption: off", "encryption: required")]);
+    assert_refused(cluster, "has `encryption: off`");
+    for (from, to) in [("off", "preferred"), ("preferred", "required")] {
+        cluster.edit(&format!("encryption: {from}"), &format!("encryption: {to}"));
+        for id in ALL {
+            run(&mut cluster.node_command(id, "--check-config")).succeeds();
+            cluster.stop(id);
+            cluster.start(id);
+            cluster.wait_until_ready(id);
+        }
+    }
+    assert_eq!(increment_once(&mut cluster.client(), b"n"), 2);
+    cluster.variant("other.ron", &[("encryption: required", "encryption: off")]);
+    assert_refused(cluster, "clear text");
+    write_other_key(cluster, &[]);
+    assert_refused(cluster, "does not know this key");
+}
+
+#[test]
+fn hc30g_a_replaced_key_is_refused_until_all_nodes_have_stopped() {
+    let cluster = &nodes(3).start();
+    write_other_key(cluster, &[]);
+    assert_refused(cluster, "does not accept this node's first key");
+    // One member that accepts the key is enough.
+    write_keys(cluster, &[OLD, 8]);
+    cluster.ctl("--timeout 20s reload --node 3").succeeds();
+    write_keys(cluster, &[8, OLD]);
+    run(&mut cluster.node_command(1, "--check-config")).succeeds();
+    write_keys(cluster, &[8]);
+    cluster.kill(2);
+    run(&mut cluster.node_command(1, "--check-config")).exits(1).warns("that this node lacks");
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(increment_once(&mut cluster.client(), b"n"), 1);
 }

@@ -10,7 +10,7 @@ pub(crate) struct KeyedNode {
 
 impl KeyedNode {
     /// The check value of its first key.
-    fn sends(&self) -> &str {
+    pub(crate) fn sends(&self) -> &str {
         self.keys.as_ref().map_or("none", |keys| &keys.sends)
     }
 

@@ -44,7 +44,8 @@ pub struct NodeArgs {
     /// `observer` as the ID
     #[arg(long, value_name = "DIR", requires = "observe", help_heading = "Observer")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Print the effective configuration or its errors, then exit
+    /// Print the effective configuration or its errors, then exit. With --id, in memory mode, also
+    /// check that the running members would accept this node's key and encryption
     #[arg(long)]
     pub(crate) check_config: bool,
     /// Log filter: a level, or a list of TARGET=LEVEL pairs

@@ -1,5 +1,6 @@
 //! A node as a program: its command line, its registry of services, and its `main` function.
 
+mod admission;
 pub mod cli;
 pub mod recover;
 pub(crate) mod services;
@@ -138,6 +139,13 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     if args.id.is_some() || args.group.is_some() {
         let plan = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?;
         plan.credentials.load_certificate()?;
+        match admission::check(&plan) {
+            Ok(unchecked) => unchecked.iter().for_each(|warning| eprintln!("warning: {warning}")),
+            Err(why) => {
+                eprintln!("{why}");
+                return Ok(ExitCode::from(FAILED));
+            }
+        }
         warnings = plan.warnings;
     }
     for warning in warnings {
@@ -203,6 +211,10 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
         );
     }
     logs::log_start(&plan);
+    match admission::check(&plan) {
+        Ok(unchecked) => unchecked.iter().for_each(|warning| warn!("{warning}")),
+        Err(why) => return fail(&*Box::<dyn Error>::from(why)),
+    }
     allocator::warn_if_unsuitable();
     let wanted = plan.group.node.resources;
     let execution = Arc::clone(&plan.execution);
