@@ -116,7 +116,11 @@ fn hc23a_a_panic_of_the_change_itself_fails_the_command() {
         |(program, effect)| {
             let site = with_balance(program_of(program), 5);
             site.ctl("upgrade --with-settings --skip-trial").exits(1).warns(effect);
-            site.ctl("upgrade").exits(1).warns(effect);
+            let again = site.ctl("upgrade").exits(1).warns(effect);
+            assert!(
+                !again.stderr.contains("Nothing was changed"),
+                "the protocol is still upgraded: {again}"
+            );
             site.ctl_until("health", |it| it.text().contains("its state was not migrated"));
             site.wait_for_metric(1, "service_configure_panicked", |it| it == 1.0);
         },
