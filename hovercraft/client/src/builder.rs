@@ -120,6 +120,7 @@ impl ClientBuilder {
 
     /// Selects the client key, by its name in `clients.keys` or by the path of its file. The default is
     /// `HOVERCRAFT_KEY`, or else the readable key with the highest right. An empty text selects the latter.
+    /// `none` selects no key, which allows clear text under `encryption: preferred`.
     pub fn key(mut self, name_or_path: impl Into<String>) -> Self {
         self.cluster.own_key = Some(name_or_path.into());
         self

@@ -27,7 +27,7 @@ pub(crate) fn first_member(group: &Group) -> SocketAddr {
 }
 
 pub(crate) fn own_key(cluster: &Cluster, group: &Group) -> Result<Option<ClientKey>, ConnectError> {
-    let file = cluster.load_own_key().map_err(|error| ConnectError::NoRoute {
+    let file = cluster.load_client_key().map_err(|error| ConnectError::NoRoute {
         to: first_member(group),
         cause: io::Error::new(io::ErrorKind::PermissionDenied, error),
     })?;

@@ -18,8 +18,12 @@ use crate::key::KeyFile;
 use crate::keywords::Keywords;
 use crate::settings::Name;
 
-/// The environment variable that selects a program's client key. It holds a key name from cluster.ron, or a file path.
+/// The environment variable that selects a program's client key. It holds a key name from cluster.ron, a file path,
+/// or `none`.
 pub const KEY_VARIABLE: &str = "HOVERCRAFT_KEY";
+
+/// The name that selects no key, unless a key has that name.
+const NO_KEY: &str = "none";
 
 const RIGHTS: Keywords<Right> = Keywords {
     keywords: &[("read", Right::Read), ("write", Right::Write), ("operate", Right::Operate)],
@@ -197,23 +201,25 @@ impl Cluster {
     /// Loads the key that this program authenticates with. Returns `None` if it can connect without a key.
     ///
     /// [`Self::own_key`] has priority, then `HOVERCRAFT_KEY`. Otherwise the key is the first one with the highest right
-    /// whose file is readable on this host.
+    /// whose file is readable on this host. The name `none` selects no key.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] if the selected key cannot be read, or if no key is readable and the client cannot do without
     /// one. It can if some address is admitted, and `encryption` is off.
     pub fn load_own_key(&self) -> Result<Option<KeyFile>, ConfigError> {
-        let named = self.own_key.clone().map(OsString::from).or_else(|| env::var_os(KEY_VARIABLE));
         let mut keys = self.clients.iter().flat_map(|all| all.written.keys.iter().zip(&all.rights));
-        let (field, path) = match (named.filter(|name| !name.is_empty()), &self.clients) {
+        let (field, path) = match (self.own_key_name(), &self.clients) {
             (Some(name), _) => {
                 let path =
                     keys.find(|(key, _)| name == *key.name).map(|(key, _)| self.beside(&key.file));
                 // The error omits the value, because it might be the secret itself.
                 let choices = "a name from clients.keys, or the path of a key file";
                 let unknown = Problem::Choice { found: "(not shown)".to_owned(), choices };
-                let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));
+                let path = path.or_else(|| Some(PathBuf::from(&name)).filter(|path| path.exists()));
+                if path.is_none() && name == NO_KEY {
+                    return Ok(None);
+                }
                 let field = if self.own_key.is_some() { "the client's key" } else { KEY_VARIABLE };
                 (field, path.ok_or_else(|| self.error_of(field, unknown))?)
             }
@@ -236,6 +242,33 @@ impl Cluster {
             }
         };
         Ok(Some(self.read_key(field, &path)?.0))
+    }
+
+    /// Like [`Self::load_own_key`], for a client that sends requests or receives events (HC30).
+    ///
+    /// # Errors
+    ///
+    /// Also if this file sets `encryption` and the client has no key. With `preferred`, the name `none` allows that.
+    pub fn load_client_key(&self) -> Result<Option<KeyFile>, ConfigError> {
+        let key = self.load_own_key()?;
+        let remedy = match self.encryption {
+            _ if key.is_some() => return Ok(key),
+            Encryption::Off => return Ok(None),
+            Encryption::Preferred if self.own_key_name().is_some() => return Ok(None),
+            Encryption::Preferred => {
+                "the file sets `encryption`, but a client without a key would send clear text. Add `clients.keys`, or \
+                 set HOVERCRAFT_KEY to a key file. To allow clear text, set HOVERCRAFT_KEY=none"
+            }
+            _ => {
+                "`encryption: required` does not allow the key `none`. Choose a key from `clients.keys`"
+            }
+        };
+        Err(self.error_of("the client's key", Problem::Missing { remedy }))
+    }
+
+    fn own_key_name(&self) -> Option<OsString> {
+        let named = self.own_key.clone().map(OsString::from).or_else(|| env::var_os(KEY_VARIABLE));
+        named.filter(|name| !name.is_empty())
     }
 
     /// Names a key file that exists but cannot be opened, or else all the missing ones.

@@ -91,7 +91,11 @@ impl Link {
             configured: sources.is_none().then(|| nodes.clone()),
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
-            key: builder.cluster.load_own_key().map_err(setup)?.map(|file| file.keys().first_mac()),
+            key: builder
+                .cluster
+                .load_client_key()
+                .map_err(setup)?
+                .map(|file| file.keys().first_mac()),
             source: builder.from.filter(|_| has_one_network),
             process: Process::current(),
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC).map_err(setup)?,

@@ -339,8 +339,10 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
 /// The keys that authenticate commands. A client key is used if one is named, or if the cluster key is unreadable.
 fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
     let named = std::env::var_os(KEY_VARIABLE).is_some_and(|name| !name.is_empty());
+    if named && let Some(file) = cluster.load_own_key().map_err(|error| error.to_string())? {
+        return Ok(Some(file.keys()));
+    }
     let file = match cluster.load_keys() {
-        _ if named => cluster.load_own_key(),
         Ok(loaded) => Ok(loaded.map(|(file, _)| file)),
         // The file was read, and contradicts cluster.ron.
         Err(error) if matches!(*error.problem, hovercraft_config::Problem::NotServed { .. }) => {

@@ -7,7 +7,7 @@ use dataplane::backend::{Arrival, BackendCounters, Queue};
 use dataplane::udp::Udp;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_client::{Client, ClientBuilder, ConnectError};
-use hovercraft_config::{Cluster, Mode};
+use hovercraft_config::{Cluster, Encryption, Mode};
 use hovercraft_engine::admin_client::auth;
 use hovercraft_engine::admin_client::transport::AdminError;
 use hovercraft_engine::report::NodeStatus;
@@ -19,9 +19,14 @@ use crate::{PATIENCE, TestCluster};
 /// A paused node accepts connections and never responds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The settings of a test's clients, whose timeouts outlast a stall of the machine.
+/// The settings of a test's clients, whose timeouts outlast a stall of the machine. Without a key, they may send clear
+/// text under `encryption: preferred`.
 pub fn patient(config: &Cluster) -> ClientBuilder {
-    Client::builder(config).connect_timeout(PATIENCE).request_timeout(Duration::from_secs(20))
+    let mut builder = Client::builder(config);
+    if config.encryption == Encryption::Preferred && matches!(config.load_own_key(), Ok(None)) {
+        builder = builder.key("none");
+    }
+    builder.connect_timeout(PATIENCE).request_timeout(Duration::from_secs(20))
 }
 
 impl Processes {
