@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use base64::Engine as _;
 use hovercraft_client::{ClientBuilder, ConnectError, ListenError, Sources};
+use hovercraft_config::{Cluster, Encryption};
 
 use crate::support::*;
 
@@ -149,4 +150,98 @@ fn a_restore_drops_the_access_list_only_on_request_and_names_other_changes() {
     open.start_with(1, "--restore backup --restore-open");
     assert_eq!(increment_once(&mut open.client(), b"n"), 2);
     assert!(open.log(1).contains("changes limits.request_max from 900KiB to 256KiB"));
+}
+
+#[test]
+fn hc16g_a_restore_names_each_difference_and_refuses_a_revoked_key() {
+    let cluster = &nodes(1).on_disk().create();
+    create_client_keys(cluster, &["app", "gone", "reports", "next"]);
+    let use_as_app = |name| fs::copy(cluster.path(name), cluster.path("app")).unwrap();
+    fs::copy(cluster.path("app"), cluster.path("leaked")).unwrap();
+    let stale = [("app", "write"), ("gone", "write"), ("reports", "write")];
+    let current = [("app", "write"), ("reports", "read")];
+    list_clients(cluster, &stale, "");
+    cluster.start_all();
+    let index = put(&mut connect(cluster, Some("app"), PATIENCE).unwrap(), b"k", b"v");
+    use_as_app("next");
+    list_clients(cluster, &current, "");
+    cluster.ctl("clients apply").succeeds();
+    cluster.ctl("snapshot save backup").succeeds();
+    cluster.kill_all();
+    fs::rename(cluster.path("data"), cluster.path("lost")).unwrap();
+    let recover = |more: &str| {
+        run(&mut cluster.command(NODE, &format!("recover lost/1 {more}"))).succeeds().text()
+    };
+    assert!(!recover("--output recovered").contains("access list"));
+    assert!(
+        recover(&format!("--output early --up-to {index}")).contains("a later client access list")
+    );
+
+    let refused =
+        |more: &str| run(&mut cluster.node_command(1, &format!("--restore {more}"))).exits(1);
+    let restores = |more: &str, logged| {
+        cluster.start_with(1, &format!("--restore backup {more}"));
+        assert_value(&mut connect(cluster, Some("app"), PATIENCE).unwrap(), b"k", b"v");
+        cluster.wait_for_log(1, logged);
+        cluster.kill_all();
+        fs::remove_dir_all(cluster.path("data")).unwrap();
+    };
+    list_clients(cluster, &stale[..2], "");
+    refused("backup").warns(r#"key "gone""#).warns("is not in the backup");
+    list_clients(cluster, &stale[2..], "");
+    refused("backup").warns("may write, but may read in the backup");
+    list_clients(cluster, &current, r#"(from: "127.0.0.0/8", may: read)"#);
+    refused("backup").warns("network 127.0.0.0/8 is not in the backup");
+    use_as_app("leaked");
+    list_clients(cluster, &current, "");
+    for more in ["backup", "recovered", "backup --restore-open"] {
+        let said = refused(more).warns(r#"key "app""#).warns("has another secret");
+        assert!(!said.warns("add --restore-changed-clients").stderr.contains("reports"));
+    }
+    restores("--restore-changed-clients", "has another secret");
+
+    use_as_app("next");
+    list_clients(cluster, &current[..1], "");
+    write_keys(cluster, &[7]);
+    refused("backup").warns("cannot be compared").warns("as the second line");
+    write_keys(cluster, &[7, 9]);
+    restores("", r#"key "reports" is only in the backup"#);
+}
+
+#[test]
+fn an_outdated_backup_does_not_keep_a_node_from_rejoining() {
+    let cluster = &nodes(3).steady().client_keys().start();
+    cluster.ctl_until("health", Output::is_success);
+    put(&mut cluster.client(), b"k", b"v");
+    cluster.ctl("snapshot save backup").succeeds();
+    cluster.edit("may: write", "may: operate");
+    let id = cluster.followers()[0];
+    cluster.kill(id);
+    cluster.start_with(id, "--restore backup");
+    cluster.wait_for_log(id, "a restore would be refused");
+    cluster.wait_until_ready(id);
+}
+
+#[test]
+fn hc30_a_client_without_a_key_sends_clear_text_only_on_request() {
+    let cluster = &nodes(1).encryption(Encryption::Preferred).start();
+    for clients in ["", r#"clients: (addresses: [(from: "127.0.0.0/8", may: write)]),"#] {
+        let file = cluster.variant("client.ron", &[("groups:", &format!("{clients} groups:"))]);
+        let builder = Client::builder(&Cluster::load(&file).unwrap())
+            .connect_timeout(PATIENCE)
+            .request_timeout(PATIENCE);
+        let errors = [
+            builder.connect().unwrap_err().to_string(),
+            builder.reader(&Sources::default()).err().unwrap().to_string(),
+        ];
+        assert!(errors.iter().all(|it| it.contains("set HOVERCRAFT_KEY=none")), "{errors:?}");
+        put(&mut builder.key("none").connect().unwrap(), b"k", b"v");
+    }
+    assert_value(&mut cluster.client(), b"k", b"v");
+    under(cluster, "none", "reload").succeeds();
+    assert_eq!(cluster.metric(1, "clear_text_admin_requests_total"), Some(0.0));
+
+    let strict = nodes(1).encryption(Encryption::Required).create();
+    let error = Client::builder(&strict.config()).key("none").connect().unwrap_err().to_string();
+    assert!(error.contains("does not allow the key `none`"), "{error}");
 }

@@ -63,8 +63,11 @@ fn write(client: &mut Client, number: u8) -> Result<u64, CallError> {
 
 #[test]
 fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
-    let cluster =
-        TestCluster::processes(Program::test("panics::node")).service("frail").steady().start();
+    let cluster = TestCluster::processes(Program::test("panics::node"))
+        .service("frail")
+        .steady()
+        .client_keys()
+        .start();
     let (mut client, read) = (cluster.client(), |name: &str| fs::read(cluster.path(name)).unwrap());
     for number in 1..=50 {
         write(&mut client, number).unwrap();
@@ -91,6 +94,10 @@ fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
 
     cluster.kill_all();
     cluster.edit("service: frail", "service: mended");
+    cluster.variant("raised.ron", &[("may: write", "may: operate")]);
+    run(&mut cluster.node_command(1, "--config raised.ron --restore backup"))
+        .exits(1)
+        .warns("may write in the backup");
     cluster.start_all_with("--restore backup");
     let mut client = cluster.client();
     assert_eq!(write(&mut client, 0).unwrap(), 1_284, "nothing that was answered is lost");

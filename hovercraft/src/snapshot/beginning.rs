@@ -22,7 +22,7 @@ use super::{ApplicationPart, SnapshotError, SnapshotHead};
 use crate::access::AccessList;
 use crate::application::kept::KeptReplies;
 use crate::birth::cluster_id_of;
-use crate::wire::GroupConfig;
+use crate::wire::{BodyHashKey, ClusterKeys, GroupConfig};
 
 /// A cluster's initial state, and its position in the previous cluster's log.
 #[derive(Clone, Debug)]
@@ -32,8 +32,7 @@ pub struct Beginning {
     pub(crate) head: SnapshotHead,
     pub(crate) state: ApplicationPart,
     settings: String,
-    restricts_clients: bool,
-    requires_encryption: bool,
+    sealed_access: Option<Vec<u8>>,
     renumber: Option<fn(LogIndex, &[Member]) -> LogIndex>,
     /// [`ApplicationPart::notify`] for the type of the service.
     notify: fn(&ApplicationPart, &Context, Event<'_>),
@@ -64,10 +63,8 @@ impl Beginning {
         if !whole {
             return Err(SnapshotError::Hash);
         }
-        let list = table.access.as_deref();
-        let restricts_clients = list.is_some_and(|it| !AccessList::is_sealed_open(it));
-        let requires_encryption = list.is_some_and(AccessList::requires_encryption);
-        Ok(Self { restricts_clients, requires_encryption, ..Self::new(service, hash, head) })
+        let sealed_access = table.access.as_deref().map(<[u8]>::to_vec);
+        Ok(Self { sealed_access, ..Self::new(service, hash, head) })
     }
 
     fn new<S: Service + Send + 'static>(service: S, hash: u64, head: SnapshotHead) -> Self {
@@ -76,8 +73,7 @@ impl Beginning {
             head,
             settings: service.machine_info().map_or("", |it| it.settings()).to_owned(),
             state: ApplicationPart::new(KeptReplies::default(), service),
-            restricts_clients: false,
-            requires_encryption: false,
+            sealed_access: None,
             renumber: None,
             notify: ApplicationPart::notify::<S>,
         }
@@ -133,13 +129,31 @@ impl Beginning {
     /// Whether the snapshot's cluster had an access list. The new cluster does not inherit it.
     #[must_use]
     pub fn restricts_clients(&self) -> bool {
-        self.restricts_clients
+        self.sealed_access().is_some_and(|it| !AccessList::is_sealed_open(it))
+    }
+
+    /// The snapshot's access list, with encrypted secrets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sealed_access(&self) -> Option<&[u8]> {
+        self.sealed_access.as_deref()
+    }
+
+    /// The snapshot's access list, if one of these keys decrypts it (HC16d).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn access(&self, keys: &ClusterKeys) -> Option<AccessList> {
+        let (sealed, cluster_id) = (self.sealed_access()?, self.head.cluster_id);
+        let wrapped = &self.head.point.configuration.data.wrapped_hash_key;
+        let of_hashes = BodyHashKey::unwrap(wrapped, keys, cluster_id).map(|it| it.for_sealing());
+        let mut keys = keys.for_sealing(cluster_id).map(|(_, key)| key).chain(of_hashes);
+        keys.find_map(|key| AccessList::unseal(sealed, &key))
     }
 
     /// Whether the snapshot's cluster required encryption. The new cluster does not inherit that either.
     #[must_use]
     pub fn requires_encryption(&self) -> bool {
-        self.requires_encryption
+        self.sealed_access().is_some_and(AccessList::requires_encryption)
     }
 
     /// Hash of the whole snapshot, on which the members of a bootstrap must agree.

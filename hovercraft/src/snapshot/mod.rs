@@ -26,7 +26,7 @@
 //! the fingerprint of the request's body, or 0.
 //!
 //! A snapshot taken after a service panic starts with `"HCSNAP02" · index 8` instead. The index is that of the entry
-//! that caused the panic. Its tables are empty.
+//! that caused the panic. Its tables have only the access list.
 //!
 //! Invariants:
 //! - P1. Table, stored replies and service are at the same index, because one command in the ring captures them.

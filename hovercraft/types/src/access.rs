@@ -65,6 +65,17 @@ pub struct KeyGrant {
     pub may: Right,
 }
 
+/// A [`KeyGrant`] whose secret is encrypted.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct SealedKey {
+    /// The key's name.
+    pub name: String,
+    /// Its right.
+    pub may: Right,
+    secret: [u8; 16],
+}
+
 /// A network, and the right of its clients that have no key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AddressGrant {
@@ -217,28 +228,52 @@ impl AccessList {
     /// Decodes a sealed list. Returns `None` if the bytes are malformed or were not sealed with this key.
     #[must_use]
     pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
-        let (mut rest, mac) = sealed.split_last_chunk()?;
+        let (rest, mac) = sealed.split_last_chunk()?;
         if !under.is_mac_of(rest, mac) {
             return None;
         }
+        let mut keys = Vec::new();
+        let addresses = Self::parse(rest, |nonce, place, SealedKey { name, may, secret }| {
+            keys.push(KeyGrant {
+                name,
+                key: ClientKey::new(masked(&secret, under, nonce, place)),
+                may,
+            });
+        })?;
+        Self::new(keys, addresses).ok()
+    }
+
+    /// The parts of a sealed list that need no key. They are not authenticated. `None` if the bytes are malformed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outline(sealed: &[u8]) -> Option<(Vec<SealedKey>, Vec<AddressGrant>)> {
+        let mut keys = Vec::new();
+        let addresses =
+            Self::parse(sealed.split_last_chunk::<16>()?.0, |_, _, key| keys.push(key))?;
+        Some((keys, addresses))
+    }
+
+    /// Parses a sealed list without its MAC. `found` gets each key, with the list's nonce and the key's position.
+    fn parse(
+        mut rest: &[u8],
+        mut found: impl FnMut(&[u8; 16], u8, SealedKey),
+    ) -> Option<Vec<AddressGrant>> {
         let right =
             |byte: u8| [Right::Read, Right::Write, Right::Operate].get(usize::from(byte)).copied();
         let [VERSION | REQUIRES_ENCRYPTION, nonce @ .., count] = take::<18>(&mut rest)? else {
             return None;
         };
-        let mut keys = Vec::new();
         for place in 0..count {
             let [may, secret @ .., len] = take::<18>(&mut rest)?;
             let name = str::from_utf8(rest.split_off(..usize::from(len))?).ok()?.to_owned();
-            let key = ClientKey::new(masked(&secret, under, &nonce, place));
-            keys.push(KeyGrant { name, key, may: right(may)? });
+            found(&nonce, place, SealedKey { name, may: right(may)?, secret });
         }
         let mut addresses = Vec::new();
         for _ in 0..*rest.split_off_first()? {
             let [may, network @ .., prefix] = take::<6>(&mut rest)?;
             addresses.push(AddressGrant { network: network.into(), prefix, may: right(may)? });
         }
-        Self::new(keys, addresses).ok().filter(|_| rest.is_empty())
+        rest.is_empty().then_some(addresses)
     }
 }
 

@@ -59,6 +59,8 @@ pub struct Plan {
     pub(crate) restore: Option<PathBuf>,
     /// Whether that may turn client authentication off.
     pub(crate) restore_open: bool,
+    /// Whether it may admit clients that the backup did not.
+    pub(crate) restore_changed_clients: bool,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
     /// The properties of its service.
@@ -181,6 +183,7 @@ impl Plan {
             rdma: None,
             restore: None,
             restore_open: false,
+            restore_changed_clients: false,
             execution: Arc::default(),
             profile: Profile::default(),
             owns_process: false,
@@ -238,6 +241,12 @@ impl Plan {
     #[must_use]
     pub fn restoring_open(self, restore_open: bool) -> Self {
         Self { restore_open, ..self }
+    }
+
+    /// Sets whether a restore may admit clients that the backup did not, as with `--restore-changed-clients`.
+    #[must_use]
+    pub fn restoring_changed_clients(self, restore_changed_clients: bool) -> Self {
+        Self { restore_changed_clients, ..self }
     }
 
     /// The node's incarnation, which changes whenever the node starts without its previous state.

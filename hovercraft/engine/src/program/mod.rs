@@ -179,6 +179,7 @@ fn plan<'a>(
     plan.credentials.load_certificate()?;
     let plan = Plan {
         owns_process: true,
+        restore_changed_clients: args.restore_changed_clients,
         ..plan.restoring(args.restore.clone()).restoring_open(args.restore_open)
     };
     let known = services.find(&plan.cluster, &plan.group)?;

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use clap::{CommandFactory as _, Parser};
 use hovercraft::entry::ENTRY_LEN;
 use hovercraft::snapshot::Taken;
+use hovercraft::wire::entries;
 use hovercraft_config::{Cluster, cluster_file};
 use hovercraft_storage::{Folder, Opened, StorageError};
+use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, Member};
 use stdio::eprintln;
 
@@ -97,6 +99,18 @@ impl Survivor {
             Ok::<(), String>(())
         });
         found.filter(|_| read.is_ok())
+    }
+
+    /// Whether an entry after `index` has an access list, or cannot be read.
+    fn may_change_access_after(&self, index: LogIndex) -> bool {
+        let mut found = false;
+        let read = self.opened.survey.replay(&self.opened.files, |one| {
+            let payload = entries::read(one.entry).map(|entry| entry.payload);
+            found |= one.index > index
+                && matches!(payload, Some(Payload::Command(it)) if it.is_access_list());
+            Ok::<(), String>(())
+        });
+        found || read.is_err()
     }
 
     /// Whether this log has committed an entry that `chosen` does not have.
@@ -300,6 +314,11 @@ impl Recovery {
             Some(true) => format!("SKIPPED the request at index {index}"),
             _ => format!("SKIPPED entry {index}, which has no write. Only a state machine's `on_skip` can act on it"),
         }));
+        if end < last && self.chosen().may_change_access_after(end) {
+            let text = "LEFT OUT a later client access list, so a restore cannot detect the keys that it revoked. \
+                        Check `clients` in the nodes' files";
+            lines.push(text.to_owned());
+        }
         lines.push(if end < last {
             format!("LEFT OUT the entries {} to {}", end.next().to_wire(), last.to_wire())
         } else if self.has_skips() {

@@ -17,6 +17,8 @@ use crate::plan::settings::started_ms;
 use crate::plan::start_error::StartError;
 use crate::service::by_name::{imports_rdb, is_rdb, is_renumbered};
 
+mod clients;
+
 // All founders must derive the same first index, so these four constants can never change.
 /// 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -43,7 +45,7 @@ fn first_index(backup: LogIndex, founders: &[Member]) -> LogIndex {
     )
 }
 
-/// Refuses a restore that would turn client authentication or encryption off, and logs each value that cluster.ron replaces.
+/// Refuses a restore that would admit other clients or turn encryption off, and logs each value that cluster.ron replaces.
 pub(crate) fn compare(file: &Path, origin: &Beginning, plan: &Plan) -> Result<(), StartError> {
     if origin.requires_encryption() && plan.cluster.encryption == Encryption::Off {
         let why = "the backup's cluster required encryption, but cluster.ron does not set `encryption`. Set it to \
@@ -51,14 +53,7 @@ pub(crate) fn compare(file: &Path, origin: &Beginning, plan: &Plan) -> Result<()
         return Err(refusal(file, why.to_owned()));
     }
     if origin.restricts_clients() {
-        if plan.access.is_open() && !plan.restore_open {
-            let why = "the backup's cluster had a client access list, but cluster.ron has no `clients`. Add them, or \
-                       add --restore-open to admit every client";
-            return Err(refusal(file, why.to_owned()));
-        }
-        warn!(
-            "the restore takes the client access list from cluster.ron. Check that it has no revoked key"
-        );
+        clients::check(origin, plan).map_err(|why| refusal(file, why))?;
     }
     for (name, old, new) in
         changes(&origin.head().point.configuration.data.limits, &plan.group.limits)

@@ -45,6 +45,7 @@ impl Replica {
 
     /// Starts a snapshot at the last applied index. The tables are ahead of it, because later entries were dispatched
     /// and never executed. The snapshot therefore gets empty tables, as any cluster that is bootstrapped from it does.
+    /// It keeps the access list, which a restore checks.
     fn begin_after_panic(&mut self) -> Result<(), NoSnapshot> {
         if self.dispatch.outstanding >= self.settings.commands_max {
             return Err(NoSnapshot::Busy);
@@ -53,6 +54,7 @@ impl Replica {
         let head = self.head_at(index, LogIndex::ZERO, Some(index))?;
         let mut table = Table::new(&head.point.configuration.data.limits, 0);
         table.begin_at(head.stamp_us);
+        table.access.clone_from(&self.dispatch.table.access);
         let start = Start::new(OPERATORS, head, &mut table);
         self.command(Command::Snapshot(Box::new(start)));
         Ok(())

@@ -16,6 +16,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         group: None,
         restore: None,
         restore_open: false,
+        restore_changed_clients: false,
         observe: None,
         from: Vec::new(),
         data_dir: None,

@@ -1,0 +1,152 @@
+//! Compares a backup's access list with that of the node's files, which a restored cluster uses (design HC16g).
+
+use core::time::Duration;
+
+use hovercraft::access::{AccessList, AddressGrant, ClientKey, KeyGrant, Right};
+use hovercraft::snapshot::Beginning;
+use tracing::warn;
+
+use crate::admin_client::ask_each;
+use crate::admin_client::auth::get_under;
+use crate::plan::Plan;
+
+/// How long another member may take to say that it is ready.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+const OVERRIDE: &str = "--restore-changed-clients";
+
+/// A key of the backup.
+struct SavedKey {
+    name: String,
+    may: Right,
+    /// `None` if this node lacks the backup's cluster key.
+    key: Option<ClientKey>,
+}
+
+#[derive(Default)]
+struct Differences {
+    texts: Vec<String>,
+    /// Whether the files may allow something that the backup did not.
+    admit_more: bool,
+}
+
+impl From<&KeyGrant> for SavedKey {
+    fn from(grant: &KeyGrant) -> Self {
+        Self { name: grant.name.clone(), may: grant.may, key: Some(grant.key.clone()) }
+    }
+}
+
+impl SavedKey {
+    fn has_secret_of(&self, grant: &KeyGrant) -> bool {
+        self.key.as_ref().is_some_and(|key| key.secret() == grant.key.secret())
+    }
+}
+
+impl Differences {
+    fn add(&mut self, admits_more: bool, text: String) {
+        self.admit_more |= admits_more;
+        self.texts.push(text);
+    }
+
+    fn compare_rights(&mut self, who: &str, old: Option<Right>, new: Right) {
+        match old {
+            None => self.add(true, format!("{who} is not in the backup")),
+            Some(old) if old == new => {}
+            Some(old) => {
+                self.add(new > old, format!("{who} may {new}, but may {old} in the backup"))
+            }
+        }
+    }
+
+    /// A key is matched by its secret first, because its name grants nothing.
+    fn compare_keys(&mut self, saved: &[SavedKey], files: &[KeyGrant]) {
+        for new in files {
+            let who = format!("key {:?} (ID {})", new.name, new.key.id());
+            let same = saved.iter().find(|old| old.has_secret_of(new));
+            let old = same.or_else(|| saved.iter().find(|old| old.name == new.name));
+            match old.filter(|_| same.is_none()).map(|old| &old.key) {
+                Some(Some(key)) => self
+                    .add(true, format!("{who} has another secret in the backup (ID {})", key.id())),
+                Some(None) => self.add(true, format!("{who} cannot be compared")),
+                None => {}
+            }
+            self.compare_rights(&who, old.map(|old| old.may), new.may);
+        }
+        for old in saved {
+            if !files.iter().any(|new| old.has_secret_of(new) || old.name == new.name) {
+                self.add(false, format!("key {:?} is only in the backup", old.name));
+            }
+        }
+    }
+
+    fn compare_addresses(&mut self, saved: &[AddressGrant], files: &[AddressGrant]) {
+        let who = |it: &AddressGrant| format!("network {}/{}", it.network, it.prefix);
+        for new in files {
+            let old = saved.iter().find(|old| who(old) == who(new));
+            self.compare_rights(&who(new), old.map(|old| old.may), new.may);
+        }
+        for old in saved.iter().filter(|old| !files.iter().any(|new| who(old) == who(new))) {
+            // It may have been an exception within a larger network.
+            let is_raised = files.iter().any(|new| new.prefix < old.prefix && new.may > old.may);
+            self.add(is_raised, format!("{} is only in the backup", who(old)));
+        }
+    }
+}
+
+/// Checks the restore of a backup that restricts clients, and logs what it changes. The error is the reason to refuse.
+pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
+    if plan.access.is_open() && !plan.restore_open {
+        let why = "the backup's cluster had a client access list, but cluster.ron has no `clients`. Add them, or add \
+                   --restore-open to admit every client";
+        return Err(why.to_owned());
+    }
+    let outline = origin.sealed_access().and_then(AccessList::outline);
+    let (sealed, addresses) =
+        outline.ok_or("the backup's client access list is malformed. Use another file")?;
+    let list = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let saved: Vec<_> = match &list {
+        Some(list) => list.keys().iter().map(SavedKey::from).collect(),
+        None => sealed
+            .into_iter()
+            .map(|it| SavedKey { name: it.name, may: it.may, key: None })
+            .collect(),
+    };
+    let mut differences = Differences::default();
+    differences.compare_keys(&saved, plan.access.keys());
+    differences.compare_addresses(&addresses, plan.access.addresses());
+    let texts = differences.texts.join("; ");
+    if differences.admit_more && !plan.restore_changed_clients {
+        let remedy = if list.is_some() || saved.is_empty() {
+            "Correct `clients` in cluster.ron, and the key files".to_owned()
+        } else {
+            let key = origin.head().point.configuration.data.wrapped_hash_key.under;
+            format!(
+                "To compare the secrets, add the backup's cluster key {key} as the second line of `key_file`"
+            )
+        };
+        let why = format!(
+            "this node's files may admit a revoked client: {texts}. {remedy}. If the files are right, add {OVERRIDE}"
+        );
+        if !is_cluster_running(plan) {
+            return Err(why);
+        }
+        warn!("this node joins a running cluster, but a restore would be refused, because {why}");
+    } else if texts.is_empty() {
+        warn!(
+            "the restore admits the backup's clients, including any that were revoked after the backup"
+        );
+    } else {
+        warn!("the restore changes the client access list: {texts}");
+    }
+    Ok(())
+}
+
+/// Whether another member serves. `--restore` then has no effect, and must not prevent a restart. A bootstrap would
+/// need that member to restart too, and to pass this check.
+fn is_cluster_running(plan: &Plan) -> bool {
+    let others = Vec::from_iter(plan.group.members.iter().filter(|it| it.id != plan.member.id));
+    let keys = plan.credentials.keys();
+    let answers =
+        ask_each(&others, |it| get_under(keys.as_slice(), it.admin, "/readyz", PROBE_TIMEOUT));
+    answers.iter().any(Result::is_ok)
+}
