@@ -123,6 +123,7 @@ fn hc16f_permissions_begin_at_an_upgrade_and_a_replay_needs_no_retired_key() {
         .service("journal")
         .nodes(1)
         .client_keys()
+        .config("threads: split")
         .on_disk()
         .start();
     let mut operator = site.client();
