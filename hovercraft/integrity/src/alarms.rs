@@ -144,6 +144,11 @@ impl<T: Copy> Alarms<T> {
         self.all().chain(&self.order.open)
     }
 
+    /// Whether the node saves its state before it catches up from a snapshot, which may be the wrong side's (HC18f).
+    pub fn keeps_replaced_state(&self) -> bool {
+        self.all().next().is_some()
+    }
+
     pub fn outvoted(&self) -> NodeSet {
         node_set(self.all().flat_map(|(_, open)| &open.outvoted))
     }

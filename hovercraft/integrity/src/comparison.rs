@@ -111,9 +111,9 @@ pub struct StateHash {
     /// Whether its state is a copy of another member's that no comparison has confirmed.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_copy: bool,
-    /// Whether its state has passed through a snapshot. Absent if the service's snapshots are known to be complete.
+    /// The index of the last snapshot that it has loaded, or 0. Absent if the service's snapshots are complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub is_restored: Option<bool>,
+    pub restored_at: Option<u64>,
     /// Whether it is already outvoted, or its service knows that its state is wrong.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_wrong: bool,

@@ -6,6 +6,10 @@
 #[doc(hidden)]
 pub mod alarms;
 #[doc(hidden)]
+pub mod checksum;
+#[doc(hidden)]
 pub mod comparison;
+#[doc(hidden)]
+pub mod provenance;
 #[doc(hidden)]
 pub mod snapshot_faults;

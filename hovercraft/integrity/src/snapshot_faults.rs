@@ -24,6 +24,26 @@ pub fn read(snapshot: &mut dyn Snapshot, buffer: &mut [u8]) -> std::io::Result<u
     caught(|| snapshot.read(buffer)).map_err(std::io::Error::other)
 }
 
+/// Why a snapshot has not passed a trial.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum NotPassed {
+    /// The service cannot restore it.
+    Failed(String),
+    /// The trial cannot run.
+    Skipped(String),
+    /// Another trial is running, or the caller has ended this one.
+    Interrupted(&'static str),
+}
+
+/// Whether a checkpoint may replace the log after this trial. `has_failed` means that the last restore has failed.
+pub fn may_replace_log(trial: &Result<(), NotPassed>, has_failed: bool) -> bool {
+    match trial {
+        Ok(()) => true,
+        Err(NotPassed::Skipped(_)) => !has_failed,
+        Err(NotPassed::Failed(_) | NotPassed::Interrupted(_)) => false,
+    }
+}
+
 /// Shared by all instances of a node's service.
 #[derive(Debug)]
 pub struct FaultRecord {

@@ -1,7 +1,9 @@
-//! Batches, for a service that works ahead of the commands that complete its requests (`Service::begin_batch`).
+//! Calls between two commands: the output hash, and batches for a service that works ahead (`Service::begin_batch`).
 //!
 //! Invariant:
 //! - B1. A batch ends before any command that inspects or replaces the state.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use r2p2::service::{Context, Service, Upcoming};
 use raft_core::ids::LogIndex;
@@ -31,10 +33,28 @@ impl<S: Service + 'static> Application<S> {
             | Command::Refuse { .. } => true,
         });
         let mut requests = batch.clone().filter_map(upcoming).peekable();
-        if !self.stopped && requests.peek().is_some() {
-            self.service.begin_batch(&mut requests);
+        if requests.peek().is_some() {
+            self.stop_on_panic(|service| service.begin_batch(&mut requests));
         }
         batch.count()
+    }
+
+    /// The service's output hash. `None` if it has none, has stopped, or panics now.
+    #[inline]
+    pub fn output_hash(&mut self) -> Option<u64> {
+        self.stop_on_panic(|service| service.output_hash())?
+    }
+
+    /// Calls the service between two commands. A panic stops it, and the process keeps its state (A3).
+    #[inline]
+    fn stop_on_panic<T>(&mut self, call: impl FnOnce(&mut S) -> T) -> Option<T> {
+        if self.stopped {
+            return None;
+        }
+        let result = catch_unwind(AssertUnwindSafe(|| call(&mut self.service)));
+        self.stopped = result.is_err();
+        self.counters.panics += u64::from(self.stopped);
+        result.ok()
     }
 }
 

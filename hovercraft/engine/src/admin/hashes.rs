@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError, TryLockError};
 use std::thread;
 use std::time::Instant;
 
-use r2p2::service::snapshot_hash;
+use hovercraft_integrity::checksum::Checksums;
 use raft_core::ids::LogIndex;
 
 use super::routes::Routes;
@@ -26,7 +26,6 @@ use crate::control_plane::handle::unavailable;
 use crate::data_path::questions::{ApplicationQuestion, State, View};
 use crate::http::{Answer, Request, Status, json};
 use crate::os::ffi;
-use crate::storage::checksum::Counted;
 
 /// The time allowed for the node to reach the index of an output hash, which is already committed.
 pub(super) const OUTPUT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -76,12 +75,11 @@ impl Routes {
         let blank = self.blank_hash(&self.comparable_view()?, index);
         ffi::lower_priority();
         let begin = Instant::now();
-        let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
-        let state_hash = snapshot_hash(&mut counted);
+        let Checksums { hash, letters, bytes } = Checksums::of(snapshot);
         Ok(json(&StateHash {
-            state_hash: format!("{state_hash:016x}"),
-            letters: format!("{:016x}", counted.letters),
-            bytes: counted.bytes,
+            state_hash: format!("{hash:016x}"),
+            letters: format!("{letters:016x}"),
+            bytes,
             took_ms: u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX),
             stall_us: u64::try_from(stall.as_micros()).unwrap_or(u64::MAX),
             ..blank
@@ -120,7 +118,6 @@ impl Routes {
         if view.repair.is_active {
             later("it is restoring its state from the majority")?;
         }
-        self.handle.boards().divergence.provenance().observe(&view);
         Ok(view)
     }
 
@@ -139,28 +136,9 @@ impl Routes {
             has_alarm,
             is_unordered: profile.has_unordered_snapshot,
             is_copy: provenance.is_copy(),
-            is_restored: (!profile.has_complete_snapshot).then(|| provenance.is_restored()),
+            restored_at: (!profile.has_complete_snapshot).then(|| provenance.restored_at(view)),
             is_wrong: divergence.is_muted() || wrong_state > Some(0),
             ..StateHash::default()
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use r2p2::service::SnapshotBytes;
-
-    use super::*;
-
-    fn hashes(bytes: &[u8]) -> (u64, u64) {
-        let snapshot = Box::new(SnapshotBytes::new(bytes.to_vec()));
-        let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
-        (snapshot_hash(&mut counted), counted.letters)
-    }
-
-    #[test]
-    fn the_same_bytes_in_another_order_have_equal_checksums() {
-        let (one, other, third) = (hashes(b"a=1,b=2"), hashes(b"b=2,a=1"), hashes(b"a=1,b=3"));
-        assert!(one.0 != other.0 && one.1 == other.1 && one.1 != third.1);
     }
 }

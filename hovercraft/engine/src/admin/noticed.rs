@@ -64,7 +64,6 @@ impl Notices {
             handle,
             notes: Arc::clone(&notes),
             births: 0,
-            installs: 0,
             schedule: None,
             names: Resolver::default(),
             neighbours: Neighbours::default(),
@@ -149,8 +148,6 @@ struct Monitor {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
-    /// The number of installed snapshots at the last poll.
-    installs: u64,
     /// `None` unless this node is the leader.
     schedule: Option<Schedule>,
     waiting: JoinDiagnosis,
@@ -177,12 +174,6 @@ impl Monitor {
             self.upkeep.poll(&self.handle);
             self.handle.plan().credentials.warn_if_overruled();
             self.names.poll(&self.handle, board.get("role"));
-            if board.get("snapshots_installed") > self.installs
-                && let Ok(view) = self.handle.view()
-            {
-                self.installs = view.counters.snapshots_installed;
-                self.handle.boards().divergence.provenance().observe(&view);
-            }
             if board.get("role") == Role::Leader as u64 {
                 self.compare_if_due();
             } else {

@@ -123,14 +123,16 @@ pub(crate) fn compare_outputs(
     let (voters, members) = (voters(members), &addresses(members));
     let path = format!("/output-hash?index={index}");
     let answers = ask_each(members, |&(_, admin)| ask_hash(admin, &path, cluster_id, timeout));
-    let has_alarm = answers.iter().flatten().any(|hash| hash.has_alarm);
+    // A repaired node waits for its confirmation too (HC18f).
+    let is_awaited =
+        answers.iter().flatten().any(|it| it.has_alarm || (it.is_copy && it.repaired_at > Some(0)));
     let reached = members
         .iter()
         .zip(&answers)
         .filter(|(_, answer)| !matches!(answer, Err(AdminError::Silent(_))));
     let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
     let comparison = Comparison { of_output: true, ..judge(index, members, &voters, answers) };
-    if has_alarm || comparison.verdict == Verdict::Different {
+    if is_awaited || comparison.verdict == Verdict::Different {
         let path = result_path(&comparison, cluster_id);
         ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
     }

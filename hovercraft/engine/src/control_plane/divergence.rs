@@ -12,7 +12,7 @@ use raft_core::ids::NodeSet;
 use tracing::{error, info};
 
 use super::handle::{AskError, Handle};
-use super::provenance::Provenance;
+use super::provenance::StoredProvenance;
 use crate::admin_client::compare::{Comparison, voters};
 use crate::admin_client::responses::{Divergence, Repairs};
 use crate::data_path::questions::NetworkQuestion;
@@ -26,12 +26,12 @@ pub(crate) struct Divergences {
     /// `None` unless the service has an output hash.
     repairs: Option<Mutex<Repairs>>,
     output_comparisons: AtomicU64,
-    provenance: Mutex<Provenance>,
+    provenance: Mutex<StoredProvenance>,
 }
 
 impl Divergences {
     /// `repairs_itself` means that the service has an output hash.
-    pub(crate) fn new(repairs_itself: bool, provenance: Provenance) -> Self {
+    pub(crate) fn new(repairs_itself: bool, provenance: StoredProvenance) -> Self {
         Self {
             repairs: repairs_itself.then(Mutex::default),
             provenance: Mutex::new(provenance),
@@ -58,13 +58,17 @@ impl Divergences {
         self.alarms().last.clone()
     }
 
-    pub(crate) fn provenance(&self) -> MutexGuard<'_, Provenance> {
+    pub(crate) fn provenance(&self) -> MutexGuard<'_, StoredProvenance> {
         self.provenance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The alarm about output.
     pub(crate) fn of_output(&self) -> Option<Divergence> {
         self.alarms().of_output().cloned()
+    }
+
+    pub(super) fn keeps_replaced_state(&self) -> bool {
+        self.alarms().keeps_replaced_state()
     }
 
     pub(crate) fn repairs_itself(&self) -> bool {
@@ -125,9 +129,8 @@ impl Handle {
         let is_unordered = comparison.is_unordered || self.plan().profile.has_unordered_snapshot;
         let comparison = &Comparison { is_unordered, ..comparison.clone() };
         let divergences = &self.boards().divergence;
-        if comparison.confirms(self.plan().member.id.number(), &voters) {
-            divergences.provenance().confirm(comparison.index);
-        }
+        let id = self.plan().member.id.number();
+        divergences.provenance().update(|it| it.record(comparison, id, &voters));
         let mut alarms = divergences.alarms();
         match alarms.record_and_report(Instant::now(), comparison, &voters) {
             Change::None => {}

@@ -4,6 +4,7 @@ pub(crate) mod checksums;
 pub(crate) mod divergence;
 pub(crate) mod handle;
 pub(crate) mod health;
+mod images;
 pub(crate) mod keys;
 pub(crate) mod leader_watch;
 pub(crate) mod members;

@@ -1,93 +1,72 @@
-//! Whether this node has computed its state, or has taken it from a snapshot (design HC18f).
+//! What a node does before another member's snapshot replaces its state (design HC18f).
 //!
-//! A state from another member is a copy until a comparison confirms it. A durable node marks that with an empty file,
-//! so that a restart does not turn a copy into a vote.
+//! Such a state is a copy until a comparison confirms it. A durable node first marks that with an empty file, so that
+//! no crash turns a copy into a vote.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use hovercraft_integrity::provenance::Provenance;
+use hovercraft_storage::Name;
+use raft_core::ids::LogIndex;
 use tracing::warn;
 
+use super::handle::Handle;
 use crate::data_path::questions::View;
 
 const FILE: &str = "unconfirmed-copy";
 
-/// The snapshots that this process has installed.
-#[derive(Clone, Copy, Debug, Default)]
-struct Installs {
-    /// Those that replaced the log.
-    snapshots: u64,
-    repairs: u64,
-}
-
-/// The origin of a node's state.
+/// The origin of a node's state, and its mark in the data directory.
 #[derive(Debug, Default)]
-pub(crate) struct Provenance {
+pub(crate) struct StoredProvenance {
+    provenance: Provenance,
     directory: Option<PathBuf>,
-    seen: Installs,
-    /// While the state is an unconfirmed copy: the first index at which a comparison can confirm it.
-    copied_at: Option<u64>,
+    is_marked: bool,
 }
 
-impl Provenance {
-    /// For a node that has loaded this many snapshots from its own data directory.
-    pub(crate) fn new(directory: Option<PathBuf>, snapshots: u64) -> Self {
-        let copied_at = directory.as_ref().filter(|it| it.join(FILE).exists()).map(|_| 0);
-        Self { directory, seen: Installs { snapshots, repairs: 0 }, copied_at }
+fn installs(view: &View) -> u64 {
+    view.counters.snapshots_installed + view.repair.completed
+}
+
+fn newest_snapshot(directory: &Path) -> Option<u64> {
+    let index = |file: fs::DirEntry| match Name::parse(file.file_name().to_str()?)? {
+        Name::Snapshot(point) => Some(point.index.to_wire()),
+        _ => None,
+    };
+    fs::read_dir(directory).ok()?.flatten().filter_map(index).max()
+}
+
+impl StoredProvenance {
+    /// For a node that has just loaded this data directory.
+    pub(crate) fn new(directory: Option<PathBuf>) -> Self {
+        let restored_at = directory.as_deref().and_then(newest_snapshot).unwrap_or(0);
+        let is_marked = directory.as_ref().is_some_and(|it| it.join(FILE).exists());
+        Self { provenance: Provenance::new(restored_at, is_marked), directory, is_marked }
     }
 
     pub(crate) fn is_copy(&self) -> bool {
-        self.copied_at.is_some()
+        self.provenance.is_copy()
     }
 
-    pub(crate) fn is_restored(&self) -> bool {
-        self.seen.snapshots > 0 || self.seen.repairs > 0
+    pub(crate) fn restored_at(&self, view: &View) -> u64 {
+        self.provenance.restored_at(installs(view))
     }
 
-    /// Notes the snapshots that the node has installed since the last call.
-    pub(crate) fn observe(&mut self, view: &View) {
-        // The file of `--restore` is no copy, because every member's state begins with it.
-        if view.counters.snapshot_chunks_received == 0 {
+    /// A mark that cannot be stored is tried again at the next call.
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut Provenance)) {
+        change(&mut self.provenance);
+        let is_copy = self.is_copy();
+        let Some(directory) = self.directory.as_ref().filter(|_| is_copy != self.is_marked) else {
             return;
-        }
-        let snapshots = view.counters.snapshots_installed;
-        self.advance(
-            Installs { snapshots, repairs: view.repair.completed },
-            view.status.commit.to_wire(),
-        );
-    }
-
-    fn advance(&mut self, now: Installs, commit: u64) {
-        if now.repairs > self.seen.repairs {
-            // A majority has already confirmed the source of a repair.
-            self.set(None);
-        } else if now.snapshots > self.seen.snapshots {
-            self.set(Some(commit));
-        } else {
-            return;
-        }
-        self.seen = now;
-    }
-
-    /// A comparison has confirmed this node's state at `index`.
-    pub(crate) fn confirm(&mut self, index: u64) {
-        if self.copied_at.is_some_and(|copied_at| copied_at <= index) {
-            self.set(None);
-        }
-    }
-
-    fn set(&mut self, copied_at: Option<u64>) {
-        let was_copy = core::mem::replace(&mut self.copied_at, copied_at).is_some();
-        if was_copy != self.is_copy()
-            && let Some(directory) = &self.directory
-            && let Err(error) = mark(directory, self.is_copy())
-        {
-            warn!(
+        };
+        match mark(directory, is_copy) {
+            Ok(()) => self.is_marked = is_copy,
+            Err(error) => warn!(
                 file = %directory.join(FILE).display(),
                 "cannot record whether this node's state is a copy, so a restart forgets that: {error}"
-            );
+            ),
         }
     }
 }
@@ -100,24 +79,47 @@ fn mark(directory: &Path, is_copy: bool) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+impl Handle {
+    /// Runs before this node installs another member's snapshot at `index`.
+    pub(crate) fn prepare_for_copy(&self, index: LogIndex) {
+        let (view, divergence) = (self.view().ok(), &self.boards().divergence);
+        // A repair has already saved the state.
+        let has_unsaved_state = view
+            .as_ref()
+            .is_none_or(|it| !it.repair.is_active && it.status.applied > LogIndex::ZERO);
+        if has_unsaved_state && divergence.keeps_replaced_state() {
+            let path = self.image_path();
+            let file = path.display();
+            match self.save_image(&path) {
+                Ok(bytes) => {
+                    warn!(%file, bytes, "saved this node's disputed state, which a snapshot now replaces")
+                }
+                // The cluster may need this node for its majority.
+                Err(error) => {
+                    warn!(%file, "cannot save this node's disputed state, which a snapshot now replaces: {error}")
+                }
+            }
+        }
+        let installs = view.as_ref().map_or(0, installs);
+        divergence.provenance().update(|it| it.receive(index.to_wire(), installs));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin_client::compare::fixtures::compared;
 
     #[test]
-    fn hc18f_a_copy_stays_one_until_a_later_comparison_or_a_repair() {
+    fn hc18f_a_copy_stays_one_across_a_restart_until_it_is_confirmed() {
         let directory = tempfile::tempdir().unwrap();
-        let start = || Provenance::new(Some(directory.path().to_owned()), 1);
-        let mut node = start();
-        node.advance(Installs { snapshots: 1, repairs: 0 }, 5);
-        assert!(node.is_restored() && !node.is_copy(), "its own snapshot");
-        node.advance(Installs { snapshots: 2, repairs: 0 }, 10);
-        node.confirm(9);
-        assert!(node.is_copy() && start().is_copy());
-        node.confirm(10);
-        assert!(!node.is_copy() && !start().is_copy());
-        node.advance(Installs { snapshots: 3, repairs: 0 }, 20);
-        node.advance(Installs { snapshots: 4, repairs: 1 }, 30);
-        assert!(!node.is_copy() && !start().is_copy());
+        let start = || StoredProvenance::new(Some(directory.path().to_owned()));
+        File::create(directory.path().join("0000000000000007-3.snapshot")).unwrap();
+        assert_eq!(start().provenance.restored_at(1), 7);
+        assert!(!start().is_copy(), "its own snapshot");
+        start().update(|it| it.receive(10, 1));
+        assert!(start().is_copy());
+        start().update(|it| it.record(&compared(10, &[&[1, 2, 3]], &[]), 1, &[1, 2, 3]));
+        assert!(!start().is_copy());
     }
 }

@@ -322,7 +322,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         loop {
             let (queue, flushing) = (&mut self.queue, &mut self.flushing);
             self.application.handle_execute(now, heard_us, execute, &mut transmit(queue, flushing));
-            self.output_hashes.follow(&self.application);
+            self.output_hashes.follow(&mut self.application);
             self.gateway.publish(&self.application);
             count += 1;
             match later.get(count - 1) {
@@ -354,13 +354,13 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         let (queue, flushing) = (&mut self.queue, &mut self.flushing);
         self.application.handle_command(now, heard_us, command, &mut transmit(queue, flushing));
         if installs {
-            let hash = self.application.service().output_hash();
+            let hash = self.application.output_hash();
             self.output_hashes.restart(self.application.applied(), hash);
         }
         if let Some(for_operator) = of_snapshots {
             self.snapshots.fetch(&mut self.application, for_operator);
         }
-        self.output_hashes.follow(&self.application);
+        self.output_hashes.follow(&mut self.application);
         self.gateway.publish(&self.application);
     }
 }

@@ -29,6 +29,7 @@ use hovercraft::replica::Replica;
 use hovercraft::snapshot::{self, BLOCK_LEN, Built, OPERATORS, SnapshotError, Taken};
 use r2p2::Instant;
 use r2p2::service::{Service, Snapshot};
+use raft_core::ids::LogIndex;
 use tracing::{info, warn};
 
 use super::sync::{AtomicU64, Ordering};
@@ -62,6 +63,9 @@ struct Block {
 /// The result of building a snapshot from a stream.
 type Finished = (u64, Result<Built, SnapshotError>);
 
+/// Runs on a builder's thread before the network half gets the snapshot, whose index it takes.
+type BeforeInstall = Arc<dyn Fn(LogIndex) + Send + Sync>;
+
 /// The application half's interface to the snapshot worker.
 pub(crate) struct SnapshotDesk {
     jobs: Sender<Job>,
@@ -94,6 +98,7 @@ struct Worker<S> {
     make: Make<S>,
     seed: u64,
     faults: Arc<SnapshotFaults>,
+    before_install: BeforeInstall,
 }
 
 /// Starts the snapshot worker. `make` creates a service with an empty state, and `seed` seeds the tables that are
@@ -107,6 +112,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
     seed: u64,
     wake: Option<Waker>,
     faults: Arc<SnapshotFaults>,
+    before_install: BeforeInstall,
 ) -> io::Result<(SnapshotDesk, SnapshotPort)> {
     let (jobs, queue) = channel::bounded(JOBS);
     let (blocks_in, blocks) = channel::bounded(WAITING);
@@ -121,6 +127,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
         make,
         seed,
         faults,
+        before_install,
     };
     thread::Builder::new().name("hc-snapshots".into()).spawn(move || worker.run())?;
     let snapshot_io = SnapshotPort {
@@ -297,6 +304,7 @@ impl<S: Service + Send + 'static> Worker<S> {
     fn build(&self, stream: u64, limits: Limits, parts: Receiver<Vec<u8>>) -> io::Result<()> {
         let (finished, wake) = (self.finished.clone(), self.wake.clone());
         let (make, seed, faults) = (Arc::clone(&self.make), self.seed, Arc::clone(&self.faults));
+        let before_install = Arc::clone(&self.before_install);
         let body = move || {
             let mut bytes = Parts {
                 parts,
@@ -310,7 +318,8 @@ impl<S: Service + Send + 'static> Worker<S> {
             let building = AssertUnwindSafe(|| snapshot::build(make(), &mut bytes, &limits, seed));
             let built = catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked));
             match &built {
-                Ok(_) => {
+                Ok(built) => {
+                    before_install(built.network.head.point.index);
                     info!(bytes = bytes.read, "loaded a received snapshot");
                     faults.restored(faults.failures());
                 }

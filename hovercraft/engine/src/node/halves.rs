@@ -16,7 +16,7 @@ use crate::access::Signing;
 use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
 use crate::control_plane::nic::Problems;
-use crate::control_plane::provenance::Provenance;
+use crate::control_plane::provenance::StoredProvenance;
 use crate::data_path::application::ApplicationHalf;
 use crate::data_path::ends::Ends;
 use crate::data_path::link::{Shared, mailbox};
@@ -48,10 +48,14 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
     let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
-    let divergence = divergences(&plan, &replica, application.service());
+    let divergence = divergences(&plan, application.service());
     let faults = Arc::clone(&plan.execution.snapshots);
+    let node = Arc::<OnceLock<Handle>>::default();
+    let running = Arc::clone(&node);
+    let before_install = Arc::new(move |index| running.wait().prepare_for_copy(index));
     let (mut snapshots, snapshot_io) =
-        snapshot_io::start(make, plan.replica.seed, wake, faults).map_err(StartError::Thread)?;
+        snapshot_io::start(make, plan.replica.seed, wake, faults, before_install)
+            .map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
     // The service may have panicked while it replayed the stored log.
     shared.report(application.take_completion());
@@ -64,11 +68,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     plan.execution.steps.network.get_or_init(|| Box::new(ask_network.clone()));
     let (ask_application, application_mailbox) = mailbox([ends.wake_application.clone(), also]);
     let (traces, spans) = instrument(&plan, &mut replica, &mut application);
-    let middleboxes = plan.group.middleboxes();
-    if let Some(middlebox) = &plan.group.middlebox {
-        replica.set_middleboxes(middleboxes.to_vec(), middlebox.resync);
-    }
-    application.set_middleboxes(middleboxes.to_vec());
+    set_middleboxes(&plan, &mut replica, &mut application);
     let own_ipv6 = replica.own_ipv6();
     let mut network = Network::new(
         ends.network,
@@ -122,12 +122,25 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         service_view: (!service.is_empty()).then(|| LastView::new(service)),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
+    node.get_or_init(|| handle.clone());
     Ok(Halves { network, application, handle })
 }
 
-fn divergences(plan: &Plan, replica: &Replica, service: &dyn Service) -> Divergences {
+fn set_middleboxes<S: Service + 'static>(
+    plan: &Plan,
+    replica: &mut Replica,
+    application: &mut Application<S>,
+) {
+    let middleboxes = plan.group.middleboxes();
+    if let Some(middlebox) = &plan.group.middlebox {
+        replica.set_middleboxes(middleboxes.to_vec(), middlebox.resync);
+    }
+    application.set_middleboxes(middleboxes.to_vec());
+}
+
+fn divergences(plan: &Plan, service: &dyn Service) -> Divergences {
     let directory = plan.cluster.data_dir(&plan.group, plan.member.id);
-    let provenance = Provenance::new(directory, replica.counters().snapshots_installed);
+    let provenance = StoredProvenance::new(directory);
     Divergences::new(service.output_hash().is_some(), provenance)
 }
 

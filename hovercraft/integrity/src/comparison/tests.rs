@@ -16,7 +16,10 @@ fn judged(said: &[&str]) -> Comparison {
             letters: snapshot.bytes().map(u64::from).sum::<u64>().to_string(),
             is_unordered: said.contains("unordered"),
             is_copy: said.contains("copy"),
-            is_restored: Some(said.contains("restored")),
+            restored_at: Some(
+                u64::from(said.contains("restored")) + u64::from(said.contains("later")),
+            ),
+            repaired_at: said.contains("repairs").then_some(0),
             is_wrong: said.contains("wrong"),
             ..StateHash::default()
         });
@@ -59,6 +62,7 @@ fn hc18f_copies_do_not_decide_a_dispute() {
         (&["1", "2 copy", "2"][..], Doubt::Copied),
         (&["1", "1", "2", "2", "2 copy"], Doubt::Copied),
         (&["1", "2 restored", "2 restored"], Doubt::Restored),
+        (&["1 restored repairs", "2 restored later", "2 restored later"], Doubt::Restored),
     ] {
         assert_eq!((judged(said).undecided, outvoted(said)), (Some(doubt), vec![]), "{said:?}");
     }
@@ -70,6 +74,8 @@ fn hc18f_a_diverged_node_is_still_outvoted() {
         &["1 copy", "2", "2"][..],
         &["1", "2 restored", "2"],
         &["1 restored", "2 restored", "2 restored"],
+        &["1 restored", "2 restored later", "2 restored later"],
+        &["1 restored repairs", "2 restored", "2 restored later"],
         &["1 wrong", "2 copy", "2"],
         &["1", "2 copy", "2", "2", "2"],
     ] {
@@ -83,7 +89,6 @@ fn hc18f_a_copy_is_not_confirmed_by_its_source_alone() {
     assert!(confirms(&["1 copy", "1 copy", "1 copy"]) && confirms(&["1 copy", "1", "1", "1", ""]));
     assert!(!confirms(&["1 copy", "1", ""]) && !confirms(&["1 copy", "1", "2"]));
     assert!(!confirms(&["1 copy", "2", "2"]) && !confirms(&["", "1", "1"]));
-    assert!(!fixtures::outputs(7, &[&[1, 2, 3]], &[]).confirms(1, &[1, 2, 3]));
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl Comparison {
                 names(&self.copies)
             ),
             Doubt::Restored => "Each node of the majority has loaded a snapshot, and a node that differs has executed \
-                the whole log. The service's snapshot may omit part of its state"
+                more of the log itself. The service's snapshot may omit part of its state"
                 .to_owned(),
         };
         let replace = if on_disk { "replace the data directory of" } else { "restart" };

@@ -12,7 +12,7 @@ use super::{Comparison, SharedState, StateHash};
 pub enum Doubt {
     /// It is no majority without its unconfirmed copies.
     Copied,
-    /// All its members have loaded a snapshot, and a member that differs has not.
+    /// All its members have loaded a later snapshot than a member that differs.
     Restored,
 }
 
@@ -33,25 +33,32 @@ impl Comparison {
     /// `None` if there is no majority, or if it decides.
     pub(super) fn doubt(&self, hashes: &[StateHash], voters: &[u8]) -> Option<Doubt> {
         let majority = self.majority(voters)?;
-        let mut agreeing = hashes.iter().filter(|it| majority.nodes.contains(&it.node));
+        let agreeing = hashes.iter().filter(|it| majority.nodes.contains(&it.node));
         let mut differing =
             hashes.iter().filter(|it| it.letters != majority.letters && !it.is_wrong).peekable();
         differing.peek()?;
-        if agreeing.all(|it| it.is_restored == Some(true))
-            && differing.any(|it| it.is_restored == Some(false))
-        {
+        let earliest = agreeing.map(|it| it.restored_at).min().flatten();
+        // A node that does not repair itself keeps its state when it is outvoted.
+        let is_older = |it: &StateHash| {
+            it.restored_at
+                .is_some_and(|own| Some(own) < earliest && (own == 0 || it.repaired_at.is_some()))
+        };
+        if differing.any(is_older) {
             return Some(Doubt::Restored);
         }
         (!self.is_witnessed(&majority.nodes, voters)).then_some(Doubt::Copied)
     }
 
-    /// Whether a copy on this node counts as a vote from now on. Equal output can hide different states.
-    pub fn confirms(&self, node: u8, voters: &[u8]) -> bool {
+    /// Whether enough other members agree with this node to confirm a copy.
+    pub(crate) fn confirms(&self, node: u8, voters: &[u8]) -> bool {
         let Some(own) = self.states.iter().find(|it| it.nodes.contains(&node)) else {
             return false;
         };
-        let agreeing = self.states.iter().filter(|it| it.letters == own.letters);
+        let agreeing = self
+            .states
+            .iter()
+            .filter(|it| *it == own || (self.is_unordered && it.letters == own.letters));
         let agreeing = Vec::from_iter(agreeing.flat_map(|it| it.nodes.iter().copied()));
-        !self.of_output && self.undecided.is_none() && self.is_witnessed(&agreeing, voters)
+        self.undecided.is_none() && self.is_witnessed(&agreeing, voters)
     }
 }

@@ -16,8 +16,10 @@ use crate::support::*;
 /// - `skew PID...` adds its process ID to the counter in each of these processes, without any output.
 /// - `swap PID...` reverses the counter's bytes in the same way.
 /// - `bonus` makes each later `add` count 10 more. The snapshot omits that.
+/// - `break` makes `output_hash` panic.
 #[derive(Default)]
 pub(super) struct Drift {
+    is_broken: bool,
     bonus: u64,
     counter: u64,
     output: u64,
@@ -33,6 +35,8 @@ impl Machine for Drift {
             self.output = self.output.wrapping_mul(31).wrapping_add(self.counter);
             env.emit(1, b"", self.counter.to_string().as_bytes()).unwrap();
             reply.write(self.counter.to_string().as_bytes());
+        } else if request == "break" {
+            self.is_broken = true;
         } else if request == "bonus" {
             self.bonus = 10;
         } else if request.split(' ').any(|word| word == pid.to_string()) {
@@ -49,6 +53,7 @@ impl Machine for Drift {
     }
 
     fn output_hash(&self) -> Option<u64> {
+        assert!(!self.is_broken);
         Some(self.output)
     }
 

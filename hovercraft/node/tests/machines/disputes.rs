@@ -52,6 +52,11 @@ fn hc18f_a_copy_votes_only_after_a_comparison_has_confirmed_it() {
     site.kill(copy);
     skew(&site, &[skewed]);
     overrun_log(&site);
+    // The node crashes as soon as it has the copy.
+    site.start(copy);
+    wait_until("a copy", || site.log(copy).contains("loaded a received snapshot"));
+    site.kill(copy);
+    assert!(site.path(format!("data/{copy}/unconfirmed-copy")).exists());
     for _ in 0..2 {
         site.restart(copy);
         await_ctl(&site, 1, "compare", &format!("The state of node {copy} is a copy"));
@@ -76,6 +81,32 @@ fn hc18f_a_copy_votes_only_after_a_comparison_has_confirmed_it() {
     assert!(!site.log(alone).contains("restoring this node's state"));
     fs::remove_dir(obstacle).unwrap();
     assert_repaired(&site, alone);
+}
+
+#[test]
+fn hc18f_a_node_saves_its_disputed_state_before_it_catches_up() {
+    let site = drifting().on_disk().config(SHORT_LOG).start();
+    let lagging = site.followers()[0];
+    skew(&site, &[1, 2]);
+    await_ctl(&site, 1, "compare", "node 1 differ from node 2 differ from node 3");
+    site.wait_for_metric(lagging, "states_differ", |it| it > 0.0);
+    wait_until("a transfer", || {
+        site.pause(lagging);
+        overrun_log(&site);
+        site.resume(lagging);
+        await_ctl(&site, 1, "compare", "DIFFERENT");
+        site.log(lagging).contains("loaded a received snapshot")
+    });
+    let image = site.path(format!("data/{lagging}/diverged.snapshot"));
+    run(site.command(CTL, "snapshot show").arg(image)).succeeds().says("index");
+}
+
+#[test]
+fn a_panic_of_the_output_hash_leaves_a_state_to_save() {
+    let site = drifting().start();
+    site.write("break").unwrap();
+    await_ctl(&site, 1, "health", "panicked");
+    await_ctl(&site, 0, "snapshot save backup --after-panic", "");
 }
 
 #[test]

@@ -25,9 +25,9 @@ impl OutputHashes {
 
     /// Notes the hash after a command, if the service has one.
     #[inline]
-    pub(super) fn follow<S: Service + 'static>(&mut self, application: &Application<S>) {
+    pub(super) fn follow<S: Service + 'static>(&mut self, application: &mut Application<S>) {
         if !self.0.is_empty()
-            && let Some(hash) = application.service().output_hash()
+            && let Some(hash) = application.output_hash()
         {
             self.record(application.started(), hash);
         }

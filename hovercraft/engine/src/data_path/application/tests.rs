@@ -97,7 +97,8 @@ impl Rig {
         let application = Application::new(timed.clone(), settings);
         let (commands, ring) = RingBuffer::new(256);
         let (desk, _) =
-            snapshot_io::start(Arc::new(Timed::default), 1, None, Arc::default()).unwrap();
+            snapshot_io::start(Arc::new(Timed::default), 1, None, Arc::default(), Arc::new(drop))
+                .unwrap();
         let (shared, mailbox) = (Arc::default(), link::mailbox([None, None]).1);
         let half = ApplicationHalf::new(timed, application, ring, shared, mailbox, None, 8, desk);
         let mut rig = Self { half, commands, index: LogIndex::ZERO };

@@ -1,0 +1,72 @@
+//! The checksums by which states are compared, between members and between two executions of a log.
+
+use r2p2::service::{Snapshot, snapshot_hash};
+
+/// The checksums of one snapshot.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Checksums {
+    /// It depends on the order of the bytes.
+    pub hash: u64,
+    /// It ignores their order.
+    pub letters: u64,
+    pub bytes: u64,
+}
+
+impl Checksums {
+    /// Reads the whole snapshot.
+    pub fn of(snapshot: Box<dyn Snapshot>) -> Self {
+        let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
+        Self { hash: snapshot_hash(&mut counted), letters: counted.letters, bytes: counted.bytes }
+    }
+}
+
+/// Counts and sums the bytes that are read from a snapshot.
+struct Counted {
+    snapshot: Box<dyn Snapshot>,
+    letters: u64,
+    bytes: u64,
+}
+
+/// A pseudo-random weight for each byte value. The sum of the weights does not depend on the order of the bytes.
+const BYTE_WEIGHTS: [u64; 256] = {
+    let (mut letters, mut place, mut state) = ([0; 256], 0, 0_u64);
+    while place < letters.len() {
+        // SplitMix64.
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        letters[place] = mixed ^ (mixed >> 31);
+        place += 1;
+    }
+    letters
+};
+
+impl Snapshot for Counted {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        let len = self.snapshot.read(buffer);
+        let letters = buffer[..len].iter().map(|&byte| BYTE_WEIGHTS[usize::from(byte)]);
+        self.letters = letters.fold(self.letters, u64::wrapping_add);
+        self.bytes += len as u64;
+        len
+    }
+
+    fn only_compared(&mut self) {
+        self.snapshot.only_compared();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use r2p2::service::SnapshotBytes;
+
+    use super::*;
+
+    #[test]
+    fn the_same_bytes_in_another_order_differ_only_in_their_hash() {
+        let [one, other, third] = [b"a=1,b=2", b"b=2,a=1", b"a=1,b=3"]
+            .map(|bytes| Checksums::of(Box::new(SnapshotBytes::new(bytes.to_vec()))));
+        assert!(
+            one.hash != other.hash && one.letters == other.letters && one.letters != third.letters
+        );
+    }
+}
