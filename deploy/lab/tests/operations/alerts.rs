@@ -224,7 +224,9 @@ fn members_that_fail() {
     let (node, file) = (cluster.followers()[0], cluster.path("cluster.key"));
     let key = fs::read_to_string(&file).unwrap();
     fs::write(&file, key.replace('9', "a")).unwrap();
-    cluster.restart(node);
+    unchecked_variant(cluster, node, "other.ron", &[]);
+    cluster.kill(node);
+    cluster.start_with(node, "--config other.ron");
     watched.expect("a member has another key", &["KeysDiffer", "MemberNotBack", "NoSpareMember"]);
     fs::write(&file, key).unwrap();
     cluster.restart(node);

@@ -85,3 +85,11 @@ fn equal_states(ctl: impl Fn(&str) -> Output) -> Value {
 fn number(output: Output) -> u64 {
     output.succeeds().stdout.trim().parse().unwrap()
 }
+
+/// Writes a variant of cluster.ron in which the admin ports of all nodes except `node` are closed ones. That node then
+/// starts even if the others would reject its key or encryption (HC30g).
+fn unchecked_variant(cluster: &TestCluster, node: u8, name: &str, changes: &[(&str, &str)]) {
+    let own = cluster.admin(node);
+    let (port, moved) = (format!(":{}\"", own.port()), format!("{}:1\"", own.ip()));
+    cluster.variant(name, &[changes, &[(&port, ":1\""), (&moved, &format!("{own}\""))]].concat());
+}

@@ -48,7 +48,9 @@ fn absent_members_are_started(on_disk: bool) {
 
 fn a_node_with_another_key_gets_the_right_one(on_disk: bool) {
     let mut site = Site::serving(on_disk, &[]);
-    write_other_key(&site, &[("data/", "other/")][..on_disk.into()]);
+    // In memory mode, the node starts only if it cannot ask the others (HC30g).
+    let closed_ports = [(".1:9200", ".1:9400"), (".2:9200", ".2:9400")];
+    write_other_key(&site, if on_disk { &[("data/", "other/")] } else { &closed_ports });
     site.kill(3);
     let stranger = site.spawn_node(3, OTHER);
     site.advises(3, "key", "copy the key file of the others to it");

@@ -97,7 +97,9 @@ fn try_to_fall_back(cluster: &TestCluster) {
     assert!(!open.warns("admits only clients with keys").is_success());
     cluster.ctl("snapshot save backup").succeeds();
     cluster.stop(3);
-    cluster.variant(
+    unchecked_variant(
+        cluster,
+        3,
         "restore.ron",
         &[("required", "off"), ("groups: [(", "groups: [(name: \"other\", ")],
     );
