@@ -4,6 +4,7 @@
 mod any_bytes;
 mod cluster;
 mod congestion;
+mod faulty;
 mod figures;
 mod machines;
 mod planted_hints;

@@ -364,6 +364,9 @@ impl<W: Workload> Cluster<W> {
         let place = usize::from(node - 1);
         let epoch = self.random.time_below(Duration::from_secs(1_000));
         let old = &mut self.nodes[place];
+        if !self.workload.restarts(old) {
+            return;
+        }
         let lives = old.lives + 1;
         let mut fresh = Node::with_disk(
             (old.id, old.endpoint),

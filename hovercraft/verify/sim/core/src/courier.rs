@@ -8,13 +8,14 @@ use core::time::Duration;
 use hovercraft::application::Application;
 use hovercraft::disk::CHECKPOINT;
 use hovercraft::limits::Limits;
-use hovercraft::snapshot::{self, BLOCK_LEN, Built, OPERATORS, Taken};
-
+use hovercraft::snapshot::{self, BLOCK_LEN, Built, Front, OPERATORS, Taken};
+use hovercraft_integrity::snapshot_faults::caught;
 use r2p2::service::{Service, Snapshot, SnapshotBytes};
-use raft_core::ids::NodeId;
+use raft_core::ids::{LogIndex, NodeId};
 
 use crate::beside::Beside;
 use crate::disk::Saved;
+use crate::services::faulty::Process;
 use crate::workload::Workload;
 
 /// One node's. Only [`Self::fetch_taken`] and [`Self::carry`] need `W` to be a [`Workload`].
@@ -29,13 +30,15 @@ pub struct Courier<W> {
     coming: Option<(u64, Vec<u8>)>,
     /// A whole one, and when it will have been built.
     building: Option<(Duration, u64, Vec<u8>)>,
+    /// Set if the service may fail. Otherwise a failure ends the run.
+    pub(crate) process: Option<Process>,
     workload: PhantomData<fn() -> W>,
 }
 
 impl<W> Default for Courier<W> {
     fn default() -> Self {
         let (reading, for_disk, for_operator, coming, building, workload) = Default::default();
-        Self { reading, for_disk, for_operator, coming, building, workload }
+        Self { reading, for_disk, for_operator, coming, building, process: None, workload }
     }
 }
 
@@ -70,6 +73,15 @@ impl<W> Courier<W> {
         self.building.as_ref().map_or(Duration::MAX, |(due, ..)| *due)
     }
 
+    /// The index of the snapshot that [`Self::receive`] would now build.
+    pub(crate) fn due_index(&self, now: Duration) -> Option<LogIndex> {
+        let (.., bytes) = self.building.as_ref().filter(|(due, ..)| *due <= now)?;
+        match snapshot::front(&mut SnapshotBytes::new(bytes.clone())) {
+            Front::Snapshot(head) => Some(head.point.index),
+            _ => None,
+        }
+    }
+
     /// Collects the snapshot that the last command has taken. One for another node can be read from `readable_at` on.
     #[doc(hidden)]
     pub fn fetch<S: Service + 'static>(
@@ -78,12 +90,15 @@ impl<W> Courier<W> {
         readable_at: Duration,
     ) {
         let _ = application.take_replaced();
+        let may_fail = self.process.is_some();
         match application.take_snapshot() {
             Some(mut taken) if taken.stream == CHECKPOINT => {
-                self.for_disk = Some((taken.head().into(), whole(&mut taken)));
+                self.for_disk =
+                    Some((taken.head().into(), unless_failed(may_fail, || whole(&mut taken))));
             }
             Some(mut taken) if taken.stream == OPERATORS => {
-                self.for_operator = Some((taken.head().into(), whole(&mut taken)));
+                self.for_operator =
+                    Some((taken.head().into(), unless_failed(may_fail, || whole(&mut taken))));
             }
             Some(taken) => self.reading = Some((readable_at, taken)),
             None => {}
@@ -116,7 +131,7 @@ impl<W> Courier<W> {
         let is_due = self.next_block(replica) <= now;
         let Some((_, taken)) = self.reading.as_mut().filter(|_| is_due) else { return false };
         let mut bytes = vec![0; BLOCK_LEN];
-        let len = taken.read(&mut bytes);
+        let len = unless_failed(self.process.is_some(), || taken.read(&mut bytes));
         bytes.truncate(len);
         let last = len < BLOCK_LEN;
         replica.snapshot_block(taken.stream, &bytes, last);
@@ -171,7 +186,13 @@ impl<W> Courier<W> {
         }
         let Some((_, stream, bytes)) = self.building.take() else { return false };
         let limits = replica.snapshot_limits();
-        replica.install(own, stream, || build(service(), &bytes, &limits, seed));
+        let restore =
+            || snapshot::build(service(), &mut SnapshotBytes::new(bytes.clone()), &limits, seed);
+        if self.process.as_ref().is_some_and(|it| it.restore(restore).is_err()) {
+            replica.both(|replica| replica.snapshot_failed(own, stream));
+        } else {
+            replica.install(own, stream, || build(service(), &bytes, &limits, seed));
+        }
         true
     }
 }
@@ -187,6 +208,11 @@ pub(crate) fn build(
 ) -> Built {
     snapshot::build(service, &mut SnapshotBytes::new(bytes.to_vec()), limits, seed)
         .unwrap_or_else(|error| panic!("the service cannot restore its own snapshot: {error}. Check that `restore` reads exactly the bytes of `snapshot`"))
+}
+
+/// A reader that may fail gives no bytes if it panics.
+fn unless_failed<T: Default>(may_fail: bool, read: impl FnOnce() -> T) -> T {
+    if may_fail { caught(read).unwrap_or_default() } else { read() }
 }
 
 /// All bytes of a snapshot.

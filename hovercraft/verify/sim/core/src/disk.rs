@@ -7,11 +7,12 @@ use core::time::Duration;
 
 use hovercraft::disk::Room;
 use hovercraft_storage::{Identity, Point, Running, SimulatedDisk, StorageError};
-use r2p2::service::SnapshotBytes;
+use r2p2::service::{Pieces, Snapshot, SnapshotBytes};
 use raft_core::ids::Seq;
 
 use crate::beside::Beside;
 use crate::random::Random;
+use crate::services::faulty::{Process, Unwritable};
 
 mod faults;
 mod promises;
@@ -59,9 +60,11 @@ struct Work {
     /// No snapshot is asked for before this; never while one is on its way.
     ask_at: Duration,
     room: Room,
+    /// Set if snapshots are restored on trial.
+    process: Option<Process>,
 }
 
-/// A snapshot: the last entry covered, and all its bytes.
+/// A snapshot: the last entry covered, and all its bytes. It has none if its reader has panicked.
 pub type Saved = (Point, Vec<u8>);
 
 impl Disk {
@@ -211,7 +214,16 @@ impl Work {
 
     fn save(&mut self, now: Duration) -> Result<(), StorageError> {
         if let Some((_, (point, bytes))) = self.saving.take_if(|one| one.0 <= now) {
-            self.running.saver.save(point, &mut SnapshotBytes::new(bytes), || true)?;
+            let bytes: &mut dyn Snapshot = match bytes.is_empty() {
+                true => &mut Pieces::new(Unwritable),
+                false => &mut SnapshotBytes::new(bytes),
+            };
+            self.running.saver.save_checked(
+                point,
+                bytes,
+                || true,
+                |file| self.process.as_ref().is_none_or(|it| it.accepts(file)),
+            )?;
             self.ask_at = now.saturating_add(PAUSE);
         }
         Ok(())

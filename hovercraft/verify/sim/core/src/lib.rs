@@ -1,5 +1,5 @@
 //! The fault simulator: whole clusters of the real replicas, both halves of each, with clients, in one thread under a
-//! seed (design, section 8). It contains no service.
+//! seed (design, section 8). Its only service is a deliberately faulty one.
 //!
 //! ```text
 //!   seed ─► Knobs, Plan ─► Cluster ─► random faults ─► lasting faults ─► calm ─► histories

@@ -26,6 +26,9 @@ impl<W: Workload> Cluster<W> {
             node.looked = self.now;
             let now = node.clock.own(self.now);
             let (seed, pace) = (self.knobs.seed, node.application_delay);
+            if let Some(index) = node.courier.due_index(self.now) {
+                self.workload.receives(node, index);
+            }
             let service = || self.workload.service(node.id);
             node.touched |= node.courier.give(self.now, &mut node.replica);
             node.touched |=

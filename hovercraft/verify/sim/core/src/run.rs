@@ -58,7 +58,17 @@ pub struct Outcome {
 
 /// Runs a plan of faults, which may be a shorter one than the seed's. Returns the workload in its final state.
 pub fn run_plan<W: Workload>(knobs: &Knobs, plan: &Plan, workload: W) -> (Outcome, W) {
-    run_with(knobs, workload, &mut |run| run.inject(plan))
+    run_with(knobs, workload, &mut |run| run.inject(plan).and_then(|()| run.finish()))
+}
+
+/// Runs a plan of faults, and then `end` in place of the checks of liveness and histories.
+pub(crate) fn run_plan_until<W: Workload>(
+    knobs: &Knobs,
+    plan: &Plan,
+    workload: W,
+    end: fn(&mut Cluster<W>) -> Found,
+) -> Outcome {
+    run_with(knobs, workload, &mut |run| run.inject(plan).and_then(|()| end(&mut run.cluster))).0
 }
 
 /// Runs a script in place of a plan.
@@ -66,22 +76,19 @@ pub fn run_script<W: Workload + Default>(
     knobs: &Knobs,
     script: &dyn Fn(&mut Cluster<W>) -> Found,
 ) -> Outcome {
-    run_with(knobs, W::default(), &mut |run| script(&mut run.cluster)).0
+    run_with(knobs, W::default(), &mut |run| script(&mut run.cluster).and_then(|()| run.finish())).0
 }
 
 fn run_with<W: Workload>(
     knobs: &Knobs,
     workload: W,
-    faults: &mut dyn FnMut(&mut Run<W>) -> Found,
+    steps: &mut dyn FnMut(&mut Run<W>) -> Found,
 ) -> (Outcome, W) {
     quiet_panics();
     let cluster = Cluster::with_workload(knobs.clone(), Weather::CALM, workload);
     let mut run = Run { cluster, undecided: false, story: Vec::new() };
     RUNNING.set(true);
-    let caught = panic::catch_unwind(AssertUnwindSafe(|| {
-        faults(&mut run)?;
-        run.finish()
-    }));
+    let caught = panic::catch_unwind(AssertUnwindSafe(|| steps(&mut run)));
     RUNNING.set(false);
     run.outcome(caught.unwrap_or_else(|_| Err(Violation::new(ASSERTION, last_panic()))))
 }

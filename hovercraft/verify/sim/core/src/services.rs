@@ -8,6 +8,7 @@
 //! | `operator.rs` | replaces programs, raises the service's version, and waits for the end of the run |
 //! | `observer.rs` | follows the members' applied entries, and takes the backup |
 //! | `gateway.rs`, `listeners.rs`, `histories.rs` | deliver event streams, and check what listeners receive |
+//! | `faulty.rs` | runs a deliberately faulty service, with other participants and checks |
 
 use core::any::Any;
 use core::time::Duration;
@@ -15,7 +16,7 @@ use core::time::Duration;
 use hovercraft::snapshot::Beginning;
 use hovercraft_streams::{Listen, Mirror};
 use r2p2::service::{Service as _, SnapshotBytes};
-use raft_core::ids::NodeId;
+use raft_core::ids::{LogIndex, NodeId};
 
 use crate::checks::{Found, Violation};
 use crate::cluster::Cluster;
@@ -25,6 +26,7 @@ use crate::node::Node;
 use crate::random::Random;
 use crate::workload::{Asker, Depth, Request, Workload};
 
+pub mod faulty;
 mod gateway;
 mod histories;
 mod ledger;
@@ -132,6 +134,8 @@ pub struct Services {
     backup: Option<Saved>,
     /// The backup that this cluster bootstraps from, and the positions of the earlier cluster's listeners.
     origin: Option<(Vec<u8>, Vec<Listen>)>,
+    /// For a faulty service. It replaces the ledger, the operator, the observer and the listeners.
+    faulty: Option<Box<faulty::Control>>,
 }
 
 impl Workload for Services {
@@ -146,6 +150,9 @@ impl Workload for Services {
     }
 
     fn service(&self, node: NodeId) -> Recorder {
+        if let Some(control) = &self.faulty {
+            return control.process(node).instance();
+        }
         self.simulation.instance(self.releases[usize::from(node.number() - 1)])
     }
 
@@ -159,6 +166,7 @@ impl Workload for Services {
 
     /// It follows `hovercraft-node`.
     fn prepare(&self, node: &mut Node<Self>, may_bootstrap: bool) {
+        node.courier.process = self.faulty.as_ref().map(|it| it.process(node.id).clone());
         let Node { replica, application, clock, looked, .. } = node;
         application.set_limits(&self.ledger.knobs.limits);
         replica.both(|replica| {
@@ -186,7 +194,19 @@ impl Workload for Services {
         });
     }
 
+    fn restarts(&mut self, node: &Node<Self>) -> bool {
+        self.faulty.as_mut().is_none_or(|control| control.restart(node))
+    }
+
+    fn receives(&mut self, node: &Node<Self>, index: LogIndex) {
+        self.faulty.iter_mut().for_each(|control| control.receive(node, index));
+    }
+
     fn served(&mut self, now: Duration, node: &mut Node<Self>) -> Found {
+        if let Some(control) = &mut self.faulty {
+            control.follow(node);
+            return Ok(());
+        }
         node.local.publish(&node.application);
         self.ledger.see(now, Some(node.id), &node.application)
     }
@@ -196,6 +216,9 @@ impl Workload for Services {
     }
 
     fn step(cluster: &mut Cluster<Self>) -> Found {
+        if cluster.workload.faulty.is_some() {
+            return cluster.step_faulty();
+        }
         cluster.see_started()?;
         if cluster.workload.next_at > cluster.now {
             return Ok(());

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use r2p2::service::Service;
-use raft_core::ids::NodeId;
+use raft_core::ids::{LogIndex, NodeId};
 
 use crate::checks::{Found, Violation};
 use crate::client::Habits;
@@ -79,6 +79,14 @@ pub trait Workload: Sized + 'static {
 
     /// Configures a node before its first input. `may_bootstrap` is false if its disk belongs to a cluster.
     fn prepare(&self, _node: &mut Node<Self>, _may_bootstrap: bool) {}
+
+    /// A stopped node is about to start. Returns false if it cannot, and it then stays down.
+    fn restarts(&mut self, _node: &Node<Self>) -> bool {
+        true
+    }
+
+    /// A node is about to install another member's snapshot at this index.
+    fn receives(&mut self, _node: &Node<Self>, _index: LogIndex) {}
 
     /// Checks a node after each command of its application half.
     fn served(&mut self, _now: Duration, _node: &mut Node<Self>) -> Found {

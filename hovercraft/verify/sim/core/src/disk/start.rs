@@ -48,6 +48,12 @@ impl Disk {
         opened
     }
 
+    /// What a start would find now.
+    pub(crate) fn open_copy(&self) -> Opened<SimulatedDisk> {
+        let identity = self.identity.as_ref().expect("a node has begun on it");
+        hovercraft_storage::open(self.files.copy(), identity).expect("HC15: a directory opens")
+    }
+
     /// HC15b, on a copy: a bit that flips in a file which the log has left behind is damage, there.
     fn try_damage(&mut self, opened: &Opened<SimulatedDisk>) {
         let (end, identity) = (opened.survey.end(), &opened.survey.identity);
@@ -111,6 +117,7 @@ impl<W: Workload> Node<W> {
             saving: None,
             ask_at: Duration::ZERO,
             room: Room::Writes,
+            process: self.courier.process.clone(),
         });
     }
 

@@ -7,9 +7,13 @@ use core::any::Any;
 use core::cell::{Cell, RefCell};
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
+use hovercraft_integrity::snapshot_faults::FaultRecord;
 use r2p2::service::events::{Caller, Event, MachineInfo, MachineStatus, Support};
-use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
+use r2p2::service::{
+    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
+};
 
 pub(super) trait AnyService: Service + Any + Send {}
 
@@ -53,13 +57,15 @@ pub struct Recorder {
     /// The number of the ledger's calls that its state includes. It is unknown after a restore.
     pub(super) position: Cell<Option<usize>>,
     pub(super) calls: RefCell<Vec<Call>>,
+    /// Set if its snapshots may fail.
+    pub(super) faults: Option<Arc<FaultRecord>>,
     caller: Cell<Option<(u64, Caller)>>,
 }
 
 impl Recorder {
     pub(super) fn new(service: Box<dyn AnyService>, release: u16) -> Self {
         let (calls, caller) = Default::default();
-        Self { service, release, position: Cell::new(Some(0)), calls, caller }
+        Self { service, release, position: Cell::new(Some(0)), calls, faults: None, caller }
     }
 
     pub(super) fn has_calls(&self) -> bool {
@@ -141,7 +147,10 @@ impl Service for Recorder {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        self.service.snapshot()
+        match &self.faults {
+            Some(faults) => faults.watch(|| self.service.snapshot()),
+            None => self.service.snapshot(),
+        }
     }
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
@@ -158,6 +167,10 @@ impl Service for Recorder {
 
     fn undo_panicked(&mut self) -> bool {
         self.service.undo_panicked()
+    }
+
+    fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
+        self.service.begin_batch(batch);
     }
 
     fn output_hash(&self) -> Option<u64> {

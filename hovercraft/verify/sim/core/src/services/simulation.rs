@@ -199,7 +199,7 @@ impl Simulation {
     /// # Panics
     ///
     /// If [`Self::versions`] fails.
-    fn workload(&self, knobs: &Knobs, plan: &Plan) -> Services {
+    pub(super) fn workload(&self, knobs: &Knobs, plan: &Plan) -> Services {
         let mut random = Random::new(knobs.seed ^ 0x71C4);
         let versions =
             self.versions().unwrap_or_else(|why| panic!("the service rejects its settings: {why}"));
@@ -230,6 +230,7 @@ impl Simulation {
             random,
             backup: None,
             origin: None,
+            faulty: None,
         }
     }
 

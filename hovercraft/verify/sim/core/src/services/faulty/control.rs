@@ -1,0 +1,270 @@
+//! The nodes' comparisons, repairs and probes. This file only schedules them and carries their data, at a much higher
+//! rate than the engine. `hovercraft-integrity` and the replica make the decisions.
+
+use core::time::Duration;
+
+use hovercraft::command::Command;
+use hovercraft::replica::Role;
+use hovercraft::ring;
+use hovercraft_integrity::alarms::Alarms;
+use hovercraft_integrity::checksum::Checksums;
+use hovercraft_integrity::comparison::{Comparison, Missing, StateHash};
+use hovercraft_integrity::provenance::Provenance;
+use hovercraft_integrity::snapshot_faults::caught;
+use r2p2::service::{Service as _, Snapshot, SnapshotBytes};
+use raft_core::ids::{LogIndex, NodeId};
+
+use super::bank::Deviation;
+use super::checks::{STATES, Truth, check_comparison};
+use super::{Bank, Callback, Case, Defect, Process, Rule};
+use crate::checks::Found;
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::services::Services;
+use crate::steps::ms;
+
+/// A member that takes longer to reach the index of a comparison is missing from it.
+const TIMEOUT: Duration = ms(40);
+
+/// The control planes of all nodes.
+pub(crate) struct Control {
+    pub(super) case: Case,
+    pub(super) planes: Vec<Plane>,
+    /// A script can suspend comparisons and repairs.
+    pub(super) compares: bool,
+    pub(super) repairs: bool,
+    round: Option<Round>,
+    /// The highest index that a comparison has named.
+    index: LogIndex,
+}
+
+/// The control plane of one process.
+pub(super) struct Plane {
+    pub(super) process: Process,
+    pub(super) alarms: Alarms<()>,
+    provenance: Provenance,
+    /// Its last state at or before the index of the comparison.
+    sample: Option<Sample>,
+    pub(super) truth: Truth,
+}
+
+/// A comparison in progress.
+#[derive(Clone, Copy)]
+struct Round {
+    of_output: bool,
+    ends_at: Duration,
+}
+
+struct Sample {
+    snapshot: Box<dyn Snapshot>,
+    deviation: Deviation,
+}
+
+pub(super) fn place(node: NodeId) -> usize {
+    usize::from(node.number() - 1)
+}
+
+fn installs(node: &Node<Services>) -> u64 {
+    node.replica.counters().snapshots_installed + node.replica.repair_status().completed
+}
+
+impl Plane {
+    fn new(node: u8, case: Case, provenance: Provenance) -> Self {
+        let (alarms, sample, truth) = Default::default();
+        Self { process: Process::new(node, case), alarms, provenance, sample, truth }
+    }
+}
+
+impl Control {
+    pub(super) fn new(case: Case, nodes: u8) -> Self {
+        let planes = (1..=nodes).map(|id| Plane::new(id, case, Provenance::default())).collect();
+        let (compares, repairs) = (case.has(Rule::Comparisons), case.has_output_hash);
+        Self { case, planes, compares, repairs, round: None, index: LogIndex::ZERO }
+    }
+
+    pub(crate) fn process(&self, node: NodeId) -> &Process {
+        &self.planes[place(node)].process
+    }
+
+    /// Starts another process, unless the node cannot load its data directory.
+    pub(crate) fn restart(&mut self, node: &Node<Services>) -> bool {
+        let Some(stored) = self.loadable(node) else { return false };
+        let plane = &mut self.planes[place(node.id)];
+        let is_marked =
+            node.disk.is_some() && plane.provenance.is_copy() && self.case.has(Rule::DurableMark);
+        *plane = Plane::new(
+            node.id.number(),
+            self.case,
+            Provenance::new(stored.start().to_wire(), is_marked),
+        );
+        true
+    }
+
+    /// Runs before the node's application half gets a snapshot, and before its disk does.
+    pub(crate) fn receive(&mut self, node: &Node<Services>, index: LogIndex) {
+        let (plane, is_repair) =
+            (&mut self.planes[place(node.id)], node.replica.repair_status().is_active);
+        let is_kept = plane.alarms.keeps_replaced_state() && self.case.has(Rule::KeepDisputed);
+        plane.truth.receive(node, is_kept);
+        if !is_repair || self.case.has(Rule::RepairsAreCopies) {
+            plane.provenance.receive(index.to_wire(), installs(node));
+        }
+    }
+
+    /// Runs after each command.
+    pub(crate) fn follow(&mut self, node: &mut Node<Services>) {
+        node.application.service().calls.take();
+        let (plane, output) = (&mut self.planes[place(node.id)], node.application.output_hash());
+        if plane.truth.follow(node) {
+            plane.sample = None;
+        }
+        if let Some(round) = self.round.filter(|_| node.application.started() <= self.index) {
+            let snapshot = match output.filter(|_| round.of_output) {
+                Some(hash) => Box::new(SnapshotBytes::new(hash.to_be_bytes().to_vec())),
+                None => node.application.service().snapshot(),
+            };
+            plane.sample = Some(Sample { snapshot, deviation: Bank::of(node).deviation() });
+        }
+    }
+
+    /// A member's response to a comparison.
+    fn answer(&mut self, node: &Node<Services>, round: Round) -> Option<(StateHash, Deviation)> {
+        let (case, plane, repair) =
+            (self.case, &mut self.planes[place(node.id)], node.replica.repair_status());
+        let is_able = node.alive && !node.application.is_stopped() && !repair.is_active;
+        let sample = plane
+            .sample
+            .take()
+            .filter(|_| is_able && node.replica.status().applied >= self.index)?;
+        let Checksums { hash, letters, .. } = caught(|| Checksums::of(sample.snapshot)).ok()?;
+        let answer = StateHash {
+            node: node.id.number(),
+            state_hash: hash.to_string(),
+            letters: if round.of_output { hash } else { letters }.to_string(),
+            repaired_at: case.has_output_hash.then_some(repair.index.to_wire()),
+            is_unordered: !case.has(Rule::OrderMatters),
+            is_copy: plane.provenance.is_copy() && case.has(Rule::CopiesAbstain),
+            restored_at: case
+                .has(Rule::RestoredAbstain)
+                .then(|| plane.provenance.restored_at(installs(node))),
+            is_wrong: plane.alarms.outvoted().contains(node.id),
+            ..StateHash::default()
+        };
+        Some((answer, sample.deviation))
+    }
+
+    fn step(&mut self, cluster: &mut Cluster<Services>) -> Found {
+        self.check_installs(cluster)?;
+        if self.case.defect == Defect::Panics(Callback::BeginBatch) {
+            cluster.nodes.iter_mut().for_each(announce_batch);
+        }
+        if cluster.workload.next_at > cluster.now {
+            return Ok(());
+        }
+        cluster.workload.next_at = cluster.now + cluster.random.time_below(ms(20));
+        let Some(client) = cluster.clients.first_mut() else {
+            cluster.checks.coverage.declare(STATES);
+            return Ok(());
+        };
+        let needs_sessions = matches!(
+            self.case.defect,
+            Defect::Panics(Callback::OnSessionOpen | Callback::OnSessionClose)
+        );
+        // Only an idle client closes its session.
+        client.stopping |= needs_sessions && cluster.random.chance(20);
+        if client.stopping && client.is_idle() {
+            client.stopping = false;
+            client.close(cluster.now, &mut cluster.network);
+        }
+        self.check_panics(cluster)?;
+        match self.round {
+            Some(round) => self.end_comparison(cluster, round)?,
+            None => self.begin_comparison(cluster),
+        }
+        for (node, plane) in cluster.nodes.iter_mut().zip(&self.planes).filter(|it| it.0.alive) {
+            if self.repairs && cluster.random.chance(30) {
+                repair(node, plane, cluster.now);
+            }
+            probe(node, plane, cluster.random.chance(3));
+        }
+        Ok(())
+    }
+
+    fn begin_comparison(&mut self, cluster: &mut Cluster<Services>) {
+        let is_due = self.compares && cluster.random.chance(30);
+        let Some(leader) = cluster.leader().filter(|_| is_due) else { return };
+        let of_output = self.case.has_output_hash && cluster.random.chance(60);
+        self.index = self.index.max(cluster.status(leader).commit);
+        self.round = Some(Round { of_output, ends_at: cluster.now + TIMEOUT });
+        cluster.nodes.iter_mut().filter(|it| it.alive).for_each(|node| self.follow(node));
+    }
+
+    fn end_comparison(&mut self, cluster: &mut Cluster<Services>, round: Round) -> Found {
+        let lags = |node: &Node<Services>| node.alive && node.replica.status().applied < self.index;
+        if cluster.now < round.ends_at && cluster.nodes.iter().any(lags) {
+            return Ok(());
+        }
+        self.round = None;
+        let mut arrives = || cluster.is_calm || cluster.random.chance(95);
+        let answers = cluster.nodes.iter().filter_map(|node| self.answer(node, round));
+        let (hashes, deviations): (Vec<_>, Vec<_>) = answers.filter(|_| arrives()).unzip();
+        let voters = Vec::from_iter(1..=cluster.knobs.nodes);
+        let missing = voters.iter().filter(|&&id| hashes.iter().all(|it| it.node != id));
+        let missing = missing.map(|&node| Missing { node, why: String::new(), is_down: false });
+        let mut comparison =
+            Comparison::judge(self.index.to_wire(), &hashes, missing.collect(), &voters);
+        comparison.of_output = round.of_output;
+        cluster.checks.coverage.add("disputes_undecided", comparison.undecided.is_some().into());
+        let is_unordered = comparison.is_unordered || !self.case.has(Rule::ExactConfirmation);
+        let confirmation = Comparison { is_unordered, ..comparison.clone() };
+        for (node, plane) in cluster.nodes.iter_mut().zip(&mut self.planes) {
+            if node.alive && arrives() {
+                plane.provenance.record(&confirmation, node.id.number(), &voters);
+                plane.alarms.record_and_report((), &comparison, &voters);
+                node.replica.set_diverged(plane.alarms.outvoted());
+                node.touched = true;
+                check_comparison(plane, &comparison, &deviations)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn announce_batch(node: &mut Node<Services>) {
+    if let Some(Command::Execute(next)) = node.commands.front() {
+        node.application.announce_batch([ring::Command::Execute(next.clone())].iter(), None);
+    }
+}
+
+fn repair(node: &mut Node<Services>, plane: &Plane, now: Duration) {
+    let status = node.replica.repair_status();
+    match plane.alarms.repair_sources(node.id.number(), status.index.to_wire()) {
+        Some(sources) if !status.is_active => {
+            _ = node.replica.repair_from(node.clock.own(now), sources)
+        }
+        None if status.is_active => node.replica.cancel_repair(),
+        _ => return,
+    }
+    node.touched = true;
+}
+
+/// A follower without a disk has no checkpoints, and tries a snapshot now and then.
+fn probe(node: &mut Node<Services>, plane: &Plane, is_due: bool) {
+    if node.application.is_stopped() || node.disk.is_some() {
+        return;
+    }
+    if let Some((_, bytes)) = node.courier.for_operator.take().filter(|it| !it.1.is_empty()) {
+        plane.process.accepts(&mut SnapshotBytes::new(bytes));
+    } else if is_due && node.replica.status().role == Role::Follower {
+        node.touched |= node.replica.save_snapshot().is_ok();
+    }
+}
+
+impl Cluster<Services> {
+    pub(crate) fn step_faulty(&mut self) -> Found {
+        let mut control = self.workload.faulty.take().expect("the service is faulty");
+        let found = control.step(self);
+        self.workload.faulty = Some(control);
+        found
+    }
+}
