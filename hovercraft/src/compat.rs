@@ -101,7 +101,9 @@ fn encode(Events { index, stamp_us, cluster, kind }: Events) -> Command {
             (3, 0, CLUSTER, all.into_iter().flat_map(u64::to_be_bytes).collect())
         }
         EventKind::Tick => (4, 0, CLUSTER, Vec::new()),
-        EventKind::Configure(body) => (5, 0, CLUSTER, body),
+        EventKind::Configure { body, is_undoable } => {
+            (if is_undoable { 7 } else { 5 }, 0, CLUSTER, body)
+        }
     };
     let mut front = [code; 17];
     front[1..9].copy_from_slice(&index.to_wire().to_be_bytes());
@@ -127,7 +129,7 @@ fn decode(body: &[u8], to: &AnswerTo) -> Option<Events> {
             EventKind::Expired(data.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
         }
         4 => EventKind::Tick,
-        5 => EventKind::Configure(data.to_vec()),
+        5 | 7 => EventKind::Configure { body: data.to_vec(), is_undoable: *code == 7 },
         _ => return None,
     };
     let index = LogIndex::from_wire(u64::from_be_bytes(*index));
@@ -195,7 +197,8 @@ mod tests {
             EventKind::Closed(7),
             EventKind::Expired(vec![7, 8, 9]),
             EventKind::Tick,
-            EventKind::Configure(vec![0, 1, 0]),
+            EventKind::Configure { body: vec![0, 1, 0], is_undoable: false },
+            EventKind::Configure { body: vec![0, 1, 0], is_undoable: true },
         ] {
             let events = Events { index, stamp_us: 4, cluster: 5, kind: kind.clone() };
             let released = Command::from_ring(Working::Events(events));

@@ -33,6 +33,10 @@ pub(crate) enum ServiceEntry {
     Configure = 2,
 }
 
+/// This bit in the number of a [`ServiceEntry::Configure`] makes the change undoable (HC23a). Earlier releases put the
+/// entry's index there, and never read it.
+pub(crate) const UNDOABLE: u64 = 1 << 63;
+
 /// A client's request as the leader ordered it.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Request {

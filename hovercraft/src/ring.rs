@@ -103,7 +103,10 @@ pub(crate) enum EventKind {
     Expired(Vec<u64>),
     Tick,
     /// With the body of its log entry.
-    Configure(Vec<u8>),
+    Configure {
+        body: Vec<u8>,
+        is_undoable: bool,
+    },
 }
 
 impl Events {
@@ -113,7 +116,7 @@ impl Events {
 
     /// Whether the events are all that their entry does. Otherwise another command of that entry follows.
     pub(crate) fn complete_entry(&self) -> bool {
-        matches!(self.kind, EventKind::Tick | EventKind::Configure(_))
+        matches!(self.kind, EventKind::Tick | EventKind::Configure { .. })
     }
 
     /// Passes the events to `handle`. A malformed configuration only advances the time.
@@ -129,7 +132,10 @@ impl Events {
                 sessions.iter().for_each(|&session| handle(Event::Expired { session }));
             }
             EventKind::Tick => handle(Event::Tick { cluster }),
-            EventKind::Configure(ref body) => {
+            EventKind::Configure { ref body, is_undoable } => {
+                if is_undoable {
+                    handle(Event::Undoable);
+                }
                 handle(parse_configure(body).unwrap_or(Event::Tick { cluster }));
             }
         }

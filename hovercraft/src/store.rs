@@ -35,10 +35,12 @@ mod kept;
 mod origin;
 mod places;
 mod protocol_state;
+mod retries;
 
 pub use origin::{BodyKey, Origin};
 use places::Places;
 pub(crate) use protocol_state::BodyState;
+use retries::UNCHECKED;
 
 /// A handle to a body. It is valid while the body is pinned, or right after a lookup.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -93,7 +95,7 @@ struct Slot {
     older: u32,
     younger: u32,
     used: bool,
-    /// Burst in which the client's copy came as the first.
+    /// Burst in which the client's copy came as the first, or [`UNCHECKED`].
     burst: u64,
 }
 
@@ -265,7 +267,10 @@ impl Store {
     /// (HC5).
     pub fn client_copy(&mut self, at: BodyRef, origin: Origin, again: bool) {
         let slot = &mut self.slots[at.0 as usize];
-        let recovered = !slot.from_client;
+        let recovered = !slot.from_client || slot.burst == UNCHECKED;
+        if recovered {
+            slot.burst = 0;
+        }
         slot.from_client = true;
         if slot.waiting {
             if recovered {
@@ -412,7 +417,7 @@ impl Store {
     #[must_use]
     pub fn is_orderable(&self, at: BodyRef) -> bool {
         let slot = &self.slots[at.0 as usize];
-        slot.waiting && slot.from_client
+        slot.waiting && slot.from_client && slot.burst != UNCHECKED
     }
 
     /// Bodies waiting.

@@ -82,7 +82,8 @@ pub trait Machine {
     /// The version or the settings have changed, or were set for the first time. Migrate the state here if
     /// [`Env::version`] is above `previous_version`.
     ///
-    /// The leader first tries an operator's change on a copy of its state, and refuses the change if this panics.
+    /// The leader first tries an operator's change on a copy of its state, and refuses the change if this panics. If it
+    /// panics at the change itself and [`Self::undo_panicked`] returns `true`, the old version and settings stay.
     fn on_configure(&mut self, _env: &mut Env<Self::Settings>, _previous_version: u16) {}
 
     /// `hovercraft-node recover --skip` leaves out this entry, because it hangs or kills the machine. This is called
@@ -132,8 +133,8 @@ pub trait Machine {
 
     /// The index of the last applied entry whose execution depends on the host, for example on an installed file.
     ///
-    /// A node that lacks this entry then gets a snapshot, even if the leader's log still has it. A machine with an
-    /// [`output_hash`](Self::output_hash) also has the snapshots on disk replaced by later ones.
+    /// A node that lacks this entry then gets a snapshot, even if the leader's log still has it. The snapshots on disk are
+    /// replaced by later ones.
     #[inline(always)]
     fn replay_floor(&self) -> u64 {
         0

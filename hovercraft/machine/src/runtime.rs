@@ -41,8 +41,12 @@ pub struct Runtime<M: Machine> {
     timers_fired: u64,
     callback_panics: u64,
     settings_rejected: u64,
-    /// Whether this instance's last call of `on_configure` has panicked.
+    /// Whether this instance's last call of `on_configure` has panicked, and its change is in force.
     has_configure_failed: bool,
+    /// The index of the last [`Event::Undoable`].
+    undoable_at: Option<u64>,
+    /// The index of the last change that this instance has undone, or 0.
+    undone_at: u64,
 }
 
 impl<M: Machine> Runtime<M> {
@@ -76,6 +80,8 @@ impl<M: Machine> Runtime<M> {
             callback_panics: 0,
             settings_rejected: 0,
             has_configure_failed: false,
+            undoable_at: None,
+            undone_at: 0,
         }
     }
 
@@ -187,12 +193,21 @@ impl<M: Machine> Runtime<M> {
             return;
         }
         let Ok(settings) = parse(version, &text) else { return self.settings_rejected += 1 };
-        (self.env.version, self.env.settings, self.settings) = (version, settings, text);
-        // HC23a: the change stands even after a panic. A corrected program may replay this entry without one.
-        let panics = self.callback_panics;
+        self.env.version = version;
+        let old_settings = core::mem::replace(&mut self.env.settings, settings);
+        let old_text = core::mem::replace(&mut self.settings, text);
+        let (panics, had_failed) = (self.callback_panics, self.has_configure_failed);
         self.has_configure_failed = true; // It stays set if the panic stops the service.
         self.notify(|machine, env| machine.on_configure(env, previous));
         self.has_configure_failed = self.callback_panics > panics;
+        // HC23a. A new machine has no version to return to.
+        let is_undoable =
+            self.undoable_at == Some(context.index) && M::VERSIONS.contains(&previous);
+        if self.has_configure_failed && is_undoable {
+            (self.env.version, self.env.settings, self.settings) =
+                (previous, old_settings, old_text);
+            (self.has_configure_failed, self.undone_at) = (had_failed, context.index);
+        }
     }
 
     #[cold]
@@ -320,8 +335,10 @@ impl<M: Machine> Service for Runtime<M> {
         let help =
             "Changes of version or settings that it ignored, because it rejects the settings";
         report(Metric::counter("settings_rejected", help, self.settings_rejected));
-        let help = "1 if the last change of version or settings has panicked";
+        let help = "1 if the last change of version or settings has panicked, and was not undone";
         report(Metric::gauge("configure_panicked", help, self.has_configure_failed.into()));
+        let help = "The log index of the last change that was undone after a panic, or 0";
+        report(Metric::gauge("configure_undone_index", help, self.undone_at as f64));
         self.machine.export_metrics(report);
     }
 
@@ -349,6 +366,7 @@ impl<M: Machine> Service for Runtime<M> {
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
         match event {
             Event::Configure { version, settings } => self.configure(context, version, settings),
+            Event::Undoable => self.undoable_at = Some(context.index),
             Event::Tick { cluster } => {
                 self.begin(context);
                 if self.tracks_clients() {
@@ -400,7 +418,8 @@ impl<M: Machine> MachineInfo for Runtime<M> {
         status.version = self.env.version;
         status.next_timer_us = self.env.timers.next_us();
         status.has_sessions = !self.sessions.is_empty();
-        status.replay_floor = self.machine.replay_floor();
+        // HC23a: a corrected program would not undo that entry.
+        status.replay_floor = self.machine.replay_floor().max(self.undone_at);
         status
     }
 

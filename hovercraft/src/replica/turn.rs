@@ -86,6 +86,9 @@ impl Replica {
         if self.keys.rewrap_at() <= now {
             self.drain_core(now, now);
         }
+        if self.reads.retry_deadline().is_some_and(|at| at <= now) {
+            self.advance_retry_checks(now);
+        }
         if self.reads.are_waiting() {
             self.advance_reads(now);
         }
@@ -119,6 +122,7 @@ impl Replica {
         or((self.membership.stage() == Stage::Member).then(|| self.core.deadline()));
         or(self.monitor.deadline());
         or(self.reads_deadline());
+        or(self.reads.retry_deadline());
         self.membership_deadlines(&mut or);
         self.replication_deadlines(&mut or);
         self.catch_up_deadlines(&mut or);

@@ -22,6 +22,7 @@ pub(crate) struct BodyState {
     pins: u32,
     logged_at: LogIndex,
     from_client: bool,
+    is_unchecked: bool,
     kept_at: LogIndex,
 }
 
@@ -86,6 +87,7 @@ fn state(slot: &Slot, waits: Option<usize>) -> BodyState {
         pins: slot.pins,
         logged_at: slot.logged_at,
         from_client: slot.from_client,
+        is_unchecked: slot.burst == super::UNCHECKED,
         kept_at: slot.kept_at,
     }
 }

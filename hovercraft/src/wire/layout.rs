@@ -153,6 +153,8 @@ pub(super) enum Kind {
     ReadQuery = 33,
     ReadReply = 34,
     RolledBack = 35,
+    RetryQuery = 36,
+    RetryReply = 37,
 }
 
 const REQUEST: u8 = 5;
@@ -172,7 +174,7 @@ mod uses {
 }
 
 impl Kind {
-    const ALL: [Self; 35] = [
+    const ALL: [Self; 37] = [
         Self::RequestVote,
         Self::Vote,
         Self::Append,
@@ -208,6 +210,8 @@ impl Kind {
         Self::ReadQuery,
         Self::ReadReply,
         Self::RolledBack,
+        Self::RetryQuery,
+        Self::RetryReply,
     ];
 
     /// The kind with this number.
@@ -253,6 +257,8 @@ impl Kind {
             Self::Forward => (ONE_WAY, PLAIN, 0),
             Self::Question | Self::ReadQuery => (REQUEST, 0, ROUND),
             Self::ReadReply => (REPLY, 0, EPOCH | TERM | PREVIOUS_INDEX | COMMIT | ROUND),
+            Self::RetryQuery => (REQUEST, 0, COUNT | PREVIOUS_TERM | ROUND),
+            Self::RetryReply => (REPLY, GRANTED | TROUBLE, COUNT | PREVIOUS_TERM | ROUND),
             Self::NoBody => (REPLY, 0, TERM | PREVIOUS_INDEX | ROUND),
             Self::Report => (REPLY, CONFIGURATION | MEMORY | RAFT | DISK, COUNT | ROUND),
         }

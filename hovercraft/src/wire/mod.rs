@@ -35,6 +35,7 @@ mod layout;
 mod leave;
 mod notice;
 mod parse;
+mod retries;
 mod slots;
 pub mod snapshot;
 #[cfg(test)]
@@ -59,6 +60,8 @@ pub(crate) use notice::{NOTICES, PROGRESS, READS, is_about_reads};
 pub use notice::{Notice, ReadReply, Rollback, parse_notice};
 pub use parse::parse;
 pub(crate) use parse::{parse_ack, parse_aggregate, parse_requests};
+pub use retries::{Occupancy, RetryQuery};
+pub(crate) use retries::{RETRY_CHECKS, ReadName};
 pub use slots::{
     Configure, Configured, InSystem, OrderNumber, Passing, SLOTS_MAX, Slot, SlotList,
     SwitchMessage, at_switch,
@@ -82,6 +85,7 @@ pub const VERSION: u8 = 1;
 ///   the faster body hash and client MAC, and access lists that are sealed under the cluster key. Its nodes accept
 ///   encrypted packets.
 /// - 7 adds message 35, which tells a follower that its disk was rolled back.
+///   Its messages 36 and 37 check the retries of reads. Its nodes can undo a change of the service's version.
 pub const PROTOCOL: u16 = 7;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.

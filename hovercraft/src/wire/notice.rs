@@ -7,7 +7,9 @@ use zerocopy::byteorder::network_endian::{U16, U64};
 use super::encode::{flag, of_term};
 use super::layout::{Kind, LONG, RawHead, TROUBLE};
 use super::parse::{open, read_head};
-use super::{Encoder, Head, MAC_LEN, MacKey, PACKET_MAX, Packet};
+use super::{
+    Encoder, Head, MAC_LEN, MacKey, Occupancy, PACKET_MAX, Packet, RETRY_CHECKS, RetryQuery,
+};
 
 /// The [`PROTOCOL`](super::PROTOCOL) level that introduced the first notices.
 pub(crate) const NOTICES: u16 = 4;
@@ -59,6 +61,10 @@ pub enum Notice {
     ReadQuery(u64),
     /// The answer to that.
     ReadReply(ReadReply),
+    /// Asks whether a read that its client has retried occupies the receiver.
+    RetryQuery(RetryQuery),
+    /// The answer to that.
+    RetryReply(RetryQuery, Occupancy),
     /// The leader suspects that the receiver has lost entries.
     RolledBack(Rollback),
 }
@@ -109,6 +115,7 @@ impl Notice {
         match self {
             Self::SnapshotPending(_) | Self::CatchingUp(..) => NOTICES,
             Self::ReadQuery(_) | Self::ReadReply(_) => READS,
+            Self::RetryQuery(_) | Self::RetryReply(..) => RETRY_CHECKS,
             Self::RolledBack(_) => ROLLBACKS,
             Self::Counted { .. } | Self::Probe { .. } | Self::Echo { .. } | Self::Relay(..) => {
                 PROGRESS
@@ -138,6 +145,10 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
         }
         Kind::Echo => Notice::Echo { number, is_long: has(LONG) },
         Kind::Relay => Notice::Relay(term, number),
+        Kind::RetryQuery => Notice::RetryQuery(RetryQuery::from_raw(raw)),
+        Kind::RetryReply => {
+            Notice::RetryReply(RetryQuery::from_raw(raw), Occupancy::from_flags(raw.flags.get()))
+        }
         Kind::ReadQuery => Notice::ReadQuery(number),
         Kind::ReadReply => {
             let [epoch, index, commit] =
@@ -188,6 +199,10 @@ impl Encoder {
                 (Kind::Probe, numbered(number, flag(is_narrow, TROUBLE)))
             }
             Notice::Echo { number, is_long } => (Kind::Echo, numbered(number, flag(is_long, LONG))),
+            Notice::RetryQuery(query) => (Kind::RetryQuery, query.to_raw(0)),
+            Notice::RetryReply(query, occupancy) => {
+                (Kind::RetryReply, query.to_raw(occupancy.to_flags()))
+            }
             Notice::ReadQuery(number) => (Kind::ReadQuery, numbered(number, 0)),
             Notice::ReadReply(ReadReply { number, term, epoch, index, commit }) => {
                 let [epoch, previous_index, commit] =

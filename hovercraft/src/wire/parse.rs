@@ -205,6 +205,8 @@ fn read_message<'a>(
         | Kind::Relay
         | Kind::ReadQuery
         | Kind::ReadReply
+        | Kind::RetryQuery
+        | Kind::RetryReply
         | Kind::RolledBack
         | Kind::Half => return Err(WireError::Kind(raw.kind)),
         Kind::Aggregate => NodeMessage::Aggregate(read_aggregate(raw, tail)?),

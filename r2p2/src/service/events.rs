@@ -66,6 +66,9 @@ pub enum Event<'a> {
         /// The last index in the backup.
         backup: u64,
     },
+    /// The [`Self::Configure`] that follows in the same entry keeps the old version and settings, if the service panics
+    /// there and survives.
+    Undoable,
 }
 
 /// The client that sent a request. Comparisons ignore its permission, which belongs to one request.

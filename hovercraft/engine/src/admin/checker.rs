@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{Receiver, RecvTimeoutError};
 use hovercraft::replica::{RepairStatus, Role};
-use raft_core::ids::{LogIndex, NodeSet};
+use raft_core::ids::NodeSet;
 use tracing::{info, warn};
 
 use super::hashes::OUTPUT_TIMEOUT;
@@ -45,7 +45,6 @@ pub(super) fn start(handle: Handle, ended: Receiver<()>) -> io::Result<()> {
         while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             if compared.elapsed() + POLL_INTERVAL / 2 >= COMPARE_EVERY {
                 compared = Instant::now();
-                checker.follow_replay_floor();
                 if checker.leads() {
                     checker.compare();
                 }
@@ -84,16 +83,6 @@ struct Checker {
 impl Checker {
     fn leads(&self) -> bool {
         self.handle.boards().network.get("role") == Role::Leader as u64
-    }
-
-    /// HC26d.
-    fn follow_replay_floor(&self) {
-        if let Some(disk) = &self.handle.boards().disk
-            && let Ok(view) = self.handle.view()
-            && view.replay_floor > LogIndex::ZERO
-        {
-            disk.replace_snapshot_after(view.replay_floor);
-        }
     }
 
     fn compare(&self) {

@@ -141,6 +141,10 @@ pub(super) const COUNTERS: &[Family] = &[
         net("read_rounds_repeated", &[("what", "repeated")]),
         net("read_queries_answered", &[("what", "answered")]),
     ]),
+    family("read_retries", "Retries of reads: admitted, or dropped because an earlier attempt is in progress", &[
+        net("read_retries_admitted", &[("outcome", "admitted")]),
+        net("read_retries_dropped", &[("outcome", "dropped")]),
+    ]),
     family("answers", "Replies sent by the application thread, including refusals", &[app("answers", &[])]),
     family("nack", "Refusals sent to clients, by reason", &[
         net("nack_overload", &[("reason", "overload"), ("thread", "network")]),

@@ -1,5 +1,6 @@
 //! The routes of a node's admin endpoint.
 
+use core::sync::atomic::AtomicU64;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Instant;
@@ -80,6 +81,8 @@ pub(super) struct Routes {
     pub(super) hashing: Hashing,
     pub(super) notices: Notices,
     pub(super) overview: Overview,
+    /// The index of the last change of the service whose result no command has got, or 0.
+    pub(super) unreported_change: AtomicU64,
     gateway: Gateway,
     shipping: Arc<Shipping>,
 }
@@ -167,7 +170,16 @@ impl Routes {
             Gateway::new(MemberHost::new(handle.clone()), Arc::clone(&handle.boards().gateway));
         let shipping = Shipping::new(MemberSource::new(handle.clone()));
         let overview = Overview::default();
-        Ok(Self { handle, challenges, hashing, notices, overview, gateway, shipping })
+        Ok(Self {
+            handle,
+            challenges,
+            hashing,
+            notices,
+            overview,
+            unreported_change: 0.into(),
+            gateway,
+            shipping,
+        })
     }
 
     /// The requested events from the trace buffers.

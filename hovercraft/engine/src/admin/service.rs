@@ -1,5 +1,6 @@
 //! `GET /service`, `POST /service/check` and `POST /service/apply`: a state machine's version and settings (design HC23).
 
+use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
 use std::thread;
 
@@ -29,6 +30,8 @@ impl Routes {
     pub(super) fn check_service(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
         let (version, settings) = parse(request)?;
+        // A new command begins with this request.
+        self.unreported_change.store(0, Relaxed);
         if request.has("trial") {
             let skipped = self.check_change(version, settings.as_deref(), true)?;
             let text = skipped.map_or_else(|| "passed".to_owned(), |why| format!("skipped: {why}"));
@@ -49,6 +52,9 @@ impl Routes {
         let is_done = |it: &MachineReport| {
             it.version >= version && settings.as_ref().is_none_or(|text| *text == it.settings)
         };
+        // The caller retries while a slow migration runs. One that has failed must not run again.
+        let unreported = &self.unreported_change;
+        self.check_undone(&self.view_service()?, unreported.load(Relaxed))?;
         self.check_change(version, settings.as_deref(), !request.has("skip-trial"))?;
         // Even a change to the current values needs an entry, because an earlier change may be in flight.
         let ask = |to| NetworkQuestion::Configure(version, settings.clone(), to);
@@ -57,8 +63,10 @@ impl Routes {
                 ConfigureError::NotLeader | ConfigureError::Busy => later(&why.to_string()),
                 why => conflict(&why.to_string()),
             })?;
+        unreported.store(index.to_wire(), Relaxed);
         for _ in 0..CHECKS {
             let view = self.view_service()?;
+            self.check_undone(&view, index.to_wire())?;
             if let Some(new) =
                 view.machine.as_ref().filter(|it| view.applied >= index.to_wire() && is_done(it))
             {
@@ -105,7 +113,19 @@ impl Routes {
         try_change(&self.handle, version, settings, &self.hashing.one).map(|()| None)
     }
 
-    /// A write between the trial and the entry can still make the change panic.
+    /// Fails if the change at `index` was undone. A write after the trial can make it panic.
+    fn check_undone(&self, view: &ServiceView, index: u64) -> Result<(), Answer> {
+        let is_undone = index > 0 && view.count("configure_undone_index") == Some(index);
+        let Some(old) = view.machine.as_ref().filter(|_| is_undone) else { return Ok(()) };
+        self.unreported_change.store(0, Relaxed);
+        Err(conflict(&format!(
+            "the service panicked at the change, and keeps version {} and its settings. This node's log has the \
+             panic. Correct the program, the data or the settings, and try again",
+            old.version
+        )))
+    }
+
+    /// Fails if the last change has panicked, and could not be undone.
     fn check_last_change(&self, view: &ServiceView, version: u16) -> Result<(), Answer> {
         if !view.has_configure_panicked() {
             return Ok(());

@@ -264,6 +264,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         let is_machine = self.is_machine;
         let commands = front.iter().chain(back);
         let commands = commands.take_while(|it| !(is_machine && matches!(it, Command::Tell(_))));
+        self.shared.set_batch_len(waiting);
         let begun = self.application.announce_batch(commands, self.at_index.wanted());
         // A command that cannot be batched gets its own turn.
         begun.max(waiting.min(1))
@@ -331,11 +332,13 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                         && is_recent(began)
                         && self.application.runs_on_to(command) =>
                 {
+                    self.shared.set_place_in_run(count);
                     execute = next;
                 }
                 _ => break,
             }
         }
+        self.shared.set_place_in_run(0);
         chunk.commit(count);
         count
     }

@@ -43,6 +43,11 @@ pub(crate) struct Idling {
 }
 
 impl Idling {
+    /// Whether the thread never gives up its core.
+    pub(crate) fn spins(&self) -> bool {
+        self.policy == Idle::Spin
+    }
+
     /// Applies the policy. [`Idle::Auto`] polls for [`POLLS_FOR`], or longer under load, and then sleeps. A sleeping loop
     /// wakes at least every twentieth of `plain_window` (HC8).
     pub(crate) fn new(policy: Idle, plain_window: Duration) -> Self {

@@ -13,6 +13,7 @@
 //! - L2. The ring has capacity for every command that the replica can have in flight (`commands_max`).
 //! - L3. A thread that answers a query never waits for the requester. Reply channels always have capacity.
 
+use core::ops::Range;
 use std::sync::Arc;
 
 use crossbeam::utils::CachePadded;
@@ -45,6 +46,7 @@ pub(crate) struct Turn {
 pub(crate) struct Shared {
     progress: CachePadded<Progress>,
     heard: CachePadded<AtomicU64>,
+    executing: CachePadded<Executing>,
     /// Whether each half has a thread of its own.
     apart: AtomicBool,
 }
@@ -59,7 +61,31 @@ struct Progress {
     long_reply_bytes: AtomicU64,
 }
 
+/// Which unreported requests the service works on (HC5a). The network half reads this only every few milliseconds.
+#[derive(Debug, Default)]
+struct Executing {
+    place_in_run: AtomicU64,
+    batch_len: AtomicU64,
+}
+
 impl Shared {
+    /// Publishes how many executions have ended since the last report.
+    #[inline(always)]
+    pub(crate) fn set_place_in_run(&self, place: usize) {
+        self.executing.place_in_run.store(place as u64, Ordering::Relaxed);
+    }
+
+    /// Publishes how many commands the service may work on at once.
+    pub(crate) fn set_batch_len(&self, len: usize) {
+        self.executing.batch_len.store(len as u64, Ordering::Relaxed);
+    }
+
+    /// The requests that the service may be executing, counted from the first unreported one.
+    pub(crate) fn executing(&self) -> Range<u64> {
+        let first = self.executing.place_in_run.load(Ordering::Relaxed);
+        first..first + self.executing.batch_len.load(Ordering::Relaxed).max(1)
+    }
+
     /// Publishes the application half's progress.
     pub(crate) fn report(&self, completion: Completion) {
         let Progress { taken, applied, stopped, .. } = &*self.progress;

@@ -139,6 +139,11 @@ impl<Q: Queue> Network<Q> {
         self.apart = apart;
     }
 
+    /// See [`Replica::expect_prompt_members`].
+    pub(crate) fn expect_prompt_members(&mut self) {
+        self.replica.expect_prompt_members();
+    }
+
     /// Sets the port for the replica's durable writes.
     pub(crate) fn set_disk(&mut self, disk: DiskPort) {
         self.disk = Some(disk);
@@ -214,9 +219,17 @@ impl<Q: Queue> Network<Q> {
             stop |= disk.has_failed();
         }
         self.tap.carry(&mut self.replica);
-        let (queue, replica, busy) = (&self.queue, &self.replica, work > 0);
+        let (queue, replica, busy) = (&self.queue, &mut self.replica, work > 0);
         self.publisher.leader_heard(replica.leader_heard_at());
-        self.publisher.turn(now, busy, |tell| queue_totals(queue, tell), || numbers(replica, now));
+        self.publisher.turn(
+            now,
+            busy,
+            |tell| queue_totals(queue, tell),
+            || {
+                replica.set_executing(self.shared.executing());
+                numbers(replica, now)
+            },
+        );
         let before = core::mem::replace(&mut self.traffic, self.replica.traffic());
         Turn { now, busy, requests: synced || before != self.traffic, stop }
     }

@@ -30,6 +30,9 @@ const CALM_MAX: Duration = Duration::from_secs(64);
 
 /// `threads: split`, the network's thread.
 pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, idling: Idling) {
+    if idling.spins() {
+        network.expect_prompt_members();
+    }
     run_network_until(network, idling, || false);
 }
 

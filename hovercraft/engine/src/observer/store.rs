@@ -310,7 +310,11 @@ impl Store {
     }
 
     /// Completes a checkpoint that has been written, and releases its log. Returns whether the next one is due.
-    pub(super) fn needs_checkpoint(&mut self, trials: &Trials) -> Result<bool, String> {
+    pub(super) fn needs_checkpoint(
+        &mut self,
+        trials: &Trials,
+        replay_floor: u64,
+    ) -> Result<bool, String> {
         if self.checkpoint.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish_checkpoint()?;
             while self.manage_files()? {}
@@ -318,7 +322,8 @@ impl Store {
         let free_if_early = || trials.postpones_checkpoint().then(|| self.folder.free().ok())?;
         Ok(self.checkpoint.is_none()
             && Instant::now() >= self.attempt_at
-            && self.ledger.wants_snapshot_now(free_if_early)
+            && (self.ledger.wants_snapshot_now(free_if_early)
+                || self.ledger.usage().covered.to_wire() < replay_floor)
             && self.last > self.ledger.usage().covered)
     }
 

@@ -22,6 +22,7 @@ pub(crate) fn new_halves<S: Service + 'static>(
 ) -> (Replica, Application<S>) {
     let mut replica = Replica::new(plan.replica.clone(), now);
     if let Some(machine) = service.machine_info() {
+        replica.undo_failed_changes();
         replica.set_machine(now, machine, plan.group.settings.as_deref().unwrap_or_default());
     }
     plan.execution.steps.first_version.get().inspect(|&&version| replica.enable_steps(version));

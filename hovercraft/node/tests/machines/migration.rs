@@ -3,7 +3,10 @@
 use core::ops::RangeInclusive;
 
 use hovercraft_machine::{Env, Machine, Runtime, Settings};
-use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
+use r2p2::service::events::{Event, MachineInfo as _};
+use r2p2::service::{
+    Context, Outcome, Reply, RestoreError, Service as _, Snapshot, SnapshotBytes, SnapshotReader,
+};
 
 use crate::support::*;
 
@@ -38,6 +41,12 @@ impl<const SURVIVES: bool> Machine for Balance<SURVIVES> {
         if self.0 == HANGS {
             thread::sleep(Duration::MAX);
         }
+        if self.0 == FAILS_SLOWLY {
+            thread::sleep(Duration::from_millis(1_500));
+        }
+        if std::env::var_os(CORRECTED).is_some() {
+            return self.0 = self.0.saturating_mul(env.settings().0);
+        }
         self.0 = self.0.checked_mul(env.settings().0).expect("the balance overflows");
     }
 
@@ -56,6 +65,10 @@ impl<const SURVIVES: bool> Machine for Balance<SURVIVES> {
 
 /// The balance whose migration never ends.
 const HANGS: u8 = 255;
+/// The balance whose migration outlasts a request to the admin endpoint.
+const FAILS_SLOWLY: u8 = 254;
+/// With this environment variable, the migration does not panic.
+const CORRECTED: &str = "BALANCE_SATURATES";
 
 #[test]
 #[ignore = "a node's process, which other tests start"]
@@ -110,21 +123,70 @@ fn hc23a_a_change_that_panics_in_its_trial_is_not_made() {
 }
 
 #[test]
-fn hc23a_a_panic_of_the_change_itself_fails_the_command() {
-    concurrently(
-        [("surviving", "was not migrated"), ("stopping", "It has stopped")],
-        |(program, effect)| {
-            let site = with_balance(program_of(program), 5);
-            site.ctl("upgrade --with-settings --skip-trial").exits(1).warns(effect);
-            let again = site.ctl("upgrade").exits(1).warns(effect);
-            assert!(
-                !again.stderr.contains("Nothing was changed"),
-                "the protocol is still upgraded: {again}"
-            );
-            site.ctl_until("health", |it| it.text().contains("its state was not migrated"));
-            site.wait_for_metric(1, "service_configure_panicked", |it| it == 1.0);
-        },
+fn hc23a_a_panic_that_stops_the_service_fails_the_command() {
+    let site = with_balance(program_of("stopping"), 5);
+    site.ctl("upgrade --with-settings --skip-trial").exits(1).warns("It has stopped");
+    let again = site.ctl("upgrade").exits(1).warns("It has stopped");
+    assert!(
+        !again.stderr.contains("Nothing was changed"),
+        "the protocol is still upgraded: {again}"
     );
+    site.ctl_until("health", |it| it.text().contains("its state was not migrated"));
+    site.wait_for_metric(1, "service_configure_panicked", |it| it == 1.0);
+}
+
+#[test]
+fn hc23a_a_slow_change_that_is_undone_runs_once() {
+    let site = with_balance(program_of("surviving"), FAILS_SLOWLY);
+    site.ctl("upgrade --with-settings --skip-trial").exits(1).warns("keeps version 1");
+    assert_eq!(replace(&site, 2), FAILS_SLOWLY);
+    assert_eq!(site.log(1).matches("the balance overflows").count(), 1);
+    site.ctl("upgrade --with-settings").succeeds();
+    assert_eq!(replace(&site, 0), 200);
+}
+
+#[test]
+fn hc23a_an_undone_change_stays_undone_under_a_corrected_program() {
+    concurrently([false, true], |is_on_disk| {
+        let builder = TestCluster::processes(program_of("surviving")).service("journal");
+        let site = if is_on_disk { builder.on_disk() } else { builder }.start();
+        replace(&site, 5);
+        site.edit("service: journal", r#"service: journal, settings: "100""#);
+        super::await_ctl(&site, 1, "upgrade --with-settings --skip-trial", "keeps version 1");
+        let undone_at = site.metric(site.leader(), "service_configure_undone_index").unwrap();
+        for id in ALL {
+            if is_on_disk {
+                site.wait_for_metric(id, "disk_snapshot_index", |it| it >= undone_at);
+            }
+            site.set_program(id, program_of("surviving").env(CORRECTED, "1"));
+            site.restart(id);
+            site.wait_until_ready(id);
+            assert_eq!(site.wait_for_metric(id, "service_version", |it| it > 0.0), 1.0);
+        }
+        assert_eq!(replace(&site, 5), 5);
+        super::await_ctl(&site, 0, "upgrade --with-settings", "now runs version 2");
+        assert_eq!(replace(&site, 0), 255);
+    });
+}
+
+/// Earlier releases wrote no undoable entries.
+#[test]
+fn hc14_only_an_entry_that_asks_for_it_is_undone() {
+    for (undoable_at, version, settings, floor) in [(3, 1, "", 3), (1, 2, "100", 0)] {
+        let mut runtime = Runtime::new(Balance::<true>(5));
+        for (index, version, text) in [(1, 1, ""), (3, 2, "100")] {
+            let context = Context { index, log_time_us: 0 };
+            if index == undoable_at {
+                runtime.handle_event(&context, Event::Undoable);
+            }
+            runtime.handle_event(&context, Event::Configure { version, settings: Some(text) });
+        }
+        let status = runtime.status();
+        assert_eq!(
+            (status.version, runtime.settings(), status.replay_floor),
+            (version, settings, floor)
+        );
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod feed;
 mod journal;
 mod migration;
 mod permissions;
+mod slow_reads;
 pub(crate) mod streams;
 
 /// A release of the service in journal.rs.

@@ -165,7 +165,12 @@ impl Replica {
     #[inline(never)]
     fn apply_own(&mut self, index: LogIndex, request: &Request, body: Option<&[u8]>) {
         if let Some(what) = request.service_entry() {
-            self.dispatch_for_service((index, request.stamp_us), what, body.unwrap_or_default());
+            self.dispatch_for_service(
+                (index, request.stamp_us),
+                what,
+                request.id.number,
+                body.unwrap_or_default(),
+            );
         } else if request.is_access_list() {
             self.dispatch.table.access = body.map(Into::into);
             self.follow_access();
@@ -261,6 +266,7 @@ impl Replica {
     pub fn completed(&mut self, now: Instant, completion: Completion) {
         self.trace.at(now);
         self.dispatch.outstanding = self.dispatch.outstanding.saturating_sub(completion.commands);
+        self.dispatch.consumed += u64::from(completion.commands);
         self.dispatch.stopped |= completion.stopped;
         if self.dispatch.pending.back().is_some_and(|&last| last <= completion.applied) {
             self.dispatch.pending.clear();

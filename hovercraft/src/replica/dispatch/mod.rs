@@ -41,6 +41,8 @@ pub(super) struct Dispatch {
     /// Entries that were dispatched and are not yet reported as applied.
     pending: VecDeque<LogIndex>,
     outstanding: u32,
+    /// The commands that the application half has consumed. Total.
+    consumed: u64,
     /// The reply slots of the entries that the fast path is dispatching.
     slots: Box<[Slot]>,
     caught_up: bool,
@@ -61,6 +63,7 @@ impl Dispatch {
             applied: LogIndex::ZERO,
             pending: VecDeque::with_capacity(settings.commands_max as usize),
             outstanding: 0,
+            consumed: 0,
             slots: vec![Slot::from_u32(0); settings.commands_max as usize].into(),
             caught_up: settings.mode == Mode::Unreplicated,
             stopped: false,
@@ -106,6 +109,18 @@ impl Dispatch {
     #[inline]
     pub(super) fn outstanding(&self) -> u32 {
         self.outstanding
+    }
+
+    /// The number of commands that the application half has ever consumed.
+    #[inline]
+    pub(super) fn consumed(&self) -> u64 {
+        self.consumed
+    }
+
+    /// The number of commands that were ever sent to it.
+    #[inline]
+    pub(super) fn issued(&self) -> u64 {
+        self.consumed + u64::from(self.outstanding)
     }
 
     /// Whether this node has at some time applied every entry that it knew to be committed.

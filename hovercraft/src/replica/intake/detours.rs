@@ -68,7 +68,7 @@ pub(super) struct Detours {
     /// The hosts that have a detour.
     pub(super) active: u32,
     /// Whether a request waits whose replier must be recorded.
-    awaits_entry: bool,
+    pub(super) awaits_entry: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -45,7 +45,13 @@ enum Named {
 
 impl Replica {
     /// Stores a request that needs ordering, unless it is a duplicate or must be forwarded or refused.
-    pub(super) fn admit(&mut self, now: Instant, request: Incoming, asker: AnswerTo, group: bool) {
+    pub(in crate::replica) fn admit(
+        &mut self,
+        now: Instant,
+        request: Incoming,
+        asker: AnswerTo,
+        group: bool,
+    ) {
         let Some(kind) = kind_of(&request) else {
             self.counters.bad_packets += 1;
             return self.pool.give_back(request.body);

@@ -123,6 +123,11 @@ impl Intake {
         self.detours.affect_ordering()
     }
 
+    /// Notes that a retry waits to be ordered, whose replier must be recorded (HC27c).
+    pub(super) fn expect_entry_of_retry(&mut self) {
+        self.detours.awaits_entry = true;
+    }
+
     /// Counts a request that was dropped as a network duplicate.
     #[inline]
     pub(super) fn count_network_duplicate(&mut self) {

@@ -13,7 +13,9 @@ use r2p2::refusal::{Reason, Refusal};
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId};
 
+use super::kind_of;
 use crate::command::{AnswerTo, WANTED_MAX};
+use crate::entry::EntryKind;
 use crate::replica::{Mode, Replica, Stage};
 use crate::ring::Command;
 use crate::spans::Span;
@@ -221,11 +223,19 @@ impl Replica {
         }
         let ordered = request.policy.is_replicated();
         if self.settings.mode == Mode::Unreplicated {
+            if is_retried_read(&request) {
+                return self.on_retried_read_alone(now, request, asker);
+            }
             self.execute_unreplicated(now, request, asker);
         } else if ordered {
             self.note_session_used(&request);
-            if (request.flags.repeats || request.flags.opens) && self.leads() {
-                self.note_lost_reply(now, &request, source);
+            if request.flags.repeats || request.flags.opens {
+                if self.leads() {
+                    self.note_lost_reply(now, &request, source);
+                }
+                if is_retried_read(&request) {
+                    return self.on_retried_read(now, request, asker, group);
+                }
             }
             self.admit(now, request, asker, group);
         } else {
@@ -294,6 +304,10 @@ impl Replica {
         self.trace.record_more(Phase::Refused, LogIndex::ZERO, &id, nobody, detail);
         self.outbox.to_client(to, &[&form.refusal(refusal)]);
     }
+}
+
+fn is_retried_read(request: &Incoming) -> bool {
+    request.flags.repeats && kind_of(request) == Some(EntryKind::Read)
 }
 
 fn id_of(form: &AnswerForm, client: ClientAddress) -> RequestId {

@@ -135,7 +135,7 @@ impl Replica {
         can_run
     }
 
-    pub(super) fn append_configure(
+    pub(in crate::replica) fn append_configure(
         &mut self,
         now: Instant,
         version: u16,

@@ -5,7 +5,7 @@ use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
 
 use crate::command::{Tell, Told};
-use crate::entry::{Request, ServiceEntry};
+use crate::entry::{Request, ServiceEntry, UNDOABLE};
 use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::ring::{Command, EventKind, Events};
@@ -70,11 +70,14 @@ impl Replica {
         &mut self,
         (index, stamp_us): (LogIndex, u64),
         what: ServiceEntry,
+        number: u64,
         body: &[u8],
     ) {
         let kind = match what {
             ServiceEntry::Tick => EventKind::Tick,
-            ServiceEntry::Configure => EventKind::Configure(body.to_vec()),
+            ServiceEntry::Configure => {
+                EventKind::Configure { body: body.to_vec(), is_undoable: number & UNDOABLE != 0 }
+            }
         };
         self.give(index, self.events(index, stamp_us, kind), None);
     }
@@ -87,7 +90,8 @@ impl Replica {
         body: &[u8],
     ) -> Option<LogIndex> {
         let index = self.take_unreplicated_index(now)?;
-        self.dispatch_for_service((index, micros(now)), what, body);
+        let number = if self.machine.undoes_changes { UNDOABLE } else { 0 };
+        self.dispatch_for_service((index, micros(now)), what, number, body);
         Some(index)
     }
 }

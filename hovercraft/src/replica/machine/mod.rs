@@ -17,7 +17,7 @@ use r2p2::service::events::{MachineInfo, MachineStatus, Support};
 use raft_core::ids::{LogIndex, Term};
 
 use super::{Replica, Stage};
-use crate::entry::ServiceEntry;
+use crate::entry::{ServiceEntry, UNDOABLE};
 
 mod configure;
 mod events;
@@ -35,12 +35,16 @@ pub(super) const VERSION_SHIFT: u32 = 16;
 /// The bit of the same field with which a node says that it serves event streams to listeners (HC24e).
 pub(super) const HAS_LISTENERS: u64 = 1 << 32;
 
+/// The protocol level that introduced [`UNDOABLE`].
+const UNDOES_CHANGES: u16 = 7;
+
 /// What the replica knows about its service.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     /// `None` for an ordinary service.
     support: Option<Support>,
     tracks_clients: bool,
+    undoes_changes: bool,
     /// The highest supported version and [`HAS_LISTENERS`], as messages advertise them.
     advertised: u64,
     /// The settings for a new cluster.
@@ -79,6 +83,7 @@ impl Machine {
         Self {
             support: None,
             tracks_clients: false,
+            undoes_changes: false,
             advertised: 0,
             first_settings: String::new(),
             first_version: 0,
@@ -170,6 +175,10 @@ impl Replica {
     pub fn set_machine_status(&mut self, status: MachineStatus) {
         if status.replay_floor != self.machine.status.replay_floor {
             self.core.set_replay_floor(LogIndex::from_wire(status.replay_floor)); // HC26d
+            // HC23a: a version that was undone must not keep the old program out.
+            if status.replay_floor >= self.machine.configured.index.to_wire() {
+                self.machine.configured.value = status.version;
+            }
         }
         self.machine.status = status;
     }
@@ -178,6 +187,12 @@ impl Replica {
     #[must_use]
     pub fn replay_floor(&self) -> LogIndex {
         LogIndex::from_wire(self.machine.status.replay_floor)
+    }
+
+    /// Makes this node's changes of the service undoable, if all members support that (HC23a). The drivers of all
+    /// members must then replace a snapshot on disk that is older than [`Self::replay_floor`].
+    pub fn undo_failed_changes(&mut self) {
+        self.machine.undoes_changes = true;
     }
 
     /// Sets whether this node has listeners. The leader then tells it of each commit without delay (HC24e).
@@ -229,6 +244,13 @@ impl Replica {
         }
         if what == ServiceEntry::Tick && self.has_steps() {
             return self.append_verdict(now, self.keep_applied());
+        }
+        if what == ServiceEntry::Configure
+            && self.machine.undoes_changes
+            && self.all_understand(UNDOES_CHANGES).is_ok()
+        {
+            let number = self.core.last_index().next().to_wire() | UNDOABLE;
+            return self.append_numbered(now, body, what as u16, number).ok();
         }
         self.append_own(now, body, what as u16).ok()
     }

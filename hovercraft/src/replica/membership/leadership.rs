@@ -33,6 +33,7 @@ impl Replica {
         if self.membership.stage == Stage::Member && !self.is_silenced() {
             self.trace.at(now);
             self.monitor.note_hint(self.core.term(), self.core.leader_heard_at());
+            self.doubt_leaders_reads(now);
             self.core.suspect_leader(now, term);
             self.drain_core(now, now);
         }

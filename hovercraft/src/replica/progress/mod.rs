@@ -204,6 +204,7 @@ impl Replica {
             self.report_counted(now);
         }
         self.probe_paths(now);
+        self.probe_silent_voters(now);
         self.expire_detours(now);
     }
 

@@ -7,6 +7,8 @@
 //!   front │ confirmed │ in the current round │ for the next round │ back
 //! ```
 //!
+//! A retry of any read, ordered or not, is first checked against the work of all voters (`retries.rs`, `occupancy.rs`).
+//!
 //! Invariants:
 //! - R1. A read is executed on the state after the last dispatched entry, with that entry's index and log time. That
 //!   entry is not below the read's index (HC28c).
@@ -33,16 +35,21 @@ use crate::log_time::micros;
 use crate::ring::Command;
 use crate::strangers;
 use crate::totals::totals;
+use crate::wire::ReadName;
 
+mod occupancy;
+mod retries;
 mod rounds;
 
+use occupancy::{InRing, ServiceWork};
+use retries::{Retries, Retry};
 use rounds::{Rounds, RoundsState};
 
 /// R4: two turns of the application half.
 const IN_RING_MAX: u32 = 64;
 
 totals! {
-    /// What has become of ReadIndex reads.
+    /// What has become of ReadIndex reads, and of the retries of all reads.
     pub(super) ReadCounters {
         /// Reads that were executed without a log entry.
         read_index_executed,
@@ -50,7 +57,7 @@ totals! {
         read_index_ordered,
         /// Reads that were refused because of overload.
         read_index_refused,
-        /// Queued reads that expired, or whose session or right had ended.
+        /// Queued reads that expired, gave way to a retry, or whose session or right had ended.
         read_index_dropped,
         /// Read rounds begun.
         read_rounds,
@@ -58,6 +65,10 @@ totals! {
         read_rounds_repeated,
         /// Queries of other nodes answered.
         read_queries_answered,
+        /// Retries of reads that passed their check.
+        read_retries_admitted,
+        /// Retries of reads that were dropped, usually because an earlier attempt was in progress.
+        read_retries_dropped,
     }
 }
 
@@ -71,6 +82,21 @@ struct Read {
     arrived: Instant,
     /// Valid once the read is confirmed.
     index: LogIndex,
+}
+
+impl Read {
+    fn name(&self) -> ReadName {
+        ReadName { scope: self.session, number: self.number }
+    }
+
+    /// The read keeps its place, and is dropped for lack of a session (R2).
+    fn cancel(&mut self) {
+        self.session = 0;
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.session == 0
+    }
 }
 
 /// How fast reads leave the queue for the ring.
@@ -103,8 +129,8 @@ pub(super) struct Reads {
     /// How many reads at the front have their index.
     confirmed: usize,
     rounds: Rounds,
-    /// At most so many reads are in the ring. They are done when an entry after the index is applied.
-    in_ring: (u32, LogIndex),
+    retries: Retries,
+    work: ServiceWork,
     pace: Pace,
     /// Reads queued and queries answered, modulo 2^32.
     traffic: u32,
@@ -120,7 +146,8 @@ impl Reads {
             queue: VecDeque::new(),
             confirmed: 0,
             rounds: Rounds::new(settings),
-            in_ring: (0, LogIndex::ZERO),
+            retries: Retries::new(settings),
+            work: ServiceWork::new(),
             pace: Pace::default(),
             traffic: 0,
             counters: ReadCounters::default(),
@@ -131,6 +158,12 @@ impl Reads {
     #[inline(always)]
     pub(super) fn are_waiting(&self) -> bool {
         !self.queue.is_empty()
+    }
+
+    /// When [`Replica::advance_retry_checks`] is due.
+    #[inline(always)]
+    pub(super) fn retry_deadline(&self) -> Option<Instant> {
+        self.retries.due_at
     }
 
     /// A value that changes when this node works for a read.
@@ -191,7 +224,12 @@ impl Replica {
         if let Some(body) = has_room.then(|| self.pool.copy(request.body)).flatten() {
             self.counters.body_bytes_copied += request.body.len() as u64;
             let index = LogIndex::ZERO;
-            self.reads.queue.push_back(Read { client, session, number, body, arrived: now, index });
+            let read = Read { client, session, number, body, arrived: now, index };
+            if request.repeats {
+                self.check_retry(now, read.name(), Retry::ReadIndex(read), None);
+            } else {
+                self.reads.queue.push_back(read);
+            }
         } else {
             self.reads.counters.read_index_refused += 1;
             let pause = u32::try_from(micros(target / 2)).unwrap_or(u32::MAX);
@@ -247,11 +285,11 @@ impl Replica {
     fn execute_reads(&mut self, now: Instant) {
         let (index, stamp_us) = (self.dispatch.dispatched(), self.dispatch.table().log_time_us());
         self.reads.pace.advance(now, self.read_delay_target());
-        let (in_ring, after) = self.reads.in_ring;
-        let may_be_left = if self.dispatch.applied() > after { 0 } else { in_ring };
-        let mut in_ring = may_be_left.min(self.dispatch.outstanding());
+        self.reads.work.forget_done(self.dispatch.consumed());
+        let in_ring = u32::try_from(self.reads.work.in_ring.len()).unwrap_or(u32::MAX);
+        let (room, mut count) = (IN_RING_MAX.saturating_sub(in_ring), 0);
         while self.reads.confirmed > 0
-            && in_ring < IN_RING_MAX
+            && count < room
             && self.dispatch.outstanding() < self.settings.commands_max / 2
             && let Some(read) =
                 self.reads.pop_if(|read| read.index <= index || Bug::ReadBeforeIndex.is_planted())
@@ -276,11 +314,14 @@ impl Replica {
                 reply_max,
                 answer: Some(AnswerTo { client, plain: false, session, number, asked }),
             }));
+            let done_at = self.dispatch.issued();
+            self.reads.work.in_ring.push_back(InRing { name: read.name(), after: index, done_at });
             self.pool.give_back(read.body);
-            self.reads.counters.read_index_executed += 1;
-            in_ring += 1;
-            self.reads.in_ring = (in_ring, index);
-            self.reads.pace.count += 1;
+            count += 1;
+        }
+        if count > 0 {
+            self.reads.counters.read_index_executed += u64::from(count);
+            self.reads.pace.count += count;
             self.reads.pace.last_at = now;
         }
     }

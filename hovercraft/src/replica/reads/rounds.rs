@@ -72,6 +72,11 @@ impl Rounds {
         (self.number, self.current, self.quickest)
     }
 
+    /// About the duration of the last round, and at least half a millisecond.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.pause / 2
+    }
+
     pub(super) fn deadline(&self) -> Instant {
         if self.current.is_some() { self.repeat_at } else { Instant::MAX }
     }
@@ -134,7 +139,7 @@ impl Replica {
     }
 
     /// Every release that knows these messages also knows the faster MAC.
-    fn send_about_reads(&mut self, now: Instant, to: NodeSet, notice: Notice) {
+    pub(super) fn send_about_reads(&mut self, now: Instant, to: NodeSet, notice: Notice) {
         if !to.is_empty() {
             let head = self.head(now);
             let len = self.keys.fast().notice(self.outbox.next_message(), &head, notice);

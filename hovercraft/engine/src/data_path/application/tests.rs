@@ -30,10 +30,17 @@ struct Times {
 struct Timed {
     times: Arc<Mutex<Times>>,
     flush_takes: Duration,
+    shared: Arc<Shared>,
 }
 
 impl Service for Timed {
-    fn execute(&mut self, _: &Context, request: &[u8], _: &mut Reply<'_>) -> Outcome {
+    fn execute(&mut self, context: &Context, request: &[u8], _: &mut Reply<'_>) -> Outcome {
+        let reported = self.shared.completion(&mut 0).map_or(0, |it| it.applied.to_wire());
+        assert_eq!(
+            reported + self.shared.executing().end,
+            context.index,
+            "HC5a: its place in a run"
+        );
         let takes = Duration::from_nanos(u64::from_le_bytes(request.try_into().unwrap()));
         self.times.lock().unwrap().now += takes;
         if takes > Duration::from_micros(1) {
@@ -99,7 +106,7 @@ impl Rig {
         let (desk, _) =
             snapshot_io::start(Arc::new(Timed::default), 1, None, Arc::default(), Arc::new(drop))
                 .unwrap();
-        let (shared, mailbox) = (Arc::default(), link::mailbox([None, None]).1);
+        let (shared, mailbox) = (Arc::clone(&timed.shared), link::mailbox([None, None]).1);
         let half = ApplicationHalf::new(timed, application, ring, shared, mailbox, None, 8, desk);
         let mut rig = Self { half, commands, index: LogIndex::ZERO };
         rig.serve(&[Duration::from_nanos(500); 256]);
@@ -124,6 +131,7 @@ impl Rig {
             self.commands.push(Command::Execute(execute)).unwrap();
         }
         while self.half.turn().busy {}
+        assert!(!self.half.shared.is_stopped());
         let times = &mut *self.half.queue.times.lock().unwrap();
         assert_eq!(times.waits.len(), executions.len());
         (core::mem::take(&mut times.waits), core::mem::take(&mut times.flushes))

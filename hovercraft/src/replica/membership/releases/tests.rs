@@ -119,6 +119,19 @@ fn hc14_an_upgrade_entry_keeps_earlier_releases_out_from_when_it_is_appended() {
 }
 
 #[test]
+fn hc23a_a_change_is_undoable_only_if_every_member_can_undo_it() {
+    let (mut replica, now) = bootstrapped_beside(None);
+    replica.undo_failed_changes();
+    add(&mut replica, now, 20);
+    for (incarnation, protocol, mark) in [(21, 7, 0), (20, 6, 0), (20, 7, 1 << 63)] {
+        hear(&mut replica, now, incarnation, protocol);
+        let index = replica.append_configure(now, 2, None).unwrap();
+        let key = replica.core.entry(index).and_then(crate::replica::log::key_of).unwrap();
+        assert_eq!(key.id.number, index.to_wire() | mark);
+    }
+}
+
+#[test]
 fn hc14_newer_rules_come_once_every_member_understands_them() {
     let (mut replica, now) = bootstrapped_beside(Some(0));
     add(&mut replica, now, 20);

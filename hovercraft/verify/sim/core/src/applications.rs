@@ -3,9 +3,39 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use hovercraft::command::{Command, Execute};
+
 use crate::checks::{Found, Served};
 use crate::cluster::Cluster;
 use crate::workload::Workload;
+
+/// Makes a node's service slow for the reads of one client.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowReads {
+    client: SocketAddr,
+    time: Duration,
+    is_running: bool,
+    /// The executions that have begun.
+    pub begun: u32,
+}
+
+impl SlowReads {
+    /// Each read of `client` takes `time`.
+    #[must_use]
+    pub fn new(client: SocketAddr, time: Duration) -> Self {
+        Self { client, time, is_running: false, begun: 0 }
+    }
+
+    /// The time that must still pass before the service completes its next command.
+    fn delay(&mut self, next: &Command) -> Option<Duration> {
+        let Command::Execute(Execute { read: true, answer, .. }) = next else { return None };
+        // Only a retry makes a node execute a read of which it is not the replier.
+        let is_slow = answer.is_none_or(|to| to.client.socket() == self.client);
+        self.is_running = is_slow && !self.is_running;
+        self.begun += u32::from(self.is_running);
+        self.is_running.then_some(self.time)
+    }
+}
 
 impl<W: Workload> Cluster<W> {
     /// The application halves work at their own pace: some commands now, the rest later.
@@ -41,6 +71,12 @@ impl<W: Workload> Cluster<W> {
         let (node, cluster_now) = (&mut self.nodes[place], self.now);
         let (now, heard) = (node.clock.own(self.now), node.replica.heard_us());
         for _ in 0..=self.random.below(W::BATCH_MAX) {
+            if let Some(time) =
+                node.slow_reads.as_mut().and_then(|it| it.delay(node.commands.front()?))
+            {
+                node.application_paused_until = cluster_now + time;
+                break;
+            }
             let Some(command) = node.commands.pop_front() else { break };
             let (mut answered, endpoint) = (None, node.endpoint);
             let served = Served::before(&command);

@@ -14,6 +14,7 @@ use hovercraft::wire::{ClusterKeys, GroupConfig, MacKey, MemberAddress, WrappedH
 use r2p2::service::Service;
 use raft_core::ids::{Incarnation, Member, NodeId};
 
+pub use crate::applications::SlowReads;
 use crate::beside::Beside;
 use crate::clock::Clock;
 use crate::cluster::address;
@@ -59,8 +60,11 @@ pub struct Node<W: Workload> {
     pub paused_until: Duration,
     /// Its application half does.
     pub application_paused_until: Duration,
-    /// Its application half stands still until then, from the next request on that it is given.
+    /// Its application half stands still until then, from the next write on that it is given. A hang in a read
+    /// costs that read (HC5a), and is the subject of `slow_reads`.
     pub(crate) hangs_until: Option<Duration>,
+    /// The reads that keep its service busy.
+    pub slow_reads: Option<SlowReads>,
     pub(crate) application_due: Option<Duration>,
     pub(crate) application_delay: Duration,
     /// It has to end its burst.
@@ -154,6 +158,7 @@ impl<W: Workload> Node<W> {
             paused_until: Duration::ZERO,
             application_paused_until: Duration::ZERO,
             hangs_until: None,
+            slow_reads: None,
             application_due: None,
             application_delay: knobs.application_delays[usize::from(id.number() - 1)],
             touched: true,

@@ -80,8 +80,9 @@ impl<W: Workload> Cluster<W> {
                 }
                 Output::Command(command) => {
                     self.checks.hands(self.now, place, &command)?;
-                    if let Some(until) =
-                        node.hangs_until.take_if(|_| matches!(command, Command::Execute(_)))
+                    if let Some(until) = node
+                        .hangs_until
+                        .take_if(|_| matches!(&command, Command::Execute(it) if !it.read))
                     {
                         node.application_paused_until = until;
                     }

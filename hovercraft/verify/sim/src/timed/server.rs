@@ -82,6 +82,8 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Beside, Appli
     application.set_limits(&knobs.limits);
     if setup.kernel.is_some() {
         replica.expect_no_multicast();
+    } else {
+        replica.both(hovercraft::replica::Replica::expect_prompt_members);
     }
     (replica, application)
 }

@@ -1,6 +1,7 @@
 //! ReadIndex reads (design HC28).
 
 mod bugs;
+mod slow;
 mod timed;
 mod wire;
 

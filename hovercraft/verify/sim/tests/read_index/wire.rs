@@ -1,6 +1,6 @@
 //! The messages of a read round, byte by byte (wire.md 2).
 
-use hovercraft::wire::{Encoder, PACKET_MAX};
+use hovercraft::wire::{Encoder, Occupancy, PACKET_MAX};
 
 use super::*;
 
@@ -29,4 +29,25 @@ fn a_query_and_its_reply_have_the_documented_fields_and_no_others() {
     assert_eq!((it.number, it.term.to_wire(), indexes), (77, 3, [2, 40, 38]));
     assert_eq!(parsed(&message(5, 33, [0, 3, 0, 0, 0, 0, 77])), None);
     assert_eq!(parsed(&message(6, 34, [2, 3, 1 << 62, 0, 0, 38, 77])), None);
+}
+
+#[test]
+fn the_messages_of_a_retry_check_have_the_documented_fields_and_no_others() {
+    let check = |r2p2_type, kind, flags: u16| {
+        let mut bytes = message(r2p2_type, kind, [0, 0, 0, u64::MAX, 0, 0, 77]);
+        bytes[13] = 3;
+        bytes[14..16].copy_from_slice(&flags.to_be_bytes());
+        parsed(&bytes)
+    };
+    let Some(Notice::RetryQuery(query)) = check(5, 36, 0) else { panic!("no query") };
+    for (flags, occupancy) in [
+        (0, Occupancy::Free),
+        (4, Occupancy::Occupied),
+        (2_048, Occupancy::Blocked),
+        (2_052, Occupancy::Delayed),
+    ] {
+        assert_eq!(check(6, 37, flags), Some(Notice::RetryReply(query, occupancy)));
+    }
+    assert_eq!([check(5, 36, 4), check(6, 37, 1)], [None, None]);
+    assert_eq!(parsed(&message(5, 36, [0, 3, 0, 1, 0, 0, 77])), None);
 }

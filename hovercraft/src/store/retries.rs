@@ -1,0 +1,23 @@
+//! The store's part in the checks of retried reads (design HC5a).
+
+use raft_core::ids::LogIndex;
+
+use super::{BodyKey, Store};
+
+/// The `burst` of a body whose retry no leader has checked. Unlike a field, it costs a new request nothing.
+pub(super) const UNCHECKED: u64 = u64::MAX;
+
+impl Store {
+    /// Keeps a body from being ordered until the next [`Self::client_copy`].
+    pub(crate) fn keep_from_ordering(&mut self, key: &BodyKey) {
+        if let Some(at) = self.find(key) {
+            self.slots[at.0 as usize].burst = UNCHECKED;
+        }
+    }
+
+    /// The index of the last entry that named a stored body, applied or not. It is zero if none did.
+    pub(crate) fn last_entry(&self, key: &BodyKey) -> Option<LogIndex> {
+        let at = self.find(key)?;
+        Some(self.logged_at(at).unwrap_or(self.slots[at.0 as usize].kept_at))
+    }
+}
