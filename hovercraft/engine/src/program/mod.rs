@@ -29,7 +29,7 @@ use crate::os::{allocator, notify};
 use crate::plan::{self, DpdkOptions, Plan, features, words};
 use crate::service::machine;
 use crate::service::steps::Steps;
-use crate::storage::backup::Output;
+use crate::storage::backup::{Output, Written};
 
 /// The exit code when a node cannot start or continue.
 const FAILED: u8 = 1;
@@ -98,7 +98,7 @@ fn observe(
 
 /// `recover`: writes a backup, and reports what it may lack.
 fn recover(services: &Services, args: recover::Args) -> ExitCode {
-    let run = || -> Result<String, (u8, String)> {
+    let run = || -> Result<Written, (u8, String)> {
         logs::init("warn", false).map_err(|error| (WRONG, error.to_string()))?;
         let output = Output::hold(&args.output)?;
         let recovery = Recovery::new(args).map_err(|why| (FAILED, why))?;
@@ -107,14 +107,27 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
         let data_dirs = DataDirs::Recovered(recovery.paths());
         let make = || (known.make)(&plan.group, &data_dirs, Arc::clone(&plan.execution.steps) as _);
-        let mut taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
+        let taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken).join("\n");
-        Ok(format!("{}{caveats}\n", output.write(&mut taken, recovery.has_skips())?))
+        // This tells the trials how to create their instance.
+        drop(known.factory_with(&plan, data_dirs));
+        let written = output.write(
+            taken,
+            recovery.has_skips(),
+            &plan.with_profile(known.profile).trials(),
+        )?;
+        Ok(Written { text: format!("{}{caveats}\n", written.text), ..written })
     };
     match run() {
-        Ok(report) => {
-            stdio::print!("{report}");
-            ExitCode::SUCCESS
+        Ok(Written { text, unrestorable }) => {
+            stdio::print!("{text}");
+            let Some(file) = unrestorable else { return ExitCode::SUCCESS };
+            eprintln!(
+                "THE BACKUP DOES NOT RESTORE, so it was saved as {}. Keep the data directories. Correct the service, \
+                 or recover an earlier state with --up-to",
+                file.display()
+            );
+            ExitCode::from(FAILED)
         }
         Err((code, why)) => {
             eprintln!("nothing was saved: {why}");

@@ -30,7 +30,8 @@ This command executes the most advanced log to its end, and reports whether ackn
 not modify the directories. Nodes that start with `--restore FILE` on empty directories form a new cluster, which cannot \
 affect the old one.
 
-Exit codes: 0 the backup was written; 1 the recovery failed; 2 invalid command line or configuration.";
+Exit codes: 0 the backup was written; 1 the recovery failed, or the backup does not restore; 2 invalid \
+command line or configuration.";
 
 /// Write a backup from the data directories of stopped nodes
 #[derive(Clone, Debug, Parser)]

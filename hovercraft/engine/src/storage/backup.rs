@@ -6,7 +6,7 @@ pub mod trailer;
 use core::time::Duration;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError, SnapshotHead, Summary, inspect};
 use r2p2::service::Snapshot;
@@ -18,6 +18,7 @@ use self::destination::{Destination, Kept};
 use self::trailer::TrialResult;
 use super::file_bytes::FileBytes;
 use crate::service::snapshot_faults;
+use crate::service::trial::Trials;
 
 /// The exit code when the backup cannot be written, or is corrupt.
 const REFUSED: u8 = 1;
@@ -33,6 +34,14 @@ pub type Failure = (u8, String);
 /// The output file of a backup that this process produces itself.
 pub(crate) struct Output(Destination);
 
+/// A backup that [`Output`] has written.
+pub(crate) struct Written {
+    /// What `snapshot save` prints for it.
+    pub(crate) text: String,
+    /// Its file, if it does not restore.
+    pub(crate) unrestorable: Option<PathBuf>,
+}
+
 impl Output {
     pub(crate) fn hold(file: &Path) -> Result<Self, Failure> {
         if file == Path::new("-") {
@@ -44,18 +53,18 @@ impl Output {
         Destination::hold(file).map(Self)
     }
 
-    /// Writes the backup atomically. Returns the text that `snapshot show` prints for it. One with skipped entries
-    /// supersedes no other backup.
+    /// Writes the backup atomically. One with skipped entries, or one that fails its trial, supersedes no other backup.
     pub(crate) fn write(
         mut self,
-        snapshot: &mut dyn Snapshot,
+        mut snapshot: impl Snapshot,
         has_skips: bool,
-    ) -> Result<String, Failure> {
+        trials: &Trials,
+    ) -> Result<Written, Failure> {
         self.0.has_skips = has_skips;
         let part = self.0.part().to_owned();
         let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
         let (file, mut block) = (self.0.begin().map_err(here)?, vec![0; BLOCK_LEN]);
-        while let len @ 1.. = snapshot_faults::read(snapshot, &mut block).map_err(here)? {
+        while let len @ 1.. = snapshot_faults::read(&mut snapshot, &mut block).map_err(here)? {
             file.write_all(&block[..len]).map_err(here)?;
         }
         let summary = read(self.0.whole().map_err(here)?, &part)?;
@@ -65,10 +74,16 @@ impl Output {
                 format!("{}: the data read back differs from the data written", part.display()),
             ));
         }
+        drop(snapshot);
+        let mut bytes = FileBytes::from(self.0.whole().map_err(here)?);
+        let trial = TrialResult::of(&trials.run(&mut bytes, &mut || true));
+        bytes.error.map(here).map_or(Ok(()), Err)?;
+        let unrestorable =
+            (trial.restores == Some(false)).then(|| self.0.mark_unrestorable().to_owned());
         if let Some(kept) = self.0.keep(&summary.head).map_err(|why| (REFUSED, why))? {
             eprintln!("{}", kept_text(&kept, &summary.head));
         }
-        Ok(text(None, &summary))
+        Ok(Written { text: text(None, &summary) + &trial.text(), unrestorable })
     }
 }
 

@@ -280,3 +280,30 @@ fn an_observer_that_cannot_store_a_received_state_keeps_applying() {
         has_applied(last);
     });
 }
+
+#[test]
+fn neither_a_recovery_nor_a_restore_replaces_anything_with_a_state_that_does_not_restore() {
+    let cluster = flawed(1).on_disk().start();
+    let sound = cluster.write([SOUND]).unwrap().index;
+    write(&cluster, UNREADABLE);
+    cluster.kill(1);
+    let recover = |options: &str| {
+        let words = format!("recover --output backup {options}data/1").replace(' ', "\n");
+        run(cluster.node_command(1, "").env("HOVERCRAFT_TEST_NODE", words))
+    };
+    recover(&format!("--up-to {sound} ")).succeeds().prints("restores       yes");
+    let good = fs::read(cluster.path("backup")).unwrap();
+    recover("").exits(1).warns("DOES NOT RESTORE");
+    assert_eq!(fs::read(cluster.path("backup")).unwrap(), good);
+
+    let restore = || run(&mut cluster.node_command(1, "--restore backup.unrestorable"));
+    assert!(!restore().warns("describes the file").is_success());
+    cluster.start(1);
+    assert_eq!(write(&cluster, SOUND), 3);
+
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.path("data/1")).unwrap();
+    assert!(!restore().warns("describes the file").is_success());
+    cluster.start_with(1, "--restore backup");
+    assert_eq!(write(&cluster, SOUND), 2);
+}

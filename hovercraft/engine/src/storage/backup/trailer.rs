@@ -32,6 +32,10 @@ impl TrialResult {
         }
     }
 
+    pub(super) fn of(result: &Result<(), NotPassed>) -> Self {
+        Self::parse(&line(result))
+    }
+
     /// The line that `snapshot save` prints.
     #[must_use]
     pub fn text(&self) -> String {
