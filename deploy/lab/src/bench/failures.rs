@@ -16,6 +16,7 @@ mod partial;
 mod slow_rdb;
 mod table;
 mod throughput;
+mod trials;
 
 use std::path::Path;
 use std::time::Duration;
@@ -73,6 +74,8 @@ pub enum Case {
     Health,
     /// A watch on a mute follower.
     Watch,
+    /// Throughput with and without trial restores, on disk and with encryption.
+    Trials,
 }
 
 /// Runs the cases, prints the table and writes the JSON file. Returns whether every figure was measured.
@@ -129,6 +132,7 @@ impl Case {
             Self::Mtu => partial::mtu_rows(setup),
             Self::Health => partial::health_rows(setup),
             Self::Watch => partial::watch_rows(setup),
+            Self::Trials => trials::rows(setup),
         }
     }
 }

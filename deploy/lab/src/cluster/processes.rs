@@ -67,7 +67,12 @@ impl View {
 impl Lab {
     /// Starts a node that is not running.
     pub(super) fn start_node(&mut self, node: u8) -> anyhow::Result<()> {
+        self.start_node_with(node, &[])
+    }
+
+    fn start_node_with(&mut self, node: u8, environment: &[(&str, &str)]) -> anyhow::Result<()> {
         let mut command = Command::new(self.view.state.next_program());
+        command.envs(environment.iter().copied());
         if self.view.state.small_tables && std::env::var_os(ALLOCATOR).is_none() {
             command.env(ALLOCATOR, SMALL_THREAD_CACHES);
         }
@@ -94,6 +99,15 @@ impl Lab {
     ///
     /// If there is no such node, or it cannot be started.
     pub fn restart(&mut self, node: u8) -> anyhow::Result<()> {
+        self.restart_with(node, &[])
+    }
+
+    /// Like [`Self::restart`], with more environment variables for this start.
+    pub(crate) fn restart_with(
+        &mut self,
+        node: u8,
+        environment: &[(&str, &str)],
+    ) -> anyhow::Result<()> {
         let process = self.view.process(node)?;
         ensure!(
             !self.view.state.network.is_one_process(),
@@ -104,7 +118,7 @@ impl Lab {
         ensure!(left.is_empty(), "node {node} did not exit after SIGKILL");
         // Reap exited children, so that a long run does not accumulate zombies.
         self.children.retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
-        self.start_node(node)
+        self.start_node_with(node, environment)
     }
 
     /// Starts a process of the lab. Its output goes to `log` in the lab's directory.

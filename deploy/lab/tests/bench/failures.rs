@@ -105,6 +105,7 @@ fn all_cases_are_measured() {
         "mtu",
         "health",
         "watch",
+        "trials",
     ];
     assert_eq!(cases(&rows), all);
     check_measured(&rows);
