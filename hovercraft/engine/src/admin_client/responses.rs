@@ -77,6 +77,8 @@ pub struct Noticed {
     pub snapshot_fault: Option<String>,
     /// Why its last trial restore could not run. Earlier releases do not send it.
     pub trial_obstacle: Option<String>,
+    /// The entry at which its replay has reached the recorded bytes in another order.
+    pub(crate) reordered_replay: Option<u64>,
 }
 
 /// An observer's cluster keys, by their check values.

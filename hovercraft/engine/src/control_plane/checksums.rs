@@ -8,6 +8,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use crossbeam::channel::{self, RecvTimeoutError};
+use hovercraft_integrity::checksum::Checksums;
 use r2p2::service::Snapshot;
 use raft_core::ids::LogIndex;
 use tracing::warn;
@@ -16,8 +17,7 @@ use super::handle::{AskError, Handle, unavailable};
 use crate::admin_client::compare::{Comparison, NOT_REACHED, Verdict};
 use crate::data_path::questions::{ApplicationQuestion, State, Wanted};
 use crate::http::{Answer, Status};
-use crate::storage::checksum::checksum;
-use crate::storage::replay_check::{FILE, encode};
+use crate::storage::replay_check::{FILE, HASH_FILE, encode};
 
 /// The time allowed for the node to reach the index.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -100,12 +100,21 @@ fn file_of(handle: &Handle) -> Option<PathBuf> {
     Some(plan.cluster.data_dir(&plan.group, plan.member.id)?.join(FILE))
 }
 
-fn record(handle: &Handle, file: &Path, index: u64, checksum: u64) -> io::Result<()> {
+fn record(handle: &Handle, file: &Path, index: u64, checksums: Checksums) -> io::Result<()> {
     let view = handle.view().map_err(io::Error::other)?;
     if index > view.status.commit.to_wire() {
         return Err(io::Error::other("the entry is not committed on this node"));
     }
-    let line = encode([view.status.cluster_id, view.log_end.0.to_wire(), index, checksum]);
+    let line = |sum| encode([view.status.cluster_id, view.log_end.0.to_wire(), index, sum]);
+    overwrite(file, &line(checksums.letters))?;
+    // A corrected program must not be checked against this state.
+    if handle.plan().execution.reordered_replay.get().is_some() {
+        return Ok(());
+    }
+    overwrite(&file.with_file_name(HASH_FILE), &line(checksums.hash))
+}
+
+fn overwrite(file: &Path, line: &str) -> io::Result<()> {
     // Overwriting in place needs no free space.
     let mut file =
         fs::File::options().write(true).create(true).truncate(false).mode(0o600).open(file)?;
@@ -121,8 +130,10 @@ pub(crate) fn record_compared(handle: &Handle, comparison: &Comparison) {
         && handle.boards().divergence.open().is_none()
         && let Some(file) = file_of(handle)
         && let Some(own) = comparison.states.iter().find(|state| state.nodes.contains(&id))
-        && let Ok(checksum) = u64::from_str_radix(&own.letters, 16)
-        && let Err(error) = record(handle, &file, comparison.index, checksum)
+        && let Ok(letters) = u64::from_str_radix(&own.letters, 16)
+        && let Ok(hash) = u64::from_str_radix(&own.state_hash, 16)
+        && let Err(error) =
+            record(handle, &file, comparison.index, Checksums { hash, letters, bytes: own.bytes })
     {
         warn!(file = %file.display(), "cannot record the state for the check of the next replay: {error}");
     }
@@ -141,20 +152,20 @@ pub(crate) fn record_last(
         let end = end.ok_or_else(|| io::Error::other("the stop left no time for its checksum"))?;
         let (index, state) = current_state(handle)
             .ok_or_else(|| io::Error::other("the service provides no state"))?;
-        let (done, result) = channel::bounded(1);
         let thread = thread::Builder::new()
             .name("hc-checksum".to_owned())
-            .spawn(move || done.send(checksum(state)))?;
+            .spawn(move || Checksums::of(state))?;
         // The thread ends without a result if the service panics.
         while !thread.is_finished() && Instant::now() < end && !is_hurried(Duration::from_millis(1))
         {
         }
-        let checksum = result.try_recv().map_err(|_| {
-            io::Error::other(
-                "the snapshot failed, or its checksum was not ready within `stop_wait`",
-            )
-        })?;
-        record(handle, &file, index.to_wire(), checksum)
+        let checksums =
+            thread.is_finished().then(|| thread.join().ok()).flatten().ok_or_else(|| {
+                io::Error::other(
+                    "the snapshot failed, or its checksum was not ready within `stop_wait`",
+                )
+            })?;
+        record(handle, &file, index.to_wire(), checksums)
     };
     if let Err(error) = write() {
         warn!(

@@ -241,7 +241,7 @@ impl Recovery {
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
         let up_to = self.last_wanted()?;
         let make = || Watched::new(make(), &self.execution, &self.args.skip);
-        let recorded = Recorded::load(path, &opened.survey);
+        let recorded = Recorded::load(path, &opened.survey, plan);
         let recorded = recorded
             .filter(|it| self.args.skip.iter().all(|&skipped| skipped > it.index.to_wire()));
         let work = || {

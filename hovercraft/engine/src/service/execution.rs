@@ -47,6 +47,8 @@ pub(crate) struct Execution {
     skips: Mutex<BTreeMap<u64, bool>>,
     pub(crate) steps: Arc<Steps>,
     pub(crate) snapshots: Arc<SnapshotFaults>,
+    /// The entry at which the replay has reached the recorded bytes in another order (HC18e).
+    pub(crate) reordered_replay: OnceLock<u64>,
     pub(crate) trials: TrialRecord,
 }
 

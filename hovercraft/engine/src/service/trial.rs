@@ -24,6 +24,8 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, SendTimeoutError, Sender};
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError};
+pub(crate) use hovercraft_integrity::snapshot_faults::NotPassed;
+use hovercraft_integrity::snapshot_faults::may_replace_log;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use r2p2::service::Snapshot;
@@ -73,17 +75,6 @@ fn is_set(variable: &str) -> bool {
 /// The CPU time of the calling thread.
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
-/// Why a snapshot has not passed a trial.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum NotPassed {
-    /// The service cannot restore it.
-    Failed(String),
-    /// The trial cannot run.
-    Skipped(String),
-    /// Another trial is running, or the caller has ended this one.
-    Interrupted(&'static str),
 }
 
 /// What all trials of a node share.
@@ -235,11 +226,7 @@ impl Trials {
             record.cpu_time.saturating_sub(earlier_trials)
         };
         record.next_checkpoint = (result.is_ok() && !is_sampled).then(|| began + cost * SHARE);
-        match result {
-            Ok(()) => true,
-            Err(NotPassed::Skipped(_)) => !has_failed, // T4
-            Err(NotPassed::Failed(_) | NotPassed::Interrupted(_)) => false,
-        }
+        may_replace_log(&result, has_failed) // T4
     }
 
     /// Restores this snapshot, and records the result. Only a trial that passes is sure to read all of it.

@@ -214,7 +214,7 @@ fn replay_log<S: Service + Send + 'static>(
         warn!(%error, "cannot write the file `executing`: if an entry crashes the process, its index will not be reported");
     }
     replay.resume(found).map_err(unusable)?;
-    let recorded = Recorded::load(path, survey);
+    let recorded = Recorded::load(path, survey, plan);
     if recorded.is_none() && survey.standing.committed > survey.snapshot.unwrap_or_default().0.index
     {
         info!("no state was recorded for the entries of this log, so their replay is not checked");

@@ -2,21 +2,30 @@
 //!
 //! A durable node records a checksum of its state after each comparison that finds no difference, and at a clean stop.
 //! The file is never synced, and one that is missing or torn only disables the check.
+//!
+//! The same bytes in another order are only reported, because a service's snapshots may have no fixed order.
 
 use std::fs;
 use std::io::{self};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use hovercraft_integrity::checksum::Checksums;
 use hovercraft_storage::Survey;
 use r2p2::service::{Service, SnapshotBytes, snapshot_hash};
 use raft_core::ids::LogIndex;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::checksum::checksum;
 use super::replay::Replay;
+use crate::admin_client::health::snapshots::{REORDERED, REORDERED_REMEDY};
+use crate::plan::Plan;
+use crate::service::execution::Execution;
 
 pub(crate) const FILE: &str = "state-checksum";
+
+/// The same record with a hash that depends on the order. Earlier releases do not update it.
+pub(crate) const HASH_FILE: &str = "state-hash";
 
 /// The state that the first execution had after a committed entry.
 #[derive(Debug)]
@@ -24,6 +33,9 @@ pub(crate) struct Recorded {
     file: PathBuf,
     pub(crate) index: LogIndex,
     checksum: u64,
+    /// `None` if the order is not checked.
+    hash: Option<u64>,
+    execution: Arc<Execution>,
     /// The number of entries after it.
     unchecked: u64,
 }
@@ -42,7 +54,7 @@ fn decode(line: &[u8]) -> Option<[u64; 4]> {
 
 impl Recorded {
     /// Reads the record, if the replay of this directory passes its entry. All entries up to that one are committed.
-    pub(crate) fn load(directory: &Path, survey: &Survey) -> Option<Self> {
+    pub(crate) fn load(directory: &Path, survey: &Survey, plan: &Plan) -> Option<Self> {
         let file = directory.join(FILE);
         let numbers = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -52,6 +64,13 @@ impl Recorded {
             warn!(file = %file.display(), "cannot read this file, so the replay is not checked");
             return None;
         };
+        let hash = fs::read(directory.join(HASH_FILE)).ok().and_then(|line| decode(&line));
+        let hash = hash
+            .filter(|it| {
+                it.starts_with(&[cluster_id, term, index]) && !plan.profile.has_unordered_snapshot
+            })
+            .map(|[.., hash]| hash);
+        let execution = Arc::clone(&plan.execution);
         let (index, last) = (LogIndex::from_wire(index), survey.last());
         let covered = survey.snapshot.unwrap_or_default().0.index;
         // The commit mark on disk can lag. Two logs that end in one term agree on all entries that both have.
@@ -59,7 +78,7 @@ impl Recorded {
         let has_entry = is_committed && (covered.next()..=last.index).contains(&index);
         let is_own = survey.membership.as_ref()?.cluster_id == cluster_id;
         let unchecked = last.index.to_wire().saturating_sub(index.to_wire());
-        (is_own && has_entry).then_some(Self { file, index, checksum, unchecked })
+        (is_own && has_entry).then_some(Self { file, index, checksum, hash, execution, unchecked })
     }
 
     /// Compares the states, if `index` is the recorded entry. Call it after each entry of the replay.
@@ -75,9 +94,17 @@ impl Recorded {
         let state = replay.application.state(replay.now).filter(|_| is_applied);
         replay.application.handled(replay.now);
         // A service's reader can only report a failure by unwinding.
-        match state.and_then(|state| catch_unwind(AssertUnwindSafe(|| checksum(state))).ok()) {
-            Some(found) if found == self.checksum => {
-                info!(%index, unchecked_entries = self.unchecked, "the replay has reached the recorded state")
+        match state.and_then(|state| catch_unwind(AssertUnwindSafe(|| Checksums::of(state))).ok()) {
+            Some(found)
+                if found.letters == self.checksum
+                    && self.hash.is_some_and(|it| it != found.hash) =>
+            {
+                self.execution.reordered_replay.get_or_init(|| index.to_wire());
+                error!(%index, "{REORDERED}. {REORDERED_REMEDY}");
+            }
+            Some(found) if found.letters == self.checksum => {
+                let order_checked = self.hash.is_some();
+                info!(%index, unchecked_entries = self.unchecked, order_checked, "the replay has reached the recorded state")
             }
             Some(_) => {
                 return Err(format!(

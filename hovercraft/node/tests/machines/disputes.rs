@@ -46,6 +46,24 @@ fn values_that_changed_places_are_a_finding_unless_the_service_declares_that() {
 }
 
 #[test]
+fn hc18e_a_replay_in_another_order_is_a_finding_unless_the_service_declares_that() {
+    let site = drifting().on_disk().start();
+    site.write("add").unwrap();
+    site.write(format!("swap {} {} {}", site.pid(1), site.pid(2), site.pid(3))).unwrap();
+    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
+    ALL.into_iter().for_each(|id| site.stop(id));
+    let declare = |id| site.set_program(id, Program::test("machines::disputes::unordered_node"));
+    [2, 3].into_iter().for_each(declare);
+    ALL.into_iter().for_each(|id| site.start(id));
+    // No new process swaps, so the members still agree.
+    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
+    await_ctl(&site, 1, "health", "node 1: the replay of the log has reached the recorded bytes");
+    declare(1);
+    site.restart(1);
+    await_ctl(&site, 0, "health", "");
+}
+
+#[test]
 fn hc18f_a_copy_votes_only_after_a_comparison_has_confirmed_it() {
     let site = drifting().on_disk().config(SHORT_LOG).start();
     let (copy, skewed) = (2, 3);

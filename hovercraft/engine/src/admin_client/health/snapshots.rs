@@ -1,4 +1,4 @@
-//! Findings about snapshots that the service cannot write or restore.
+//! Findings about snapshots that the service cannot write or restore, or whose order a replay has changed.
 
 use super::{Finding, Verdict};
 
@@ -9,18 +9,32 @@ pub(crate) const REMEDY: &str = "Backups, log compaction and catching up depend 
     directories, and restart no node in memory mode. Find the cause in the node's log. Then remove the offending data \
     with a request, or correct the service or its machine (docs/operations/snapshots.md)";
 
+pub(crate) const REORDERED: &str =
+    "the replay of the log has reached the recorded bytes in another order";
+
+pub(crate) const REORDERED_REMEDY: &str = "Either values have changed places, or the snapshot has no fixed order. \
+    Check the data. If only `snapshot` varies, sort its output or declare `Node::unordered_snapshot`, and restart \
+    the node. See \"A replay that differs\" in docs/operations/recovery.md";
+
+fn reordered_replay(member: &Verdict) -> Option<Finding> {
+    let index = member.noticed.as_ref()?.reordered_replay?;
+    let trouble = format!("node {}: {REORDERED}, at index {index}", member.id);
+    Some(Finding::new("replay-order", &trouble, REORDERED_REMEDY))
+}
+
 pub(super) fn finding(who: &str, fault: &str) -> Finding {
     Finding::new("snapshot", &format!("{who}: {fault}"), REMEDY)
 }
 
 /// These are findings of the cluster, because such a member still serves and counts towards a majority.
 pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
-    members.iter().filter_map(|member| {
+    let faults = members.iter().filter_map(|member| {
         Some(finding(
             &format!("node {}", member.id),
             member.noticed.as_ref()?.snapshot_fault.as_ref()?,
         ))
-    })
+    });
+    faults.chain(members.iter().filter_map(reordered_replay))
 }
 
 pub(super) fn notes(members: &[Verdict]) -> impl Iterator<Item = String> {
