@@ -267,7 +267,8 @@ impl Store {
     /// (HC5).
     pub fn client_copy(&mut self, at: BodyRef, origin: Origin, again: bool) {
         let slot = &mut self.slots[at.0 as usize];
-        let recovered = !slot.from_client || slot.burst == UNCHECKED;
+        let was_unchecked = slot.burst == UNCHECKED;
+        let recovered = !slot.from_client || was_unchecked;
         if recovered {
             slot.burst = 0;
         }
@@ -275,6 +276,9 @@ impl Store {
         if slot.waiting {
             if recovered {
                 slot.origin = origin;
+            }
+            if was_unchecked {
+                self.move_to_end(at);
             }
         } else if again {
             self.spare.put(&mut slot.again, origin);

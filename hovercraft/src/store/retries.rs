@@ -2,7 +2,7 @@
 
 use raft_core::ids::LogIndex;
 
-use super::{BodyKey, Store};
+use super::{BodyKey, BodyRef, Store};
 
 /// The `burst` of a body whose retry no leader has checked. Unlike a field, it costs a new request nothing.
 pub(super) const UNCHECKED: u64 = u64::MAX;
@@ -13,6 +13,13 @@ impl Store {
         if let Some(at) = self.find(key) {
             self.slots[at.0 as usize].burst = UNCHECKED;
         }
+    }
+
+    /// Each retry renews the age of a waiting body. In its old place it would keep later bodies from expiring.
+    #[cold]
+    pub(super) fn move_to_end(&mut self, at: BodyRef) {
+        self.unlink(at.0);
+        self.enqueue(at.0);
     }
 
     /// The index of the last entry that named a stored body, applied or not. It is zero if none did.

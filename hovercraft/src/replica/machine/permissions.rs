@@ -34,10 +34,13 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn client_for_entry(
         &self,
+        session: u64,
         client: ClientAddress,
         kind: EntryKind,
     ) -> ClientAddress {
+        // Without a session, the address is part of the request's ID.
         let is_marked = self.machine.asks_for_permissions()
+            && session != 0
             && matches!(kind, EntryKind::Write | EntryKind::Read)
             && self.has_operator_key(client);
         if is_marked { client.marked_as_operator() } else { client }

@@ -134,7 +134,7 @@ impl Replica {
             (above_floor, is_copied) =
                 (asked.above_floor, asked.is_copied_only(self.dispatch.limits()));
         }
-        let client = self.client_for_entry(origin.client, kind);
+        let client = self.client_for_entry(key.id.session, origin.client, kind);
         let core = &mut self.core;
         let len = self.store.body(at).len();
         let request = Request {
