@@ -23,3 +23,21 @@ fn hc12_a_body_named_for_ever_stands_in_a_bounded_list() {
     store.release(LogIndex::from_wire(1_000), &mut pool);
     assert_eq!(store.find(&key), None);
 }
+
+#[test]
+fn hc5a_a_retried_read_does_not_keep_later_requests_from_expiring() {
+    let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 10 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(1 << 16));
+    let origin = store.slots[0].origin;
+    let [read, later] = [1, 2].map(|hash| BodyKey { id: RequestId::default(), hash });
+    for key in [read, later] {
+        let body = pool.copy(b"body").unwrap();
+        store.insert(key, origin, body, true, &mut pool).unwrap();
+    }
+    store.keep_from_ordering(&read);
+    let now = Duration::from_secs(1);
+    store.client_copy(store.find(&read).unwrap(), Origin { age_from: now, ..origin }, false);
+    store.expire(now, 0, Duration::from_millis(400), &mut pool);
+    assert!(store.find(&read).is_some());
+    assert_eq!(store.find(&later), None);
+}
