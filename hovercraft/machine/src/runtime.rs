@@ -47,6 +47,8 @@ pub struct Runtime<M: Machine> {
     undoable_at: Option<u64>,
     /// The index of the last change that this instance has undone, or 0.
     undone_at: u64,
+    /// The index of the last [`Event::Configure`] since the last restore, or 0.
+    configured_at: u64,
 }
 
 impl<M: Machine> Runtime<M> {
@@ -82,6 +84,7 @@ impl<M: Machine> Runtime<M> {
             has_configure_failed: false,
             undoable_at: None,
             undone_at: 0,
+            configured_at: 0,
         }
     }
 
@@ -188,6 +191,7 @@ impl<M: Machine> Runtime<M> {
             self.stop_at(context, version);
         }
         self.begin(context);
+        self.configured_at = context.index;
         let text = text.unwrap_or(&self.settings).to_owned();
         if version == 0 || (version == previous && text == self.settings) {
             return;
@@ -200,13 +204,14 @@ impl<M: Machine> Runtime<M> {
         self.has_configure_failed = true; // It stays set if the panic stops the service.
         self.notify(|machine, env| machine.on_configure(env, previous));
         self.has_configure_failed = self.callback_panics > panics;
-        // HC23a. A new machine has no version to return to.
-        let is_undoable =
-            self.undoable_at == Some(context.index) && M::VERSIONS.contains(&previous);
-        if self.has_configure_failed && is_undoable {
+        // HC23a: the entry decides, so that programs with different versions agree.
+        if self.has_configure_failed && self.undoable_at == Some(context.index) {
             (self.env.version, self.env.settings, self.settings) =
                 (previous, old_settings, old_text);
             (self.has_configure_failed, self.undone_at) = (had_failed, context.index);
+            if !M::VERSIONS.contains(&previous) {
+                self.stop_at(context, previous);
+            }
         }
     }
 
@@ -241,7 +246,7 @@ impl<M: Machine> Runtime<M> {
         }
         (env.version, env.timers, env.streams) = (version, timers, streams);
         (self.env, self.settings, self.sessions) = (env, settings, sessions);
-        (self.env.cluster, self.began) = (cluster, 0);
+        (self.env.cluster, self.began, self.configured_at) = (cluster, 0, 0);
         self.next_caller.set(None);
         if is_empty {
             return r2p2::service::SnapshotReader::new(&mut rest).end();
@@ -337,6 +342,8 @@ impl<M: Machine> Service for Runtime<M> {
         report(Metric::counter("settings_rejected", help, self.settings_rejected));
         let help = "1 if the last change of version or settings has panicked, and was not undone";
         report(Metric::gauge("configure_panicked", help, self.has_configure_failed.into()));
+        let help = "The log index of the last change that was executed, or 0";
+        report(Metric::gauge("configure_last_index", help, self.configured_at as f64));
         let help = "The log index of the last change that was undone after a panic, or 0";
         report(Metric::gauge("configure_undone_index", help, self.undone_at as f64));
         self.machine.export_metrics(report);

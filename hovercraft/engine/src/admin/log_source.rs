@@ -72,6 +72,10 @@ impl Source for MemberSource {
         })
     }
 
+    fn replay_floor(&self) -> Result<u64, String> {
+        Ok(self.handle.view().map_err(|error| error.to_string())?.replay_floor.to_wire())
+    }
+
     fn set_tap(&self, tap: Tap) -> Result<u64, String> {
         let replaced = self.handle.ask_network(|to| NetworkQuestion::Tap(Box::new(tap), to));
         replaced.map(|(_, applied)| applied).map_err(|error| error.to_string())

@@ -115,12 +115,18 @@ impl Routes {
 
     /// Fails if the change at `index` was undone. A write after the trial can make it panic.
     fn check_undone(&self, view: &ServiceView, index: u64) -> Result<(), Answer> {
-        let is_undone = index > 0 && view.count("configure_undone_index") == Some(index);
-        let Some(old) = view.machine.as_ref().filter(|_| is_undone) else { return Ok(()) };
+        let is_undone = |it: &&MachineReport| index > 0 && it.undone_index == index;
+        let Some(old) = view.machine.as_ref().filter(is_undone) else { return Ok(()) };
         self.unreported_change.store(0, Relaxed);
+        let wait = if self.handle.boards().disk.is_some() {
+            ". Install another program only when `hovercraft-ctl health` passes, because each node must first write \
+             a snapshot"
+        } else {
+            ""
+        };
         Err(conflict(&format!(
             "the service panicked at the change, and keeps version {} and its settings. This node's log has the \
-             panic. Correct the program, the data or the settings, and try again",
+             panic. Correct the program, the data or the settings, and try again{wait}",
             old.version
         )))
     }

@@ -30,6 +30,7 @@ pub(super) struct Upkeep {
 impl Upkeep {
     pub(super) fn poll(&mut self, handle: &Handle) {
         let Ok(view) = handle.view() else { return };
+        handle.follow_replay_floor(&view);
         self.follow_limits(handle, view.limits);
         self.log(view.status.id, view.suspicions);
         if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {

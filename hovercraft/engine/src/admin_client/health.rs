@@ -228,7 +228,7 @@ pub fn check(
     cluster.extend(measured.as_ref().and_then(|it| it.stall()).filter(|_| serves));
     cluster.extend(progress::stale_observers(&members).filter(|_| serves));
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
-    cluster.extend(snapshots::findings(&members));
+    cluster.extend(snapshots::findings(&members).chain(machines::findings(&members)));
     let service = check_service(&members, serves, timeout);
     cluster.extend(service.outage);
     cluster.extend(network::failing_switch(&members).filter(|_| serves));

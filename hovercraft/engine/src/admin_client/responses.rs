@@ -244,6 +244,9 @@ pub struct DiskReport {
     /// Its file system is in memory. Earlier releases do not send it.
     #[serde(default)]
     pub(crate) volatile: bool,
+    /// The last entry that the snapshot on disk covers. Earlier releases do not send it.
+    #[serde(default)]
+    pub(crate) snapshot_index: u64,
 }
 
 /// The response to `GET /service` on a node that runs a state machine.
@@ -258,6 +261,15 @@ pub struct MachineReport {
     /// Whether the last change of either has panicked on this node.
     #[serde(default)]
     pub configure_panicked: bool,
+    /// The applied index at the time of this report, or 0 if it is not known.
+    #[serde(default)]
+    pub(crate) applied: u64,
+    /// The last change that this node has executed since it loaded a snapshot, or 0.
+    #[serde(default)]
+    pub(crate) change_index: u64,
+    /// The last change that it has undone since then, or 0.
+    #[serde(default)]
+    pub(crate) undone_index: u64,
 }
 
 /// Something that is wrong with the NIC.

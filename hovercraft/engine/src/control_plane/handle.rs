@@ -274,6 +274,19 @@ impl Handle {
         self.ask_network(NetworkQuestion::View)
     }
 
+    /// Has a snapshot written, so that a restart does not replay the entry at the replay floor (HC23a, HC26d).
+    pub(crate) fn follow_replay_floor(&self, view: &View) {
+        let (boards, floor) = (self.boards(), view.replay_floor);
+        if let Some(disk) = boards.disk.as_ref().filter(|_| floor.to_wire() > 0) {
+            // A tick follows each entry of a server. Another log may end at the floor.
+            disk.replace_snapshot_after(if self.plan().profile.runs_a_server {
+                floor
+            } else {
+                floor.prev()
+            });
+        }
+    }
+
     /// Reports a new address for a member in the cluster file.
     pub(crate) fn moved(&self, to: MemberAddress) {
         // If the mailbox is full, the next lookup reports it again.

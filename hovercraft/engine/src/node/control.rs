@@ -160,19 +160,6 @@ pub(crate) fn reload(handle: &Handle) {
     let _ = handle.reload_files();
 }
 
-/// Has a snapshot written, so that a restart does not replay the entry at the replay floor (HC23a, HC26d).
-fn follow_replay_floor(handle: &Handle, view: &View) {
-    let (boards, floor) = (handle.boards(), view.replay_floor);
-    if let Some(disk) = boards.disk.as_ref().filter(|_| floor.to_wire() > 0) {
-        // A tick follows each entry of a server. Another log may end at the floor.
-        disk.replace_snapshot_after(if handle.plan().profile.runs_a_server {
-            floor
-        } else {
-            floor.prev()
-        });
-    }
-}
-
 /// Transfers leadership to a voter that counts. Returns when that is done, on timeout, or on a second signal.
 fn hand_over(handle: &Handle, signals: &Signals) {
     let begin = Instant::now();
@@ -294,7 +281,8 @@ impl Watch {
                     info!("the network thread responds again");
                 }
                 self.compare(&view);
-                follow_replay_floor(handle, &view);
+                // `Upkeep` does this on every node, but a comparison of states can delay it.
+                handle.follow_replay_floor(&view);
                 let was_member = self.last.as_ref().is_some_and(|it| it.counters.births > 0);
                 if view.counters.births > 0 && !was_member && view.origin != 0 {
                     crate::storage::restore::check_renumbered(handle.plan(), view.status.commit);

@@ -197,6 +197,7 @@ impl<S: Service + Send + 'static> Executor<S> {
         self.access.follow(&self.replica);
         let mut state = self.observer.state();
         state.applied = self.applied;
+        state.replay_floor = self.replica.replay_floor().to_wire();
         state.cluster_id = state.bound_to.filter(|_| self.applied > 0);
         drop(state);
         self.gateway.wake();

@@ -70,6 +70,7 @@ struct State {
     /// The same, once that snapshot is installed.
     cluster_id: Option<u64>,
     applied: u64,
+    replay_floor: u64,
     /// The last entry that was passed to the executor.
     received: u64,
     /// The admin addresses in the last applied configuration.
@@ -259,6 +260,10 @@ impl Source for Arc<Observer> {
             hops: if state.stall().is_some() { CUT_OFF } else { state.hops() },
             ..Position::default()
         })
+    }
+
+    fn replay_floor(&self) -> Result<u64, String> {
+        Ok(self.state().replay_floor)
     }
 
     fn set_tap(&self, tap: Tap) -> Result<u64, String> {

@@ -69,15 +69,18 @@ impl ServiceView {
         let mut metrics = Vec::new();
         let _ =
             catch_unwind(AssertUnwindSafe(|| service.export_metrics(&mut |it| metrics.push(it))));
+        let view = Self { applied, machine: None, metrics };
+        let count = |name| view.count(name).unwrap_or(0);
         let machine = service.machine_info().map(|machine| MachineReport {
             supports: machine.support().versions.into_inner(),
             version: machine.status().version,
             settings: machine.settings().to_owned(),
-            configure_panicked: metrics
-                .iter()
-                .any(|it| it.name == "configure_panicked" && it.value > 0.0),
+            configure_panicked: count("configure_panicked") > 0,
+            applied,
+            change_index: count("configure_last_index"),
+            undone_index: count("configure_undone_index"),
         });
-        Self { applied, machine, metrics }
+        Self { machine, ..view }
     }
 
     /// Whether the service has nothing to report.

@@ -19,6 +19,7 @@
 //! - S3. The tap is on only while an observer follows, and for [`LINGER`] after its last request.
 //! - S4. A stream has every entry from the requested index on, in order. After a snapshot, it has every later entry.
 //! - S5. A stream carries nothing that was applied after its key was removed.
+//! - S6. A stream that would begin at or before the replay floor begins with a snapshot (HC26d).
 
 mod backlog;
 pub(crate) mod frames;
@@ -62,6 +63,9 @@ const POLL_EVERY: [Duration; 2] = [Duration::from_millis(1), Duration::from_mill
 pub(crate) trait Source: Send + Sync + 'static {
     /// The position without its field `oldest`. An error if the state must not be copied.
     fn position(&self) -> Result<Position, String>;
+
+    /// The last entry that an observer must not execute later, or 0.
+    fn replay_floor(&self) -> Result<u64, String>;
 
     /// Replaces the replica's tap. Returns the applied index at that moment.
     fn set_tap(&self, tap: Tap) -> Result<u64, String>;
@@ -213,7 +217,8 @@ impl Stream<'_> {
         out: &mut FrameWriter<impl Write>,
     ) -> io::Result<core::convert::Infallible> {
         self.report(out)?;
-        if next < self.backlog.held().start {
+        let floor = self.shipping.source.replay_floor().map_err(io::Error::other)?; // S6
+        if next < self.backlog.held().start || next <= floor {
             next = self.send_snapshot(out)?;
         }
         loop {
@@ -295,6 +300,10 @@ mod tests {
     impl Source for Rotating {
         fn position(&self) -> Result<Position, String> {
             Err("no position".to_owned())
+        }
+
+        fn replay_floor(&self) -> Result<u64, String> {
+            Ok(0)
         }
 
         fn set_tap(&self, _: Tap) -> Result<u64, String> {

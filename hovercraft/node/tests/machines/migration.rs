@@ -3,6 +3,7 @@
 use core::ops::RangeInclusive;
 
 use hovercraft_machine::{Env, Machine, Runtime, Settings};
+use hovercraft_testkit::processes::OBSERVER;
 use r2p2::service::events::{Event, MachineInfo as _};
 use r2p2::service::{
     Context, Outcome, Reply, RestoreError, Service as _, Snapshot, SnapshotBytes, SnapshotReader,
@@ -38,6 +39,7 @@ impl<const SURVIVES: bool> Machine for Balance<SURVIVES> {
     }
 
     fn on_configure(&mut self, env: &mut Env<Factor>, _: u16) {
+        assert!(env.settings().0 > 0, "the factor is 0");
         if self.0 == HANGS {
             thread::sleep(Duration::MAX);
         }
@@ -51,6 +53,7 @@ impl<const SURVIVES: bool> Machine for Balance<SURVIVES> {
     }
 
     fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {
+        assert!(self.0 == 0 || std::env::var_os(NO_SNAPSHOTS).is_none(), "the snapshot fails");
         Box::new(SnapshotBytes::new(vec![self.0]))
     }
 
@@ -69,6 +72,8 @@ const HANGS: u8 = 255;
 const FAILS_SLOWLY: u8 = 254;
 /// With this environment variable, the migration does not panic.
 const CORRECTED: &str = "BALANCE_SATURATES";
+/// With this one, only the initial state has a snapshot.
+const NO_SNAPSHOTS: &str = "BALANCE_WITHOUT_SNAPSHOTS";
 
 #[test]
 #[ignore = "a node's process, which other tests start"]
@@ -89,9 +94,27 @@ fn program_of(name: &str) -> Program {
 /// A node in version 1, whose file has the factor 100.
 fn with_balance(program: Program, balance: u8) -> TestCluster {
     let site = TestCluster::processes(program).service("journal").nodes(1).start();
-    replace(&site, balance);
-    site.edit("service: journal", r#"service: journal, settings: "100""#);
+    prepare(&site, balance);
     site
+}
+
+fn prepare(site: &TestCluster, balance: u8) {
+    replace(site, balance);
+    site.edit("service: journal", r#"service: journal, settings: "100""#);
+}
+
+fn survivors() -> Builder {
+    TestCluster::processes(program_of("surviving")).service("journal")
+}
+
+fn undo_a_change(site: &TestCluster) -> Output {
+    prepare(site, 5);
+    super::await_ctl(site, 1, "upgrade --with-settings --skip-trial", "keeps version 1")
+}
+
+fn start_corrected(site: &TestCluster, id: u8) {
+    site.set_program(id, program_of("surviving").env(CORRECTED, "1"));
+    site.start_with(id, "");
 }
 
 fn replace(site: &TestCluster, balance: u8) -> u8 {
@@ -148,11 +171,8 @@ fn hc23a_a_slow_change_that_is_undone_runs_once() {
 #[test]
 fn hc23a_an_undone_change_stays_undone_under_a_corrected_program() {
     concurrently([false, true], |is_on_disk| {
-        let builder = TestCluster::processes(program_of("surviving")).service("journal");
-        let site = if is_on_disk { builder.on_disk() } else { builder }.start();
-        replace(&site, 5);
-        site.edit("service: journal", r#"service: journal, settings: "100""#);
-        super::await_ctl(&site, 1, "upgrade --with-settings --skip-trial", "keeps version 1");
+        let site = if is_on_disk { survivors().on_disk() } else { survivors() }.start();
+        undo_a_change(&site);
         let undone_at = site.metric(site.leader(), "service_configure_undone_index").unwrap();
         for id in ALL {
             if is_on_disk {
@@ -167,6 +187,75 @@ fn hc23a_an_undone_change_stays_undone_under_a_corrected_program() {
         super::await_ctl(&site, 0, "upgrade --with-settings", "now runs version 2");
         assert_eq!(replace(&site, 0), 255);
     });
+}
+
+#[test]
+fn hc23a_an_observer_that_missed_an_undone_change_gets_a_snapshot() {
+    let site = survivors().nodes(1).on_disk().observers(1).start();
+    site.wait_until_ready(OBSERVER);
+    site.kill(OBSERVER);
+    undo_a_change(&site);
+    start_corrected(&site, OBSERVER);
+    site.wait_until_ready(OBSERVER);
+    assert!(site.get(OBSERVER, "/status").contains(r#""snapshots_received":1"#));
+    site.wait_for_log(OBSERVER, "resumed from the data directory");
+}
+
+#[test]
+fn hc23a_health_reports_a_replay_of_an_undone_change_before_and_after() {
+    let failing = program_of("surviving").env(NO_SNAPSHOTS, "1");
+    let site = survivors().on_disk().program_of(3, failing).start();
+    undo_a_change(&site).warns("only when `hovercraft-ctl health` passes");
+    super::await_ctl(&site, 1, "health", "node 3 has no snapshot yet");
+    site.kill(3);
+    start_corrected(&site, 3);
+    super::await_ctl(&site, 1, "health", "took effect on node 3, but not on nodes 1, 2");
+
+    site.kill(3);
+    fs::rename(site.path("data/3"), site.path("aside")).unwrap();
+    site.set_program(3, program_of("surviving"));
+    site.start_with(3, "");
+    super::await_ctl(&site, 0, "health", "keeps version 1");
+    assert_eq!(site.wait_for_metric(3, "service_version", |it| it > 0.0), 1.0);
+}
+
+#[test]
+fn hc23a_health_notes_a_change_that_a_restore_has_undone() {
+    let site = with_balance(program_of("surviving"), 5);
+    site.ctl("snapshot save backup").succeeds();
+    site.kill_all();
+    site.start_all_with("--restore backup");
+    super::await_ctl(&site, 0, "health", "keeps version 1");
+    // The restore has ended the earlier session.
+    assert_eq!(super::write(&mut site.client(), "\x02"), "\x05");
+    site.ctl("upgrade --with-settings").succeeds();
+    site.ctl_until("health", |it| it.is_success() && !it.text().contains("panicked"));
+}
+
+#[test]
+fn hc26d_an_embedded_node_writes_a_snapshot_at_the_replay_floor() {
+    let site = survivors().nodes(1).on_disk().create();
+    let plan = hovercraft_node::Plan::new(site.config(), None, Some(1)).unwrap();
+    let _node = hovercraft_node::Node::start(plan, Runtime::<Balance<true>>::default).unwrap();
+    undo_a_change(&site);
+    let undone_at = site.wait_for_metric(1, "service_configure_undone_index", |it| it > 0.0);
+    site.wait_for_metric(1, "disk_snapshot_index", |it| it >= undone_at);
+}
+
+#[test]
+fn hc23a_the_first_version_is_not_undoable() {
+    let site = survivors().nodes(1).settings("0").start();
+    assert_eq!(replace(&site, 1), 0);
+    site.wait_for_metric(1, "service_configure_panicked", |it| it == 1.0);
+}
+
+#[test]
+#[should_panic(expected = "log entry 1 needs version 0")]
+fn hc23a_a_program_that_lacks_the_old_version_stops_at_an_undone_change() {
+    let mut runtime = Runtime::new(Balance::<true>(5));
+    let context = Context { index: 1, log_time_us: 0 };
+    runtime.handle_event(&context, Event::Undoable);
+    runtime.handle_event(&context, Event::Configure { version: 2, settings: Some("100") });
 }
 
 /// Earlier releases wrote no undoable entries.

@@ -90,7 +90,7 @@ impl Replica {
         body: &[u8],
     ) -> Option<LogIndex> {
         let index = self.take_unreplicated_index(now)?;
-        let number = if self.machine.undoes_changes { UNDOABLE } else { 0 };
+        let number = if self.machine.can_undo_change() { UNDOABLE } else { 0 };
         self.dispatch_for_service((index, micros(now)), what, number, body);
         Some(index)
     }

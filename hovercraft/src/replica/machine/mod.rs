@@ -121,6 +121,12 @@ impl Machine {
         first.is_some_and(|first| self.status.version >= first)
     }
 
+    /// Whether a change can return to the version in force. A new machine may have none that it can run (HC23a).
+    fn can_undo_change(&self) -> bool {
+        let lowest = self.support.as_ref().map_or(0, |support| *support.versions.start());
+        self.undoes_changes && self.status.version >= lowest
+    }
+
     /// The additional commands that one entry can need: expiries, and a caller or a session event.
     #[inline]
     pub(super) fn commands_per_entry(&self) -> u32 {
@@ -246,7 +252,7 @@ impl Replica {
             return self.append_verdict(now, self.keep_applied());
         }
         if what == ServiceEntry::Configure
-            && self.machine.undoes_changes
+            && self.machine.can_undo_change()
             && self.all_understand(UNDOES_CHANGES).is_ok()
         {
             let number = self.core.last_index().next().to_wire() | UNDOABLE;

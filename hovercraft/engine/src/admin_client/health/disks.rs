@@ -73,6 +73,7 @@ mod tests {
     #[test]
     fn a_disk_is_named_before_it_is_full() {
         let well = DiskReport {
+            snapshot_index: 0,
             folder: "/d".into(),
             free_bytes: Some(3 << 30),
             wanted_bytes: 1 << 30,

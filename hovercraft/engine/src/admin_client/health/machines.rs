@@ -38,6 +38,55 @@ pub(super) fn find_missing_version(members: &mut [Verdict]) {
     }
 }
 
+/// The findings about undone changes. They belong to the cluster, because the members still serve.
+pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
+    members.iter().filter_map(missing_snapshot).chain(split_change(members))
+}
+
+fn missing_snapshot(member: &Verdict) -> Option<Finding> {
+    let (id, index) = (member.id, report(member)?.undone_index);
+    (member.noticed.as_ref()?.disk.as_ref()?.snapshot_index < index).then(|| {
+        Finding::new(
+            "undone-change",
+            &format!("node {id} has no snapshot yet that covers the undone change at index {index}"),
+            "Wait, and keep its program until then. Another program could apply that change on this node alone",
+        )
+    })
+}
+
+/// Whether `member` has applied a change that `other` has passed without effect. A lag alone never causes that.
+fn has_changed_without(member: &Verdict, other: &Verdict) -> bool {
+    let [cluster, others] = [member, other].map(|it| it.status.as_ref().map(|it| &it.cluster_id));
+    let (Some(new), Some(old)) = (report(member), report(other)) else { return false };
+    let in_force_at = if new.change_index > 0 { new.change_index } else { new.applied };
+    // The version never falls.
+    let is_newer = new.version > old.version && (1..old.applied).contains(&in_force_at);
+    let is_undone = old.undone_index == new.change_index && new.undone_index < new.change_index;
+    (is_newer || is_undone) && cluster == others && is_executing(member) && is_executing(other)
+}
+
+fn is_executing(member: &Verdict) -> bool {
+    member.status.as_ref().is_some_and(|status| status.serving) && !member.is_empty()
+}
+
+fn split_change(members: &[Verdict]) -> Option<Finding> {
+    let side = |differs: fn(&Verdict, &Verdict) -> bool| -> Vec<u8> {
+        let found = members.iter().filter(|it| members.iter().any(|other| differs(it, other)));
+        found.map(|member| member.id).collect()
+    };
+    let (changed, kept) =
+        (side(has_changed_without), side(|it, other| has_changed_without(other, it)));
+    (!changed.is_empty()).then(|| {
+        let (changed, kept) = (names(&changed), names(&kept));
+        Finding::new(
+            "split-change",
+            &format!("a change of the service's version or settings took effect on {changed}, but not on {kept}"),
+            "Keep the side that has a majority of the voters. Stop the other nodes, move their data directories aside \
+             if they have any, and start them with the program of the majority",
+        )
+    })
+}
+
 /// The remaining steps of a service's upgrade, and settings that were not applied.
 pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
     let Some(in_force) = newest(members).filter(|_| is_bootstrapped(members)) else {
@@ -53,6 +102,15 @@ pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
         notes.push(format!(
             "the service panicked while it applied version {version} and its settings, so its state was not migrated. \
              See \"Trials of changes\" in docs/guide/state-machines.md"
+        ));
+    }
+    let reports = || members.iter().filter_map(report);
+    let last = reports().map(|it| it.change_index).max().unwrap_or_default();
+    if let Some(kept) = reports().find(|it| last > 0 && it.undone_index == last) {
+        notes.push(format!(
+            "the service panicked at the change at index {last}, and keeps version {} and its settings. See \"Trials \
+             of changes\" in docs/guide/state-machines.md",
+            kept.version
         ));
     }
     if version < highest {

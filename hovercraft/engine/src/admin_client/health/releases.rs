@@ -76,6 +76,9 @@ mod tests {
                 version: 1,
                 settings: String::new(),
                 configure_panicked: false,
+                applied: 0,
+                change_index: 0,
+                undone_index: 0,
             }),
             service_versions: Some((0, 1)),
             ..Noticed::default()

@@ -166,6 +166,7 @@ impl Meter {
         DiskReport {
             folder: self.path.display().to_string(),
             volatile: self.is_volatile,
+            snapshot_index: self.ledger.usage().covered.to_wire(),
             full: self.ledger.room() as u8,
             free_bytes: numbers.free,
             wanted_bytes: self.ledger.usage().wanted,
