@@ -57,6 +57,10 @@ pub enum ServerError {
     /// The server failed. Contains the program and the cause.
     #[error("{} {}", .0.display(), .1)]
     Failed(PathBuf, String),
+    /// A spare server failed because of this machine. Contains the program and the cause.
+    #[doc(hidden)]
+    #[error("the spare {} {}", .0.display(), .1)]
+    Obstacle(PathBuf, String),
     /// The temporary directory cannot be used.
     #[error("redis-server needs a directory with free space for an RDB file in {}: {}. Set TMPDIR to use another \
              location", std::env::temp_dir().display(), .0)]

@@ -56,8 +56,8 @@ pub(crate) fn find() -> Option<PathBuf> {
 }
 
 /// The flavour and version of a program that is recent enough: `Redis 7.0.15`.
-pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
-    let failed = |why| ServerError::Failed(program.to_owned(), why);
+pub(crate) fn identify(role: Role, program: &Path) -> Result<String, ServerError> {
+    let failed = |why| role.machine_error(program, why);
     let output = Command::new(program)
         .arg("--version")
         .output()
@@ -81,6 +81,16 @@ pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
 pub(crate) enum Role {
     Live,
     Spare,
+}
+
+impl Role {
+    /// The error for a failure that says nothing about the server's data.
+    pub(crate) fn machine_error(self, program: &Path, why: String) -> ServerError {
+        match self {
+            Self::Live => ServerError::Failed(program.to_owned(), why),
+            Self::Spare => ServerError::Obstacle(program.to_owned(), why),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -167,7 +177,13 @@ impl Process {
         thread::Builder::new().name("hc-redis-log".to_owned()).spawn(move || {
             let last_words = listen(log);
             let mut life = lock(&life);
-            let error = ServerError::Failed(program, describe(life.child.wait().ok(), &last_words));
+            let status = life.child.wait().ok();
+            let why = describe(status, &last_words);
+            let error = if is_caused_by_machine(status, &last_words) {
+                role.machine_error(&program, why)
+            } else {
+                ServerError::Failed(program, why)
+            };
             if life.is_needed {
                 end(&error);
             }
@@ -232,12 +248,23 @@ fn listen(log: PipeReader) -> String {
     Vec::from(last).join(" | ")
 }
 
-fn describe(status: Option<ExitStatus>, last_words: &str) -> String {
+fn is_out_of_memory(last_words: &str) -> bool {
     let lower = last_words.to_lowercase();
+    lower.contains("out of memory") || lower.contains("memory allocation of")
+}
+
+/// Whether SIGKILL, SIGTERM, the disk or a lack of resources has ended the server.
+fn is_caused_by_machine(status: Option<ExitStatus>, last_words: &str) -> bool {
+    let errors =
+        ["No space left", "Disk quota exceeded", "Input/output error", "Too many open files"];
+    status.is_some_and(|it| it.success() || matches!(it.signal(), Some(9 | 15)))
+        || is_out_of_memory(last_words)
+        || errors.iter().any(|it| last_words.contains(it))
+}
+
+fn describe(status: Option<ExitStatus>, last_words: &str) -> String {
     let how = match status {
-        _ if lower.contains("out of memory") || lower.contains("memory allocation of") => {
-            "is out of memory".to_owned()
-        }
+        _ if is_out_of_memory(last_words) => "is out of memory".to_owned(),
         Some(status) if status.signal() == Some(9) => {
             return "was killed by signal 9 (SIGKILL), from another process or the kernel's OOM killer (see `dmesg`)".to_owned();
         }

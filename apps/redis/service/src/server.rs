@@ -38,14 +38,21 @@ impl Server {
     /// Starts a server with the data in `folder`.
     pub(crate) fn start(role: Role, program: &Path, folder: Folder) -> Result<Self, ServerError> {
         // At each start: a package upgrade may have replaced the program under a running node.
-        let name = process::identify(program)?;
+        let name = process::identify(role, program)?;
         let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
         if let Some(recorded) = recorded.filter(|recorded| *recorded != name) {
             return Err(ServerError::OtherVersion(program.to_owned(), name, recorded)); // R4
         }
         let process = Process::start(role, program, folder.path());
         let process = process.map_err(|error| {
-            ServerError::Failed(program.to_owned(), format!("cannot be started: {error}"))
+            let why = format!("cannot be started: {error}");
+            match error.kind() {
+                // The settings in the snapshot are damaged.
+                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                    ServerError::Failed(program.to_owned(), why)
+                }
+                _ => role.machine_error(program, why),
+            }
         })?;
         let began = Instant::now();
         let socket = loop {

@@ -46,6 +46,8 @@ fn in_child(node: impl FnOnce()) -> (Option<i32>, String) {
     let folder = tempfile::tempdir().unwrap();
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    // A test can put its own `redis-server` there.
+    child.env("PATH", format!("{}:{}", folder.path().display(), env::var("PATH").unwrap()));
     let output = child.env(IS_CHILD, "1").env("TMPDIR", folder.path()).output().unwrap();
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
@@ -165,6 +167,33 @@ fn r5_a_spare_server_of_another_version_is_only_an_obstacle() {
         let mut spare = Redis::start_spare(Arc::clone(&obstacle)).unwrap();
         spare.restore(&mut *live.snapshot()).unwrap_err();
         assert!(obstacle.get().unwrap().contains("belongs to Redis 7.0.1"));
+    });
+    assert_eq!(status, Some(0), "{log}");
+}
+
+#[test]
+fn r5_a_failure_of_the_machine_is_an_obstacle_and_a_crash_is_not() {
+    testing::needs!("redis-server");
+    let (status, log) = in_child(|| {
+        let (live, program) = (Redis::start().unwrap(), env::temp_dir().join("redis-server"));
+        let install = |action: &str| {
+            let real = "PATH=${PATH#*:} exec redis-server \"$@\"";
+            fs::write(&program, format!("#!/bin/sh\n[ $1 = --version ] || {action}\n{real}\n"))
+                .unwrap();
+            fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
+        };
+        let obstacle_after = |change: &dyn Fn()| {
+            install(":");
+            let obstacle = Arc::default();
+            let mut spare = Redis::start_spare(Arc::clone(&obstacle)).unwrap();
+            change();
+            spare.restore(&mut *live.snapshot()).unwrap_err();
+            obstacle.get().cloned()
+        };
+        assert!(obstacle_after(&|| install("kill -9 $$")).unwrap().contains("SIGKILL"));
+        let removed = obstacle_after(&|| fs::remove_file(&program).unwrap());
+        assert!(removed.unwrap().contains("cannot be started"));
+        assert_eq!(obstacle_after(&|| install("exit 1")), None);
     });
     assert_eq!(status, Some(0), "{log}");
 }

@@ -141,11 +141,16 @@ impl Default for Options {
 pub struct Error {
     text: String,
     is_incompatible: bool,
+    is_environmental: bool,
 }
 
 impl Error {
     fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_incompatible: false }
+        Self { text: text.into(), is_incompatible: false, is_environmental: false }
+    }
+
+    fn environmental(text: String) -> Self {
+        Self { is_environmental: true, ..Self::new(text) }
     }
 
     fn copying(query: &Query, error: &io::Error) -> Self {
@@ -153,13 +158,20 @@ impl Error {
     }
 
     fn incompatible(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_incompatible: true }
+        Self { is_incompatible: true, ..Self::new(text) }
     }
 
     /// Whether this machine's CPU or files do not match the cluster's. Another attempt would fail too.
     #[must_use]
     pub fn is_incompatible(&self) -> bool {
         self.is_incompatible
+    }
+
+    /// Whether the cause is a kill from outside, the disk, or a lack of resources or permissions. Such a failure says
+    /// nothing about a checkpoint.
+    #[must_use]
+    pub fn is_environmental(&self) -> bool {
+        self.is_environmental
     }
 }
 

@@ -31,6 +31,9 @@ pub(crate) const RUNTIME: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/runt
 const PREFIX: &str = "hovercraft-server-";
 const SIGSYS: i32 = 31;
 
+/// The exit status of a runtime that cannot continue.
+const FATAL: i32 = 70;
+
 /// The longest pause between two looks of a [`Watch`], unless its interval is longer.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -42,7 +45,9 @@ impl WorkDirectory {
     pub(crate) fn new(parent: &Path) -> Result<Self, Error> {
         Self::create(parent).map_err(|error| {
             let parent = parent.display();
-            Error::new(format!("cannot create the server's work directory in {parent}: {error}"))
+            Error::environmental(format!(
+                "cannot create the server's work directory in {parent}: {error}"
+            ))
         })
     }
 
@@ -63,7 +68,7 @@ impl WorkDirectory {
     }
 
     pub(crate) fn describe(&self, error: &io::Error) -> Error {
-        Error::new(format!(
+        Error::environmental(format!(
             "cannot use the server's work directory {}: {error}",
             self.path().display()
         ))
@@ -184,7 +189,12 @@ impl Process {
                 _ => "",
             };
             let path = directory.path().display();
-            Error::new(format!("cannot start the server's runtime in {path}: {error}{remedy}"))
+            let text = format!("cannot start the server's runtime in {path}: {error}{remedy}");
+            match Errno::from_io_error(&error) {
+                // The program may come from a checkpoint.
+                Some(Errno::NOENT | Errno::NOEXEC) => Error::new(text),
+                _ => Error::environmental(text),
+            }
         })?;
         let (socket, directory) = (Arc::new(socket), Arc::new(directory));
         Ok(Self { child, socket, replies, buffer: vec![0; 64 << 10], reply_end: 4, directory })
@@ -307,7 +317,8 @@ impl Process {
     }
 
     fn cause_of_death(&mut self) -> Error {
-        let status = match self.stop() {
+        let exit = self.stop();
+        let status = match &exit {
             Ok(status) if status.signal() == Some(SIGSYS) => {
                 "a system call filter killed it. Under systemd, install the drop-in /usr/share/hovercraft/server.conf"
                     .to_owned()
@@ -318,8 +329,34 @@ impl Process {
         let errors = fs::read_to_string(self.directory.path().join("errors")).unwrap_or_default();
         let (cause, path) =
             (errors.lines().next().unwrap_or(&status), self.directory.path().display());
-        Error::new(format!("the server's runtime in {path} has stopped: {cause}"))
+        let text = format!("the server's runtime in {path} has stopped: {cause}");
+        let is_environmental = exit.is_ok_and(|it| is_environmental(it, errors.lines().next()));
+        Error { is_environmental, ..Error::new(text) }
     }
+}
+
+/// See [`Error::is_environmental`]. A checkpoint brings the runtime of its own release, which gives its cause as text.
+fn is_environmental(status: std::process::ExitStatus, cause: Option<&str>) -> bool {
+    const SIGNALS: [i32; 3] = [Signal::KILL.as_raw(), Signal::TERM.as_raw(), SIGSYS];
+    const ERRORS: [Errno; 9] = [
+        Errno::ACCESS,
+        Errno::AGAIN,
+        Errno::DQUOT,
+        Errno::IO,
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOMEM,
+        Errno::NOSPC,
+        Errno::PERM,
+    ];
+    if status.signal().is_some_and(|it| SIGNALS.contains(&it)) {
+        return true;
+    }
+    // On a full disk, the runtime cannot write its cause.
+    let Some(cause) = cause else { return status.code() == Some(FATAL) };
+    SIGNALS.iter().any(|it| cause.starts_with(&format!("signal {it} from outside")))
+        || ERRORS.iter().any(|it| cause.ends_with(&format!("(errno {})", it.raw_os_error())))
+        || cause.ends_with("The disk may be full")
 }
 
 impl Drop for Process {

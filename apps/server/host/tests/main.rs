@@ -143,8 +143,14 @@ fn damaged_and_truncated_checkpoints_are_refused() {
     let mut server = Server::start();
     server.ask("count");
     let bytes = server.save();
-    let refusal =
-        |mut bytes: &[u8]| Instance::restore(&mut bytes, &server.options).unwrap_err().to_string();
+    let refusal = |mut bytes: &[u8]| {
+        let error = Instance::restore(&mut bytes, &server.options).unwrap_err();
+        assert!(!error.is_environmental(), "{error}");
+        error.to_string()
+    };
+    let mut unusable = server.options.clone();
+    unusable.directory = "/dev/null".into();
+    assert!(Instance::restore(&mut &bytes[..], &unusable).unwrap_err().is_environmental());
     for len in [0, 7, 30, bytes.len() / 2, bytes.len() - 21, bytes.len() - 1] {
         assert_eq!(refusal(&bytes[..len]), "the server's checkpoint is incomplete");
     }
@@ -217,7 +223,9 @@ fn a_signal_from_outside_is_a_local_failure() {
         let process = Pid::from_raw(server.instance.process_id().cast_signed()).unwrap();
         kill_process(process, signal).unwrap();
         server.instance.push(Input::Data { connection: 0, bytes: b"count\n" });
-        let error = server.instance.run(1_000_000).unwrap_err().to_string();
+        let error = server.instance.run(1_000_000).unwrap_err();
+        assert_eq!(error.is_environmental(), signal == Signal::KILL, "{error}");
+        let error = error.to_string();
         assert!(error.contains(&format!("signal {} from outside", signal.as_raw())), "{error}");
     }
 }

@@ -128,6 +128,10 @@ pub(crate) fn restore(
                 server.local.cannot_restore(why);
                 return Err(input.error());
             }
+            Err(error) if error.is_environmental() && options.is_spare => {
+                server.local.cannot_restore(error.to_string());
+                return Err(input.error());
+            }
             Err(error) => {
                 error!("cannot restore the server's checkpoint: {error}");
                 return Err(input.error());
