@@ -4,7 +4,7 @@
 //! leader change. The alarm clears when a comparison that includes the suspects finds equal states.
 //!
 //! States and output hashes each have an alarm, because members with equal output can still differ in their states.
-//! A third alarm is for snapshots that differ only in the order of their bytes. It is only reported.
+//! A third alarm is for snapshots that differ only in the order of their bytes. It mutes and repairs no node.
 
 use raft_core::ids::{NodeId, NodeSet};
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,7 @@ impl<T: Copy> Alarms<T> {
 
     /// Whether the node saves its state before it catches up from a snapshot, which may be the wrong side's (HC18f).
     pub fn keeps_replaced_state(&self) -> bool {
-        self.all().next().is_some()
+        self.reported().next().is_some()
     }
 
     pub fn outvoted(&self) -> NodeSet {

@@ -19,6 +19,16 @@ impl<S: Service + 'static> Application<S> {
         self.service.machine_info().map(|machine| machine.status())
     }
 
+    /// Like [`Self::machine_status`], but a panic stops the service and gives `None` (A3).
+    #[inline]
+    pub fn poll_machine_status(&mut self) -> Option<MachineStatus> {
+        catch_unwind(AssertUnwindSafe(|| self.machine_status())).unwrap_or_else(|_| {
+            self.counters.panics += u64::from(!self.stopped);
+            self.stopped = true;
+            None
+        })
+    }
+
     /// The last entry that has changed the state. It is above [`Self::applied`] between two commands of one entry.
     #[must_use]
     pub fn started(&self) -> LogIndex {

@@ -1,26 +1,47 @@
 //! Saves a state that may differ from the other members', before a snapshot replaces it (design HC18f, HC26b).
 //!
-//! A node keeps its first and its last such state. Each takes at most half of the disk's free space.
+//! A node keeps its first and its last such state. Each takes at most half of the disk's free space. Unconfirmed
+//! copies of other members' states displace neither.
 
+use core::time::Duration;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use hovercraft::snapshot::BLOCK_LEN;
 use r2p2::service::Snapshot;
 
 use super::handle::Handle;
+use super::snapshots::NotSaved;
+
+/// The longest wait for another snapshot, such as a backup. The cluster may need this node for its majority.
+const BUSY_WAIT: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(20);
 
 impl Handle {
     /// Saves the present state, and returns the size of the file.
     pub(crate) fn save_image(&self, path: &Path) -> io::Result<u64> {
-        let mut saved = self.untrusted_snapshot(false).map_err(io::Error::other)?;
+        let end = Instant::now() + BUSY_WAIT;
+        let mut saved = loop {
+            match self.untrusted_snapshot(false) {
+                Err(NotSaved::Busy) if Instant::now() < end => std::thread::sleep(POLL),
+                result => break result.map_err(io::Error::other)?,
+            }
+        };
         keep_image(path, &mut *saved.taken)
     }
 
-    /// In the data directory, or else in systemd's state directory, or else in the temporary directory.
+    /// The file for the present state.
     pub(crate) fn image_path(&self) -> PathBuf {
+        let path = self.main_image_path();
+        let is_copy = self.boards().divergence.provenance().is_copy();
+        if is_copy && path.exists() { path.with_extension("copy.snapshot") } else { path }
+    }
+
+    /// In the data directory, or else in systemd's state directory, or else in the temporary directory.
+    fn main_image_path(&self) -> PathBuf {
         let plan = self.plan();
         if let Some(directory) = plan.cluster.data_dir(&plan.group, plan.member.id) {
             return directory.join("diverged.snapshot");

@@ -32,6 +32,7 @@ use super::snapshot_io::SnapshotDesk;
 use crate::gateway::Port;
 use crate::os::ffi::cycles;
 use crate::service::machine::{ServiceView, SharedStatus};
+use crate::service::snapshot_faults::caught;
 
 mod at_index;
 mod gathering;
@@ -102,8 +103,12 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         let publisher = Publisher::new(Board::new(&queue, names));
         let mut output_hashes = OutputHashes::default();
         output_hashes.restart(application.started(), application.service().output_hash());
+        let takes_batches = caught(|| application.service().takes_batches()).unwrap_or_else(|_| {
+            tracing::error!("`takes_batches` has panicked, so the service gets no batches");
+            false
+        });
         Self {
-            takes_batches: application.service().takes_batches(),
+            takes_batches,
             is_machine: application.machine_status().is_some(),
             queue,
             application,
@@ -294,7 +299,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             let may_run = batch.is_none() && self.at_index.wanted().is_none();
             done += self.handle_next(now, if may_run { most - done } else { 1 });
             if self.is_machine
-                && let Some(status) = self.application.machine_status()
+                && let Some(status) = self.application.poll_machine_status()
             {
                 self.machine_status.store(status);
             }
@@ -413,8 +418,9 @@ fn answer<S: Service + 'static, Q: Queue>(
             let _ = to.try_send(StateView { applied: application.applied(), snapshot, reply });
         }
         ApplicationQuestion::Service(to) => {
-            let _ = to
-                .try_send(ServiceView::of(application.service(), application.applied().to_wire()));
+            // If `replay_floor` panics, the caller keeps its last view.
+            let view = || ServiceView::of(application.service(), application.applied().to_wire());
+            let _ = caught(view).map(|view| to.try_send(view).is_ok());
         }
         ApplicationQuestion::CheckSettings(version, text, to) => {
             let machine = application.service().machine_info();

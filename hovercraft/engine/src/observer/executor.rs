@@ -260,7 +260,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             return if Instant::now() < due { Ok(()) } else { self.store_state() };
         }
         let trials = self.observer.plan.trials();
-        let floor = self.application.machine_status().map_or(0, |it| it.replay_floor);
+        let floor = self.application.poll_machine_status().map_or(0, |it| it.replay_floor);
         if !self.store.as_mut().map_or(Ok(false), |store| store.needs_checkpoint(&trials, floor))? {
             return Ok(());
         }

@@ -92,7 +92,7 @@ impl<S: Service + Send + 'static> Replay<'_, S> {
             self.application.handle_command(self.now, 0, command, &mut |_, _, _| {});
             drop(self.application.take_replaced());
             after(self.application);
-            if let Some(status) = self.application.machine_status() {
+            if let Some(status) = self.application.poll_machine_status() {
                 self.replica.set_machine_status(status);
             }
             self.replica.completed(self.now, self.application.take_completion());

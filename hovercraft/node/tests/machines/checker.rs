@@ -1,10 +1,13 @@
 //! The output checker and self-repair on node processes (design HC26).
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use hovercraft_client::{Listen, Sources};
 use hovercraft_machine::{Env, Machine, Runtime, StreamOptions};
-use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
+use r2p2::service::{
+    Metric, Outcome, Reply, RestoreError, Snapshot, SnapshotBytes, SnapshotReader,
+};
 
 use super::streams::event;
 use super::{await_ctl, write};
@@ -16,13 +19,27 @@ use crate::support::*;
 /// - `skew PID...` adds its process ID to the counter in each of these processes, without any output.
 /// - `swap PID...` reverses the counter's bytes in the same way.
 /// - `bonus` makes each later `add` count 10 more. The snapshot omits that.
-/// - `break` makes `output_hash` panic.
+/// - `break METHOD` makes that method panic.
+/// - `hold PID` makes trial restores in that process last until shortly after it has received a snapshot.
 #[derive(Default)]
 pub(super) struct Drift {
-    is_broken: bool,
+    broken: String,
     bonus: u64,
     counter: u64,
     output: u64,
+}
+
+static HOLDS_TRIALS: AtomicBool = AtomicBool::new(false);
+
+impl Drift {
+    /// An instance in which these methods panic.
+    pub(super) fn with_broken(methods: &str) -> Self {
+        Self { broken: methods.to_owned(), ..Self::default() }
+    }
+
+    fn enter(&self, method: &str) {
+        assert!(!self.broken.contains(method), "{method} is broken");
+    }
 }
 
 impl Machine for Drift {
@@ -35,8 +52,10 @@ impl Machine for Drift {
             self.output = self.output.wrapping_mul(31).wrapping_add(self.counter);
             env.emit(1, b"", self.counter.to_string().as_bytes()).unwrap();
             reply.write(self.counter.to_string().as_bytes());
-        } else if request == "break" {
-            self.is_broken = true;
+        } else if let Some(method) = request.strip_prefix("break ") {
+            method.clone_into(&mut self.broken);
+        } else if request == format!("hold {pid}") {
+            HOLDS_TRIALS.store(true, Relaxed);
         } else if request == "bonus" {
             self.bonus = 10;
         } else if request.split(' ').any(|word| word == pid.to_string()) {
@@ -53,8 +72,30 @@ impl Machine for Drift {
     }
 
     fn output_hash(&self) -> Option<u64> {
-        assert!(!self.is_broken);
+        self.enter("output_hash");
         Some(self.output)
+    }
+
+    fn on_skip(&mut self, _: &mut Env, _: bool) {
+        self.enter("on_skip");
+    }
+
+    fn takes_batches(&self) -> bool {
+        self.enter("takes_batches");
+        false
+    }
+
+    fn replay_floor(&self) -> u64 {
+        self.enter("replay_floor");
+        0
+    }
+
+    fn export_metrics(&self, _: &mut dyn FnMut(Metric)) {
+        self.enter("export_metrics");
+    }
+
+    fn undo_panicked(&mut self) -> bool {
+        self.broken == "on_skip"
     }
 
     fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {
@@ -62,6 +103,15 @@ impl Machine for Drift {
     }
 
     fn restore(&mut self, _: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        if thread::current().name() != Some("hc-trial") {
+            HOLDS_TRIALS.store(false, Relaxed);
+        } else if HOLDS_TRIALS.load(Relaxed) {
+            eprintln!("a trial is held");
+            while HOLDS_TRIALS.load(Relaxed) {
+                thread::sleep(Duration::from_millis(10));
+            }
+            thread::sleep(Duration::from_millis(300));
+        }
         let mut reader = SnapshotReader::new(snapshot);
         self.counter = u64::from_be_bytes(reader.array()?);
         self.output = u64::from_be_bytes(reader.array()?);

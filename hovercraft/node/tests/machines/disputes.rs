@@ -2,6 +2,8 @@
 
 use hovercraft_machine::Runtime;
 use hovercraft_node::Services;
+use r2p2::service::events::Event;
+use r2p2::service::{Context, Service as _};
 
 use super::checker::{Drift, assert_only_reported, assert_repaired, drifting, skew};
 use super::{await_ctl, write};
@@ -14,6 +16,12 @@ fn unordered_node() {
     // A service that is added later does not undo the declaration.
     let services = services.unordered_snapshot().with("other", |_| Runtime::<Drift>::default());
     run_as_node(|words| hovercraft_node::follow("test", &services, words));
+}
+
+#[test]
+#[ignore = "a node's process, which other tests start"]
+fn broken_node() {
+    super::run_as_node_of(|| Runtime::new(Drift::with_broken("takes_batches export_metrics")));
 }
 
 /// Writes more than [`SHORT_LOG`] holds, so that a node that lacks these entries needs a snapshot.
@@ -50,8 +58,13 @@ fn hc18e_a_replay_in_another_order_is_a_finding_unless_the_service_declares_that
     let site = drifting().on_disk().start();
     site.write("add").unwrap();
     site.write(format!("swap {} {} {}", site.pid(1), site.pid(2), site.pid(3))).unwrap();
-    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
-    ALL.into_iter().for_each(|id| site.stop(id));
+    // A node inside a test program cannot stop cleanly, so only a comparison records its state.
+    wait_until("a record of the swapped state", || {
+        let index = await_ctl(&site, 0, "compare --json", "equal").json()["index"].as_u64();
+        let record = fs::read_to_string(site.path("data/1/state-hash")).unwrap_or_default();
+        record.split(' ').nth(2) == Some(&format!("{:016x}", index.unwrap()))
+    });
+    site.kill_all();
     let declare = |id| site.set_program(id, Program::test("machines::disputes::unordered_node"));
     [2, 3].into_iter().for_each(declare);
     ALL.into_iter().for_each(|id| site.start(id));
@@ -105,26 +118,63 @@ fn hc18f_a_copy_votes_only_after_a_comparison_has_confirmed_it() {
 fn hc18f_a_node_saves_its_disputed_state_before_it_catches_up() {
     let site = drifting().on_disk().config(SHORT_LOG).start();
     let lagging = site.followers()[0];
+    site.write(format!("hold {}", site.pid(lagging))).unwrap();
     skew(&site, &[1, 2]);
     await_ctl(&site, 1, "compare", "node 1 differ from node 2 differ from node 3");
     site.wait_for_metric(lagging, "states_differ", |it| it > 0.0);
-    wait_until("a transfer", || {
-        site.pause(lagging);
-        overrun_log(&site);
-        site.resume(lagging);
-        await_ctl(&site, 1, "compare", "DIFFERENT");
-        site.log(lagging).contains("loaded a received snapshot")
-    });
+    let transfers = || site.log(lagging).matches("loaded a received snapshot").count();
+    let lag = |earlier| {
+        wait_until("a transfer", || {
+            site.pause(lagging);
+            overrun_log(&site);
+            site.resume(lagging);
+            await_ctl(&site, 1, "compare", "DIFFERENT");
+            transfers() > earlier
+        })
+    };
+    // A backup is still in progress when the snapshot arrives.
+    let save = format!("--timeout 60s snapshot save backup --node {lagging}");
+    let _backup = site.spawn("backup", &mut site.command(CTL, &save));
+    wait_until("the backup's trial", || site.log(lagging).contains("a trial is held"));
+    lag(0);
     let image = site.path(format!("data/{lagging}/diverged.snapshot"));
-    run(site.command(CTL, "snapshot show").arg(image)).succeeds().says("index");
+    run(site.command(CTL, "snapshot show").arg(&image)).succeeds().says("index");
+
+    let own = fs::read(&image).unwrap();
+    lag(transfers());
+    assert_eq!(fs::read(&image).unwrap(), own);
+    assert!(image.with_extension("copy.snapshot").exists());
 }
 
 #[test]
-fn a_panic_of_the_output_hash_leaves_a_state_to_save() {
-    let site = drifting().start();
-    site.write("break").unwrap();
-    await_ctl(&site, 1, "health", "panicked");
-    await_ctl(&site, 0, "snapshot save backup --after-panic", "");
+fn a_panic_of_the_output_hash_or_the_replay_floor_leaves_a_state_to_save() {
+    for method in ["output_hash", "replay_floor"] {
+        let site = drifting().start();
+        site.write(format!("break {method}")).unwrap();
+        await_ctl(&site, 1, "health", "panicked");
+        await_ctl(&site, 0, "snapshot save backup --after-panic", "");
+    }
+}
+
+#[test]
+fn a_node_serves_although_takes_batches_and_export_metrics_panic() {
+    let program = Program::test("machines::disputes::broken_node");
+    let site = TestCluster::processes(program).service("journal").start();
+    site.wait_for_metric(1, "service_version", |it| it > 0.0);
+    assert_eq!(write(&mut site.client(), "add"), "1");
+    let log = site.log(1);
+    assert!(log.contains("gets no batches") && log.contains("export_metrics is broken"), "{log}");
+}
+
+#[test]
+fn a_panic_of_on_skip_is_counted() {
+    let mut runtime = Runtime::new(Drift::with_broken("on_skip"));
+    let at = |index| Context { index, log_time_us: 0 };
+    runtime.handle_event(&at(1), Event::Configure { version: 1, settings: None });
+    runtime.handle_event(&at(2), Event::Skipped { is_request: true });
+    let mut is_counted = false;
+    runtime.export_metrics(&mut |it| is_counted |= it.name == "callback_panics" && it.value > 0.0);
+    assert!(is_counted);
 }
 
 #[test]

@@ -77,6 +77,7 @@ fn a_check_fails_without_each_rule() {
         (Rule::RepairsAreCopies, DESTROYED),
         (Rule::RestoredAbstain, DESTROYED),
         (Rule::KeepDisputed, DESTROYED),
+        (Rule::KeepReordered, DESTROYED),
     ];
     let unexpected = Vec::from_iter(rules.into_iter().filter_map(|(rule, check)| {
         let [with, without] = [true, false].map(|is_on| run_scenario(rule, is_on).found);

@@ -171,7 +171,7 @@ impl<W: Workload> Node<W> {
 
     /// Reports the application half's progress to the network half.
     pub(crate) fn complete(&mut self, own: Duration) {
-        if let Some(status) = self.application.machine_status() {
+        if let Some(status) = self.application.poll_machine_status() {
             self.replica.both(|replica| replica.set_machine_status(status));
         }
         self.replica.completed(own, self.application.take_completion());

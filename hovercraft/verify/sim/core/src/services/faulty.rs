@@ -59,6 +59,8 @@ pub enum Rule {
     RestoredAbstain,
     /// A node saves a disputed state before it catches up.
     KeepDisputed,
+    /// That includes a dispute about the order of the bytes.
+    KeepReordered,
     /// Snapshots are restored on trial.
     Trials,
     /// After a failed trial, an untried snapshot does not replace the log.

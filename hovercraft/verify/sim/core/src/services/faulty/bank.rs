@@ -47,6 +47,7 @@ pub enum Callback {
     UndoPanicked,
     BeginBatch,
     OutputHash,
+    ReplayFloor,
     Snapshot,
     NextPiece,
     Restore,
@@ -64,6 +65,7 @@ impl Callback {
         Self::UndoPanicked,
         Self::BeginBatch,
         Self::OutputHash,
+        Self::ReplayFloor,
         Self::Snapshot,
         Self::NextPiece,
         Self::Restore,
@@ -222,6 +224,11 @@ impl Machine for Bank {
         let is_visible = self.writes >= self.case.visible_from;
         let hash = if is_visible { self.skew ^ self.owners ^ self.fees_paid } else { 0 };
         self.case.has_output_hash.then_some(hash)
+    }
+
+    fn replay_floor(&self) -> u64 {
+        self.enter(Callback::ReplayFloor);
+        0
     }
 
     fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {

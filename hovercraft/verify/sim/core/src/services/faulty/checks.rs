@@ -38,6 +38,8 @@ pub(super) const STATES: &[&str] = &[
 pub(super) struct Truth {
     /// Whether the last comparison that it got has found different states.
     knows_dispute: bool,
+    /// Whether the last one of states has found their bytes in another order.
+    knows_other_order: bool,
     installs: u64,
     arriving: Option<Replacement>,
     installed: Option<Replacement>,
@@ -62,7 +64,7 @@ impl Truth {
         self.arriving = Some(Replacement {
             was_correct: has_correct_state(node),
             is_repair: node.replica.repair_status().is_active,
-            knows_dispute: self.knows_dispute,
+            knows_dispute: self.knows_dispute || self.knows_other_order,
             is_kept,
         });
     }
@@ -89,6 +91,10 @@ pub(super) fn check_comparison(
 ) -> Found {
     if comparison.verdict != Verdict::Unknown {
         plane.truth.knows_dispute = comparison.verdict == Verdict::Different;
+    }
+    if comparison.has_compared_states() {
+        plane.truth.knows_other_order =
+            comparison.verdict == Verdict::Reordered && !comparison.is_unordered;
     }
     let has_alarm = plane.alarms.reported().next().is_some();
     holds(UNREPORTED, has_alarm || comparison.of_output || !differ(deviations), || {

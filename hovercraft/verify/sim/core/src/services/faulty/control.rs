@@ -104,7 +104,9 @@ impl Control {
     pub(crate) fn receive(&mut self, node: &Node<Services>, index: LogIndex) {
         let (plane, is_repair) =
             (&mut self.planes[place(node.id)], node.replica.repair_status().is_active);
-        let is_kept = plane.alarms.keeps_replaced_state() && self.case.has(Rule::KeepDisputed);
+        let is_certain = plane.alarms.all().next().is_some();
+        let rule = if is_certain { Rule::KeepDisputed } else { Rule::KeepReordered };
+        let is_kept = plane.alarms.keeps_replaced_state() && self.case.has(rule);
         plane.truth.receive(node, is_kept);
         if !is_repair || self.case.has(Rule::RepairsAreCopies) {
             plane.provenance.receive(index.to_wire(), installs(node));

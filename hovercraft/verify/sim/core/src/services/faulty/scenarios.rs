@@ -34,6 +34,9 @@ pub fn run_scenario(rule: Rule, is_on: bool) -> Outcome {
         Rule::CopiesAbstain | Rule::DurableMark => (skews, copy_the_wrong_state),
         Rule::ExactConfirmation => (swaps, copy_the_wrong_state),
         Rule::KeepDisputed => (Case { strikes: [0, 60, 60, 0, 0], ..skews }, lag_in_a_dispute),
+        Rule::KeepReordered => {
+            (Case { strikes: [0, 60, 60, 0, 0], has_output_hash: false, ..swaps }, lag_in_a_dispute)
+        }
         Rule::RepairsAreCopies => {
             (Case { strikes: [0, 60, 200, 0, 0], ..skews }, diverge_during_a_repair)
         }
@@ -81,7 +84,7 @@ fn copy_the_wrong_state(cluster: &mut Cluster<Services>) -> Found {
 }
 
 fn lag_in_a_dispute(cluster: &mut Cluster<Services>) -> Found {
-    cluster.wait_for("an alarm", |it| it.control().planes[0].alarms.all().next().is_some())?;
+    cluster.wait_for("an alarm", |it| it.control().planes[0].alarms.reported().next().is_some())?;
     lag(cluster, 1, 2)?;
     cluster.finish_faulty()
 }
