@@ -5,13 +5,13 @@ use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{CommandFactory as _, Parser};
-use hovercraft::entry::ENTRY_LEN;
+use hovercraft::entry::Request;
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::entries;
 use hovercraft_config::{Cluster, cluster_file};
 use hovercraft_storage::{Folder, Opened, StorageError};
-use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, Member};
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Member, Term};
 use stdio::eprintln;
 
 use super::starting;
@@ -66,6 +66,25 @@ struct Survivor {
     cluster_id: u64,
 }
 
+/// What all members' copies of a log entry have in common. The last two fields are zero without a request.
+#[derive(PartialEq)]
+struct EntryId {
+    index: LogIndex,
+    term: Term,
+    stamp_us: u64,
+    hash: u64,
+}
+
+impl EntryId {
+    fn of(index: LogIndex, entry: &Entry<Request>) -> Self {
+        let (stamp_us, hash) = match &entry.payload {
+            Payload::Command(request) => (request.stamp_us, request.hash),
+            _ => (0, 0),
+        };
+        Self { index, term: entry.term, stamp_us, hash }
+    }
+}
+
 /// A recovery whose directories were read.
 pub(crate) struct Recovery {
     args: Args,
@@ -92,14 +111,15 @@ impl Survivor {
         Member { id: identity.owner.member, incarnation: identity.incarnation }
     }
 
-    /// `None` if its snapshot covers the index.
-    fn entry_at(&self, index: LogIndex) -> Option<[u8; ENTRY_LEN]> {
-        let mut found = None;
-        let read = self.opened.survey.replay(&self.opened.files, |one| {
-            found = if one.index == index { Some(*one.entry) } else { found };
+    /// The readable entries after its snapshot, in order.
+    fn entries(&self) -> Vec<EntryId> {
+        let mut found = Vec::new();
+        // The execution reports an error in the chosen log.
+        let _ = self.opened.survey.replay(&self.opened.files, |one| {
+            found.extend(entries::read(one.entry).map(|entry| EntryId::of(one.index, &entry)));
             Ok::<(), String>(())
         });
-        found.filter(|_| read.is_ok())
+        found
     }
 
     /// Whether an entry after `index` has an access list, or cannot be read.
@@ -114,11 +134,18 @@ impl Survivor {
         found || read.is_err()
     }
 
-    /// Whether this log has committed an entry that `chosen` does not have.
+    /// Whether this log has committed an entry that `chosen` does not have, or if one term had two leaders.
+    ///
+    /// After a rollback, two logs can differ in the middle and still end with the same entries.
     fn contradicts(&self, chosen: &Self) -> bool {
         let committed = self.opened.survey.standing.committed;
-        committed > chosen.opened.survey.last().index
-            || self.entry_at(committed).zip(chosen.entry_at(committed)).is_some_and(|(a, b)| a != b)
+        let theirs = chosen.entries();
+        let conflicts = |own: &EntryId| {
+            theirs.binary_search_by_key(&own.index, |it| it.index).is_ok_and(|at| {
+                theirs[at] != *own && (own.index <= committed || own.term == theirs[at].term)
+            })
+        };
+        committed > chosen.opened.survey.last().index || self.entries().iter().any(conflicts)
     }
 
     fn describe(&self) -> String {
