@@ -1,5 +1,5 @@
 //! Tries snapshots that nothing else asks for: while a fault is open, so that its finding ends when its cause is gone,
-//! and periodically in memory mode, which has no checkpoints.
+//! and periodically, because the next checkpoint may be days away.
 
 use core::time::Duration;
 use std::time::Instant;
@@ -50,8 +50,7 @@ fn pause(handle: &Handle, took: Duration) -> Option<Duration> {
     if plan.execution.snapshots.open().is_some() {
         return Some(took * RETRY_SHARE);
     }
-    let is_periodic = handle.boards().disk.is_none()
-        && plan.profile.trial_restores == TrialRestores::Always
+    let is_periodic = plan.profile.trial_restores == TrialRestores::Always
         && plan.trials().why_off().is_none()
         && (board.get("role") == Role::Follower as u64 || plan.group.members.len() == 1);
     // Members that started together take their snapshots at different times.
