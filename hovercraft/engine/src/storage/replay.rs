@@ -71,8 +71,10 @@ impl<S: Service + Send + 'static> Replay<'_, S> {
         if self.application.is_stopped() {
             let index = self.application.applied().to_wire();
             return Err(format!(
-                "the service panics at entry {index}. Fix the service, or: {}",
-                crate::admin_client::remedies::skip_advice(index)
+                "the service panics at entry {index}. Fix the service, or: {}. A change of the version or the \
+                 settings cannot be skipped. To leave it and all later entries out, give `--up-to {}` instead",
+                crate::admin_client::remedies::skip_advice(index),
+                index.saturating_sub(1)
             ));
         }
         self.replica.save_snapshot().map_err(|_| "the log has no entry to save")?;
