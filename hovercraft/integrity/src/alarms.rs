@@ -130,6 +130,23 @@ impl<T: Copy> Default for Alarms<T> {
 }
 
 impl<T: Copy> Alarms<T> {
+    /// Reopens the alarms that were [reported](Self::reported) before a restart.
+    ///
+    /// The replay may have changed any state, so only a new comparison can start a repair.
+    pub fn resume(now: T, stored: &[Divergence]) -> Self {
+        let mut alarms = Self::default();
+        for open in stored {
+            let alarm = match open.comparison {
+                Comparison { of_output: true, .. } => &mut alarms.outputs,
+                Comparison { verdict: Verdict::Reordered, .. } => &mut alarms.order,
+                _ => &mut alarms.states,
+            };
+            alarm.index = open.comparison.index;
+            alarm.open = Some((now, Divergence { majority: Vec::new(), ..open.clone() }));
+        }
+        alarms
+    }
+
     /// The alarm about output.
     pub fn of_output(&self) -> Option<&Divergence> {
         self.outputs.open.as_ref().map(|(_, open)| open)
@@ -229,6 +246,17 @@ mod tests {
             alarms.record_and_report((), &compared(13, &[&voters], &[]), &voters),
             Change::Cleared
         );
+    }
+
+    #[test]
+    fn a_resumed_alarm_outvotes_but_starts_no_repair() {
+        let voters = [1, 2, 3];
+        let stored = Divergence::new(&compared(9, &[&[1, 3], &[2]], &[]), &voters);
+        let mut alarms = Alarms::resume((), &[stored]);
+        alarms.record((), &outputs(10, &[&voters], &[]), &voters);
+        assert_eq!((alarms.outvoted(), alarms.repair_sources(2, 0)), (node_set(&[2]), None));
+        alarms.record((), &compared(10, &[&voters], &[]), &voters);
+        assert_eq!(alarms.reported().count(), 0);
     }
 
     #[test]

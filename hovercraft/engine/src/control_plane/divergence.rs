@@ -8,11 +8,12 @@ use std::time::Instant;
 use hovercraft_integrity::alarms::{Alarms, Change};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use raft_core::ids::NodeSet;
+use raft_core::ids::{NodeId, NodeSet};
 use tracing::{error, info};
 
 use super::handle::{AskError, Handle};
 use super::provenance::StoredProvenance;
+use super::stored_alarms::StoredAlarms;
 use crate::admin_client::compare::{Comparison, voters};
 use crate::admin_client::responses::{Divergence, Repairs};
 use crate::data_path::questions::NetworkQuestion;
@@ -22,6 +23,8 @@ use crate::http::metrics::describe;
 #[derive(Debug, Default)]
 pub(crate) struct Divergences {
     alarms: Mutex<Alarms<Instant>>,
+    /// It has its own lock, so that readers of the alarms never wait for the disk.
+    stored: Mutex<StoredAlarms>,
     muted: Arc<AtomicBool>,
     /// `None` unless the service has an output hash.
     repairs: Option<Mutex<Repairs>>,
@@ -31,8 +34,17 @@ pub(crate) struct Divergences {
 
 impl Divergences {
     /// `repairs_itself` means that the service has an output hash.
-    pub(crate) fn new(repairs_itself: bool, provenance: StoredProvenance) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        repairs_itself: bool,
+        provenance: StoredProvenance,
+        stored: StoredAlarms,
+    ) -> Self {
+        let alarms = Alarms::resume(Instant::now(), &stored.open);
         Self {
+            muted: Arc::new(AtomicBool::new(alarms.outvoted().contains(me))),
+            alarms: Mutex::new(alarms),
+            stored: Mutex::new(stored),
             repairs: repairs_itself.then(Mutex::default),
             provenance: Mutex::new(provenance),
             ..Self::default()
@@ -41,6 +53,16 @@ impl Divergences {
 
     fn alarms(&self) -> MutexGuard<'_, Alarms<Instant>> {
         self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn outvoted(&self) -> NodeSet {
+        self.alarms().outvoted()
+    }
+
+    fn store_alarms(&self) {
+        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.alarms().reported().map(|(_, open)| open.clone()).collect();
+        stored.update(open);
     }
 
     /// The alarm about states, or else that about output, and when it was last confirmed.
@@ -145,6 +167,9 @@ impl Handle {
         }
         let outvoted = alarms.outvoted();
         divergences.muted.store(outvoted.contains(self.plan().member.id), Ordering::Relaxed);
-        self.ask_network(|done| NetworkQuestion::Diverged(outvoted, done))
+        let told = self.ask_network(|done| NetworkQuestion::Diverged(outvoted, done));
+        drop(alarms);
+        divergences.store_alarms();
+        told
     }
 }

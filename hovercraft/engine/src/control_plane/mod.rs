@@ -13,4 +13,5 @@ pub(crate) mod nic;
 pub(crate) mod provenance;
 pub(crate) mod rdma;
 pub(crate) mod snapshots;
+pub(crate) mod stored_alarms;
 pub(crate) mod traces;

@@ -3,9 +3,8 @@
 //! Such a state is a copy until a comparison confirms it. A durable node first marks that with an empty file, so that
 //! no crash turns a copy into a vote.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use hovercraft_integrity::provenance::Provenance;
@@ -15,8 +14,7 @@ use tracing::warn;
 
 use super::handle::Handle;
 use crate::data_path::questions::View;
-
-const FILE: &str = "unconfirmed-copy";
+use crate::storage::marks::{self, UNCONFIRMED_COPY as FILE};
 
 /// The origin of a node's state, and its mark in the data directory.
 #[derive(Debug, Default)]
@@ -75,8 +73,7 @@ fn mark(directory: &Path, is_copy: bool) -> io::Result<()> {
     if !is_copy {
         return fs::remove_file(directory.join(FILE));
     }
-    File::options().append(true).create(true).mode(0o600).open(directory.join(FILE))?;
-    File::open(directory)?.sync_all()
+    marks::write(&directory.join(FILE), &[])
 }
 
 impl Handle {
@@ -114,7 +111,7 @@ mod tests {
     fn hc18f_a_copy_stays_one_across_a_restart_until_it_is_confirmed() {
         let directory = tempfile::tempdir().unwrap();
         let start = || StoredProvenance::new(Some(directory.path().to_owned()));
-        File::create(directory.path().join("0000000000000007-3.snapshot")).unwrap();
+        fs::File::create(directory.path().join("0000000000000007-3.snapshot")).unwrap();
         assert_eq!(start().provenance.restored_at(1), 7);
         assert!(!start().is_copy(), "its own snapshot");
         start().update(|it| it.receive(10, 1));

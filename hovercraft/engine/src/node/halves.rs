@@ -17,6 +17,7 @@ use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
 use crate::control_plane::nic::Problems;
 use crate::control_plane::provenance::StoredProvenance;
+use crate::control_plane::stored_alarms::StoredAlarms;
 use crate::data_path::application::ApplicationHalf;
 use crate::data_path::ends::Ends;
 use crate::data_path::link::{Shared, mailbox};
@@ -48,7 +49,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
     let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
-    let divergence = divergences(&plan, application.service());
+    let divergence = divergences(&plan, application.service(), &mut replica);
     let faults = Arc::clone(&plan.execution.snapshots);
     let node = Arc::<OnceLock<Handle>>::default();
     let running = Arc::clone(&node);
@@ -138,10 +139,14 @@ fn set_middleboxes<S: Service + 'static>(
     application.set_middleboxes(middleboxes.to_vec());
 }
 
-fn divergences(plan: &Plan, service: &dyn Service) -> Divergences {
+fn divergences(plan: &Plan, service: &dyn Service, replica: &mut Replica) -> Divergences {
     let directory = plan.cluster.data_dir(&plan.group, plan.member.id);
+    let alarms = StoredAlarms::load(directory.as_deref());
     let provenance = StoredProvenance::new(directory);
-    Divergences::new(service.output_hash().is_some(), provenance)
+    let divergences =
+        Divergences::new(plan.member.id, service.output_hash().is_some(), provenance, alarms);
+    replica.set_diverged(divergences.outvoted());
+    divergences
 }
 
 /// Enables the traces and latency histograms of both halves, and returns their readers.

@@ -107,6 +107,13 @@ impl Disk {
             let cause = StorageError::Unusable(NOT_MOUNTED.to_owned());
             return Err(StartError::Storage { path, cause });
         }
+        if path.join(super::marks::HISTORY_CONFLICT).exists() {
+            let cause = StorageError::Unusable(format!(
+                "a leader's log has contradicted entries that this node has committed. {}",
+                crate::admin_client::remedies::HISTORY
+            ));
+            return Err(StartError::Storage { path, cause });
+        }
         let folder = refuse_unconverted(&path).and_then(|()| take(|| Folder::take(&path)));
         match folder.and_then(|folder| hovercraft_storage::open(folder, &new)) {
             Ok(opened) => {

@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod disk;
 pub(crate) mod file_bytes;
+pub(crate) mod marks;
 pub mod recovery;
 pub(crate) mod replay;
 pub(crate) mod replay_check;

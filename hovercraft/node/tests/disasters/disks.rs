@@ -1,7 +1,9 @@
 //! Data directories that were rolled back, were not mounted, or lost files.
 
 use hovercraft::disk::{Record, Write};
+use hovercraft::wire::entries;
 use hovercraft_storage::{Folder, Opened, survey};
+use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{Incarnation, Member, Seq};
 
 use super::page::Step;
@@ -109,6 +111,9 @@ fn a_node_whose_history_was_overwritten_stops_and_keeps_it() {
     site.wait_for_log(1, "THIS NODE HAS STOPPED");
     assert_eq!(value_of(&mut site.client(), "key-30"), None);
     site.kill(1);
+    site.start(1);
+    site.wait_for_log(1, "a leader's log has contradicted entries that this node has committed");
+    assert_eq!(site.exit_code(1), Some(1));
     site.run(Step::RecoverHistory, 1, &[]);
     site.renew(1);
     site.assert_whole();
@@ -117,6 +122,45 @@ fn a_node_whose_history_was_overwritten_stops_and_keeps_it() {
     fs::rename(file("history.snapshot"), file("rescue.snapshot")).unwrap();
     site.restore();
     site.assert_whole();
+}
+
+/// Appends a committed request with each of these hashes to the log of a stopped node.
+fn append_requests(directory: &std::path::Path, hashes: [u64; 2]) {
+    let files = Folder::take(directory).unwrap();
+    let (survey, mut template) = (survey(&files).unwrap(), None);
+    let found = survey.replay(&files, |one| {
+        if let Payload::Command(request) = entries::read(one.entry).unwrap().payload {
+            template = Some(request);
+        }
+        Ok::<(), String>(())
+    });
+    found.unwrap();
+    let (mut request, last) = (template.unwrap(), survey.last());
+    let mut writer = Opened { files, survey }.start(1 << 20).unwrap().writer;
+    for (offset, hash) in (1..).zip(hashes) {
+        request.hash = hash;
+        let entry = entries::write(&Entry { term: last.term, payload: Payload::Command(request) });
+        let (index, bytes) = (last.index.plus(offset), r2p2::buffer::Body::default());
+        for what in [Record::Entry { index, entry, bytes }, Record::Committed(index)] {
+            writer.push(&Write { seq: Seq::ZERO, what });
+        }
+    }
+    writer.seal();
+    writer.flush().unwrap();
+}
+
+#[test]
+fn recover_refuses_logs_that_differ_before_their_last_entry() {
+    let site = Site::serving(true, &[]);
+    equal_states(&site);
+    site.kill_all();
+    for (name, hashes) in [("one", [1, 3]), ("other", [2, 3])] {
+        site.copy_directory(1, name);
+        append_requests(&site.path(name), hashes);
+    }
+    let output = run(&mut site.command(NODE, "recover --output backup one other"));
+    assert!(!output.is_success() && !site.path("backup").exists(), "{output}");
+    output.says("have committed different entries");
 }
 
 /// The node runs once on an empty mount point. Its volume is `volume-ID` meanwhile.

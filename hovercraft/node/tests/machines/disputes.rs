@@ -54,6 +54,27 @@ fn values_that_changed_places_are_a_finding_unless_the_service_declares_that() {
 }
 
 #[test]
+fn hc18d_a_diverged_node_stays_silent_after_a_restart_of_all_nodes() {
+    let site = drifting().on_disk().start();
+    // The node cannot save its state, so it is not repaired.
+    fs::create_dir(site.path("data/2/diverged.new")).unwrap();
+    skew(&site, &[2]);
+    site.write("add").unwrap();
+    let file = site.path("data/2/alarms.json");
+    wait_until("a stored alarm", || {
+        fs::read_to_string(&file).is_ok_and(|it| it.contains(r#""outvoted":[2]"#))
+    });
+    site.kill_all();
+    site.start(2);
+    site.wait_for_metric(2, "diverged", |it| it >= 1.0);
+
+    // No new process is skewed, so a comparison ends the alarm.
+    [1, 3].into_iter().for_each(|id| site.start(id));
+    await_ctl(&site, 0, "compare", "nodes 1, 2, 3\nequal");
+    wait_until("the end of the stored alarm", || !file.exists());
+}
+
+#[test]
 fn hc18e_a_replay_in_another_order_is_a_finding_unless_the_service_declares_that() {
     let site = drifting().on_disk().start();
     site.write("add").unwrap();
