@@ -147,7 +147,8 @@ fn hc18f_a_node_saves_its_disputed_state_before_it_catches_up() {
     let lag = |earlier| {
         wait_until("a transfer", || {
             site.pause(lagging);
-            overrun_log(&site);
+            // The socket of a paused node still takes the appends in flight, which can hold more than the log.
+            (0..3).for_each(|_| overrun_log(&site));
             site.resume(lagging);
             await_ctl(&site, 1, "compare", "DIFFERENT");
             transfers() > earlier
