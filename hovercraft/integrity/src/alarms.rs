@@ -13,6 +13,7 @@ use crate::comparison::{Comparison, Verdict};
 
 /// States that differ.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct Divergence {
     pub comparison: Comparison,
     /// The members that differ from a majority of the voters. Empty if no majority decides.
@@ -61,6 +62,7 @@ pub struct Alarms<T> {
 
 /// What a comparison has done to the alarms.
 #[derive(Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub enum Change {
     None,
     /// These sides differ, and no alarm has named them before.

@@ -4,6 +4,7 @@ use r2p2::service::{Snapshot, snapshot_hash};
 
 /// The checksums of one snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub struct Checksums {
     /// It depends on the order of the bytes.
     pub hash: u64,
@@ -13,6 +14,10 @@ pub struct Checksums {
 }
 
 impl Checksums {
+    pub fn new(hash: u64, letters: u64, bytes: u64) -> Self {
+        Self { hash, letters, bytes }
+    }
+
     /// Reads the whole snapshot.
     pub fn of(snapshot: Box<dyn Snapshot>) -> Self {
         let mut counted = Counted { snapshot, letters: 0, bytes: 0 };

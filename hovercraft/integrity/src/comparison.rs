@@ -35,6 +35,7 @@ pub enum Verdict {
 
 /// States at one index.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct Comparison {
     pub verdict: Verdict,
     pub index: u64,
@@ -63,6 +64,7 @@ pub struct Comparison {
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct SharedState {
     /// 16 hex digits.
     pub state_hash: String,
@@ -73,6 +75,7 @@ pub struct SharedState {
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct Missing {
     pub node: u8,
     pub why: String,
@@ -81,8 +84,15 @@ pub struct Missing {
     pub is_down: bool,
 }
 
+impl Missing {
+    pub fn new(node: u8, why: String) -> Self {
+        Self { node, why, is_down: false }
+    }
+}
+
 /// The response to `GET /hash?index=I` and `GET /output-hash?index=I`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
 pub struct StateHash {
     pub node: u8,
     /// The cluster ID, as 16 hex digits.

@@ -26,6 +26,7 @@ pub fn read(snapshot: &mut dyn Snapshot, buffer: &mut [u8]) -> std::io::Result<u
 
 /// Why a snapshot has not passed a trial.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub enum NotPassed {
     /// The service cannot restore it.
     Failed(String),
@@ -53,6 +54,7 @@ pub struct FaultRecord {
 
 /// An event for the node's log.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub enum Change<'a> {
     CannotWrite,
     WritesAgain,

@@ -75,15 +75,14 @@ impl Routes {
         let blank = self.blank_hash(&self.comparable_view()?, index);
         ffi::lower_priority();
         let begin = Instant::now();
-        let Checksums { hash, letters, bytes } = Checksums::of(snapshot);
-        Ok(json(&StateHash {
-            state_hash: format!("{hash:016x}"),
-            letters: format!("{letters:016x}"),
-            bytes,
-            took_ms: u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX),
-            stall_us: u64::try_from(stall.as_micros()).unwrap_or(u64::MAX),
-            ..blank
-        }))
+        let Checksums { hash, letters, bytes, .. } = Checksums::of(snapshot);
+        let mut answer = blank;
+        answer.state_hash = format!("{hash:016x}");
+        answer.letters = format!("{letters:016x}");
+        answer.bytes = bytes;
+        answer.took_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        answer.stall_us = u64::try_from(stall.as_micros()).unwrap_or(u64::MAX);
+        Ok(json(&answer))
     }
 
     pub(super) fn output_hash(&self, request: &Request<'_>) -> Result<Answer, Answer> {
@@ -102,11 +101,10 @@ impl Routes {
         let hash = self.handle.ask_application(|to| ApplicationQuestion::OutputHash(index, to));
         let past = || Answer::text(Status::Conflict, "this node is too far past that index");
         let hash = format!("{:016x}", hash.map_err(unavailable)?.ok_or_else(past)?);
-        Ok(json(&StateHash {
-            state_hash: hash.clone(),
-            letters: hash,
-            ..self.blank_hash(&self.comparable_view()?, index)
-        }))
+        let mut answer = self.blank_hash(&self.comparable_view()?, index);
+        answer.state_hash = hash.clone();
+        answer.letters = hash;
+        Ok(json(&answer))
     }
 
     /// The node's status, unless it has no state to compare.
@@ -128,17 +126,16 @@ impl Routes {
         let wrong_state =
             profile.wrong_state_metric.and_then(|name| self.handle.service_view()?.count(name));
         let (has_alarm, provenance) = (divergence.open().is_some(), divergence.provenance());
-        StateHash {
-            node: view.status.id.number(),
-            cluster_id: format!("{:016x}", view.status.cluster_id),
-            index: index.to_wire(),
-            repaired_at: divergence.repairs_itself().then_some(view.repair.index.to_wire()),
-            has_alarm,
-            is_unordered: profile.has_unordered_snapshot,
-            is_copy: provenance.is_copy(),
-            restored_at: (!profile.has_complete_snapshot).then(|| provenance.restored_at(view)),
-            is_wrong: divergence.is_muted() || wrong_state > Some(0),
-            ..StateHash::default()
-        }
+        let mut answer = StateHash::default();
+        answer.node = view.status.id.number();
+        answer.cluster_id = format!("{:016x}", view.status.cluster_id);
+        answer.index = index.to_wire();
+        answer.repaired_at = divergence.repairs_itself().then_some(view.repair.index.to_wire());
+        answer.has_alarm = has_alarm;
+        answer.is_unordered = profile.has_unordered_snapshot;
+        answer.is_copy = provenance.is_copy();
+        answer.restored_at = (!profile.has_complete_snapshot).then(|| provenance.restored_at(view));
+        answer.is_wrong = divergence.is_muted() || wrong_state > Some(0);
+        answer
     }
 }

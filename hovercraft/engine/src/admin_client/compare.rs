@@ -131,7 +131,8 @@ pub(crate) fn compare_outputs(
         .zip(&answers)
         .filter(|(_, answer)| !matches!(answer, Err(AdminError::Silent(_))));
     let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
-    let comparison = Comparison { of_output: true, ..judge(index, members, &voters, answers) };
+    let mut comparison = judge(index, members, &voters, answers);
+    comparison.of_output = true;
     if is_awaited || comparison.verdict == Verdict::Different {
         let path = result_path(&comparison, cluster_id);
         ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
@@ -159,9 +160,12 @@ fn judge(
 ) -> Comparison {
     let (mut hashes, mut missing) = (Vec::new(), Vec::new());
     for (&(node, _), answer) in members.iter().zip(answers) {
-        let mut miss = |why| missing.push(Missing { node, why, is_down: false });
+        let mut miss = |why| missing.push(Missing::new(node, why));
         match answer {
-            Ok(hash) => hashes.push(StateHash { node, ..hash }),
+            Ok(mut hash) => {
+                hash.node = node;
+                hashes.push(hash);
+            }
             Err(AdminError::Refused { status: 404, .. }) => {
                 miss("its release does not support state comparison".to_owned());
             }

@@ -133,7 +133,7 @@ pub(crate) fn record_compared(handle: &Handle, comparison: &Comparison) {
         && let Ok(letters) = u64::from_str_radix(&own.letters, 16)
         && let Ok(hash) = u64::from_str_radix(&own.state_hash, 16)
         && let Err(error) =
-            record(handle, &file, comparison.index, Checksums { hash, letters, bytes: own.bytes })
+            record(handle, &file, comparison.index, Checksums::new(hash, letters, own.bytes))
     {
         warn!(file = %file.display(), "cannot record the state for the check of the next replay: {error}");
     }

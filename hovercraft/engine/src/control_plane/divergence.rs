@@ -148,14 +148,13 @@ impl Handle {
     pub(crate) fn record_comparison(&self, comparison: &Comparison) -> Result<(), AskError> {
         let voters = voters(&self.members()?.members);
         // An earlier release does not pass the declaration on.
-        let is_unordered = comparison.is_unordered || self.plan().profile.has_unordered_snapshot;
-        let comparison = &Comparison { is_unordered, ..comparison.clone() };
+        let comparison = &mut comparison.clone();
+        comparison.is_unordered |= self.plan().profile.has_unordered_snapshot;
         let divergences = &self.boards().divergence;
         let id = self.plan().member.id.number();
         divergences.provenance().update(|it| it.record(comparison, id, &voters));
         let mut alarms = divergences.alarms();
         match alarms.record_and_report(Instant::now(), comparison, &voters) {
-            Change::None => {}
             Change::Raised(sides) => error!(
                 index = comparison.index,
                 "THE MEMBERS' STATES DIFFER at this index: {sides}. {}",
@@ -164,6 +163,7 @@ impl Handle {
             Change::Cleared => {
                 info!(index = comparison.index, "the members' states are equal again")
             }
+            _ => {}
         }
         let outvoted = alarms.outvoted();
         divergences.muted.store(outvoted.contains(self.plan().member.id), Ordering::Relaxed);

@@ -25,6 +25,7 @@ impl Default for SnapshotFaults {
             Change::CannotRestore(why) => {
                 error!("the service cannot restore a snapshot: {why}. {REMEDY}")
             }
+            _ => {}
         }))
     }
 }

@@ -367,7 +367,8 @@ impl Trials {
                     tracing::info!("snapshots are not restored on trial: {why}");
                 }
             }
-            Err(NotPassed::Interrupted(_)) => {}
+            // An interrupted trial has no result.
+            Err(_) => {}
         }
     }
 }

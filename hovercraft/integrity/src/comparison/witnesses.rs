@@ -9,6 +9,7 @@ use super::{Comparison, SharedState, StateHash};
 /// Why a majority may share one error.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Doubt {
     /// It is no majority without its unconfirmed copies.
     Copied,

@@ -54,6 +54,7 @@ pub(crate) fn line(result: &Result<(), NotPassed>) -> String {
         Err(NotPassed::Failed(why)) => format!("failed {why}\n"),
         Err(NotPassed::Skipped(why)) => format!("skipped {why}\n"),
         Err(NotPassed::Interrupted(why)) => format!("skipped {why}\n"),
+        Err(other) => format!("skipped {other:?}\n"),
     }
 }
 

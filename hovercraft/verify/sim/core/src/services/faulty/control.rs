@@ -139,19 +139,16 @@ impl Control {
             .take()
             .filter(|_| is_able && node.replica.status().applied >= self.index)?;
         let Checksums { hash, letters, .. } = caught(|| Checksums::of(sample.snapshot)).ok()?;
-        let answer = StateHash {
-            node: node.id.number(),
-            state_hash: hash.to_string(),
-            letters: if round.of_output { hash } else { letters }.to_string(),
-            repaired_at: case.has_output_hash.then_some(repair.index.to_wire()),
-            is_unordered: !case.has(Rule::OrderMatters),
-            is_copy: plane.provenance.is_copy() && case.has(Rule::CopiesAbstain),
-            restored_at: case
-                .has(Rule::RestoredAbstain)
-                .then(|| plane.provenance.restored_at(installs(node))),
-            is_wrong: plane.alarms.outvoted().contains(node.id),
-            ..StateHash::default()
-        };
+        let mut answer = StateHash::default();
+        answer.node = node.id.number();
+        answer.state_hash = hash.to_string();
+        answer.letters = if round.of_output { hash } else { letters }.to_string();
+        answer.repaired_at = case.has_output_hash.then_some(repair.index.to_wire());
+        answer.is_unordered = !case.has(Rule::OrderMatters);
+        answer.is_copy = plane.provenance.is_copy() && case.has(Rule::CopiesAbstain);
+        answer.restored_at =
+            case.has(Rule::RestoredAbstain).then(|| plane.provenance.restored_at(installs(node)));
+        answer.is_wrong = plane.alarms.outvoted().contains(node.id);
         Some((answer, sample.deviation))
     }
 
@@ -212,13 +209,14 @@ impl Control {
         let (hashes, deviations): (Vec<_>, Vec<_>) = answers.filter(|_| arrives()).unzip();
         let voters = Vec::from_iter(1..=cluster.knobs.nodes);
         let missing = voters.iter().filter(|&&id| hashes.iter().all(|it| it.node != id));
-        let missing = missing.map(|&node| Missing { node, why: String::new(), is_down: false });
+        let missing = missing.map(|&node| Missing::new(node, String::new()));
         let mut comparison =
             Comparison::judge(self.index.to_wire(), &hashes, missing.collect(), &voters);
         comparison.of_output = round.of_output;
         cluster.checks.coverage.add("disputes_undecided", comparison.undecided.is_some().into());
         let is_unordered = comparison.is_unordered || !self.case.has(Rule::ExactConfirmation);
-        let confirmation = Comparison { is_unordered, ..comparison.clone() };
+        let mut confirmation = comparison.clone();
+        confirmation.is_unordered = is_unordered;
         for (node, plane) in cluster.nodes.iter_mut().zip(&mut self.planes) {
             if node.alive && arrives() {
                 plane.provenance.record(&confirmation, node.id.number(), &voters);
