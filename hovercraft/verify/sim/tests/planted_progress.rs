@@ -10,8 +10,8 @@ fn hc27_planted_bugs_are_found() {
     // Each search begins at the seed that found the bug last.
     for (bug, from, rule, text) in [
         (Bug::SameReplier, 14, "liveness", "is not served"),
-        (Bug::NoRelay, 4, "liveness", "is not served"),
-        (Bug::NoHalves, 4, "liveness", "is not served"),
+        (Bug::NoRelay, 74, "liveness", "is not served"),
+        (Bug::NoHalves, 22, "liveness", "is not served"),
         (Bug::StuckLeaderStays, 555, "liveness", "is not served"),
         (Bug::StallUnnoticed, 18, "verdict", "has lagged"),
         (Bug::EveryVoterCounts, 5, "verdict", "a stop that drain approved"),
