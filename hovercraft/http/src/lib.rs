@@ -66,6 +66,7 @@ pub struct Request<'a> {
     headers: &'a [(&'a str, &'a str)],
     timeout: Duration,
     read_timeout: Duration,
+    probe: Option<&'a str>,
     deadline: Option<Instant>,
     body_max: u64,
     key: Option<&'a MacKey>,
@@ -100,6 +101,7 @@ impl<'a> Request<'a> {
             headers: &[],
             timeout,
             read_timeout: timeout,
+            probe: None,
             deadline: None,
             body_max: BODY_MAX,
             key: None,
@@ -119,6 +121,11 @@ impl<'a> Request<'a> {
     /// Sets a different timeout for each read.
     pub fn read_timeout(self, read_timeout: Duration) -> Self {
         Self { read_timeout, ..self }
+    }
+
+    /// Keeps waiting after a read timeout if the server still responds to `GET target`, with any status.
+    pub fn wait_while_responding(self, target: &'a str) -> Self {
+        Self { probe: Some(target), ..self }
     }
 
     /// Sets the time by which the whole response must have arrived.
@@ -210,11 +217,21 @@ impl<'a> Request<'a> {
                 Ok(Some(len)) => return Ok(len),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err(ErrorKind::TimedOut.into());
+                    if !self.responds_to_probe() {
+                        return Err(ErrorKind::TimedOut.into());
+                    }
                 }
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    fn responds_to_probe(&self) -> bool {
+        let has_time = self.deadline.is_none_or(|end| Instant::now() < end);
+        self.probe.filter(|_| has_time).is_some_and(|target| {
+            let probe = Self { method: "GET", target, headers: &[], probe: None, ..*self };
+            matches!(probe.read_timeout(self.timeout).send(), Ok(_) | Err(Error::Status { .. }))
+        })
     }
 }
 

@@ -78,3 +78,30 @@ fn a_silent_server_times_out() {
         assert!(matches!(&error, Error::Io(io) if io.kind() == ErrorKind::TimedOut), "{error}");
     }
 }
+
+#[test]
+fn a_response_may_pause_only_while_the_server_responds_to_probes() {
+    for responds in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let request = Request::new(listener.local_addr().unwrap(), "POST", "/slow", TIMEOUT);
+        let request = request.read_timeout(Duration::from_millis(20));
+        let accept = |first_line: &str| {
+            let (stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            assert_eq!(Vec::from_iter(lines.take_while(|it| !it.is_empty()))[0], first_line);
+            stream
+        };
+        thread::scope(|scope| {
+            let client = scope.spawn(|| request.wait_while_responding("/status").send());
+            let mut slow = accept("POST /slow HTTP/1.1");
+            let mut probe = accept("GET /status HTTP/1.1");
+            slow.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+            drop(slow);
+            if responds {
+                probe.write_all(b"HTTP/1.1 503 Busy\r\n\r\n").unwrap();
+            }
+            drop(probe);
+            assert_eq!(client.join().unwrap().is_ok(), responds);
+        });
+    }
+}

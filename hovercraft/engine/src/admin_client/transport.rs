@@ -13,7 +13,8 @@ use thiserror::Error;
 /// The HTTP status for a missing or wrong MAC. It also stands for a handshake that was refused because of its key.
 pub(super) const UNAUTHORIZED: u16 = 401;
 
-/// The read timeout of a streamed response. The application thread may have a backlog before it can begin.
+/// After this pause in a streamed response, the node must show that it is alive. Redis sends nothing until its dump is
+/// complete, which can take minutes.
 const STREAM_READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a request to an admin endpoint failed.
@@ -87,6 +88,8 @@ pub(super) fn post_into(
     out: &mut impl Write,
 ) -> Result<(), AdminError> {
     let request = Request::new(address, "POST", path, STREAM_READ_TIMEOUT).key(key);
+    // A path that drops long packets would still let `/livez` through.
+    let request = request.wait_while_responding("/status");
     request.headers(headers).deadline(end).send_into(out).map(drop).map_err(convert)
 }
 

@@ -14,7 +14,7 @@ use super::handle::{AskError, Handle};
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion};
 
 /// Timeout for the application thread to take the snapshot. It must first execute all earlier commands in the ring.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A snapshot and the exclusive right to read it. Only one exists at a time.
 pub(crate) struct Saved<'a> {
