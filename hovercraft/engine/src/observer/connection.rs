@@ -80,10 +80,14 @@ fn identity(observer: &Observer, source: SocketAddr) -> String {
     format!("&address={}&keys={}", hex::digits(own.to_string().as_bytes()), checks.join(","))
 }
 
+pub(super) fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+}
+
 /// The text of a stream's error.
 pub(super) fn describe(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
+        _ if is_timeout(error) => "timed out".to_owned(),
         ErrorKind::UnexpectedEof => "the connection was closed".to_owned(),
         _ => error.to_string(),
     }

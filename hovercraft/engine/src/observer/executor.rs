@@ -22,6 +22,7 @@ use super::store::{Directory, Store};
 use super::{NO_STATE, Observer, Query};
 use crate::access::Publishing;
 use crate::gateway::Port;
+use crate::service::machine::ServiceView;
 use crate::shipping::frames::Record;
 use crate::shipping::tap::Tap;
 use crate::storage::disk::{WRITTEN_WITH_KEY, retry_pause};
@@ -102,6 +103,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             }
             observer.state().bound_to = Some(cluster_id);
             info!(applied = self.applied, "resumed from the data directory");
+            self.note_replayed_change();
         }
         // With a full disk, the observer still provides a backup.
         let started = contents.into_store().map(|store| self.store = Some(store));
@@ -109,6 +111,17 @@ impl<S: Service + Send + 'static> Executor<S> {
         self.publish();
         executed.and(started).unwrap_or_else(|why| observer.stop(why));
         Ok(())
+    }
+
+    fn note_replayed_change(&self) {
+        let machine = ServiceView::of(self.application.service(), self.applied).machine;
+        // A replicated server checks each step of its replays itself.
+        if !self.observer.plan.profile.runs_a_server
+            && let Some(index @ 1..) = machine.map(|it| it.change_index)
+        {
+            info!(index, "replayed a change of the version or the settings, so a snapshot follows");
+            self.observer.state().has_replayed_change = true;
+        }
     }
 
     /// Returns if the receiver has failed.
@@ -155,6 +168,7 @@ impl<S: Service + Send + 'static> Executor<S> {
                     let durable = self.applied;
                     self.install(*built)?;
                     self.store_state().inspect_err(|_| self.applied = durable)?;
+                    self.observer.state().has_replayed_change = false;
                     let faults = &self.observer.plan.execution.snapshots;
                     faults.restored(faults.failures());
                     self.store_entries(&batch)?;
@@ -256,6 +270,10 @@ impl<S: Service + Send + 'static> Executor<S> {
 
     /// Starts or completes a checkpoint, which lets the store delete its log.
     fn checkpoint(&mut self) -> Result<(), String> {
+        // The next start would not see that change.
+        if self.observer.state().has_replayed_change {
+            return Ok(());
+        }
         if let Some(due) = self.store_again_at {
             return if Instant::now() < due { Ok(()) } else { self.store_state() };
         }

@@ -71,6 +71,9 @@ struct State {
     cluster_id: Option<u64>,
     applied: u64,
     replay_floor: u64,
+    /// Whether the state has a change of version or settings from the replay of its own log. Another program may have
+    /// undone that change on the members (HC23a), so a snapshot must replace this state.
+    has_replayed_change: bool,
     /// The last entry that was passed to the executor.
     received: u64,
     /// The admin addresses in the last applied configuration.
@@ -116,6 +119,7 @@ pub(crate) struct ObserverStatus {
     problem: Option<String>,
     pub(crate) stalled: bool,
     pub(crate) stopped: Option<String>,
+    has_replayed_change: bool,
     data_dir: Option<String>,
     pub(crate) connections: u64,
     pub(crate) snapshots_received: u64,
@@ -216,6 +220,7 @@ impl Observer {
             stalled: state.stall().is_some(),
             stopped: state.stopped.clone(),
             data_dir: self.options.data_dir.as_ref().map(|path| path.display().to_string()),
+            has_replayed_change: state.has_replayed_change,
             connections: state.connections,
             snapshots_received: state.snapshots_received,
             version: env!("CARGO_PKG_VERSION"),

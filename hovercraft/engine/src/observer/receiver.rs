@@ -12,14 +12,16 @@ use r2p2::service::{Service, Snapshot};
 use tracing::{info, warn};
 
 use super::Observer;
-use super::connection::{Connection, describe};
+use super::connection::{Connection, describe, is_timeout};
 use super::sources::{Candidate, NOT_CURRENT, Prober, is_useful};
 use crate::service::Make;
 use crate::shipping::HEARTBEAT;
 use crate::shipping::frames::{Frame, Position, Record, invalid};
 
-/// The read timeout during a snapshot. Its source may first have to execute a backlog of requests.
+/// The first read timeout during a snapshot. It doubles each time that it expires, up to the maximum, because a source
+/// may send nothing until its dump is complete.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
+const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 
 /// The limit on the bytes of entries that arrive while a snapshot is received or stored.
 const HELD_BYTES_MAX: usize = 1 << 30;
@@ -57,6 +59,9 @@ pub(super) struct Receiver<S> {
     received: u64,
     /// The index of the last snapshot that was passed on.
     snapshot: u64,
+    snapshot_timeout: Duration,
+    /// Whether the state must be replaced before it takes another entry. See `State::has_replayed_change`.
+    needs_snapshot: bool,
 }
 
 impl<S: Service + Send + 'static> Receiver<S> {
@@ -65,6 +70,7 @@ impl<S: Service + Send + 'static> Receiver<S> {
         let (inputs, outputs) = channel::unbounded();
         let received = observer.state().applied;
         observer.state().received = received;
+        let needs_snapshot = observer.state().has_replayed_change;
         (
             Self {
                 observer,
@@ -74,6 +80,8 @@ impl<S: Service + Send + 'static> Receiver<S> {
                 returned: channel::unbounded(),
                 received,
                 snapshot: 0,
+                snapshot_timeout: SNAPSHOT_TIMEOUT,
+                needs_snapshot,
             },
             outputs,
         )
@@ -113,8 +121,9 @@ impl<S: Service + Send + 'static> Receiver<S> {
     }
 
     /// Follows one source. Returns why that has ended.
-    fn follow(&mut self, &Candidate { address, timeout, .. }: &Candidate) -> String {
-        let from = if self.received == 0 { 0 } else { self.received + 1 };
+    fn follow(&mut self, candidate: &Candidate) -> String {
+        let Candidate { address, timeout, .. } = *candidate;
+        let from = if self.wants_snapshot() { 0 } else { self.received + 1 };
         let opened = Connection::open(&self.observer, address, &format!("&from={from}"), timeout);
         let mut connection = match opened {
             Ok(connection) => connection,
@@ -127,21 +136,35 @@ impl<S: Service + Send + 'static> Receiver<S> {
         state.source_applied = state.source_applied.max(connection.position.applied);
         state.connections += 1;
         drop(state);
-        loop {
+        while from == 0 || !self.wants_snapshot() {
             if let Err(error) = self.receive(&mut connection, timeout) {
                 return describe(&error);
             }
         }
+        drop(connection);
+        self.follow(candidate)
+    }
+
+    /// Only a snapshot that is ahead of the state can replace it.
+    fn wants_snapshot(&self) -> bool {
+        self.received == 0
+            || (self.needs_snapshot && self.observer.state().source_applied > self.received)
     }
 
     /// Handles one frame, or a whole snapshot.
     fn receive(&mut self, connection: &mut Connection, timeout: Duration) -> io::Result<()> {
         match connection.frames.read()? {
             Frame::Position(position) => self.note(position),
+            // The next position leads to a snapshot.
+            Frame::Entries(_) if self.needs_snapshot => Ok(()),
             Frame::Entries(records) => self.pass_entries(records.to_vec()),
             Frame::Snapshot([]) => {
-                connection.set_timeout(SNAPSHOT_TIMEOUT + timeout)?;
-                self.receive_snapshot(connection)?;
+                connection.set_timeout(self.snapshot_timeout + timeout)?;
+                self.receive_snapshot(connection).inspect_err(|error| {
+                    if is_timeout(error) {
+                        self.snapshot_timeout = SNAPSHOT_TIMEOUT_MAX.min(2 * self.snapshot_timeout);
+                    }
+                })?;
                 connection.set_timeout(timeout)
             }
             Frame::Error(text) => Err(io::Error::other(text)),
@@ -211,7 +234,7 @@ impl<S: Service + Send + 'static> Receiver<S> {
         info!(index, "received a snapshot");
         observer.state().snapshots_received += 1;
         observer.state().bound_to = Some(cluster_id);
-        self.snapshot = index;
+        (self.snapshot, self.needs_snapshot) = (index, false);
         self.pass(Input::Snapshot(Box::new(built)), index)?;
         held.into_iter().try_for_each(|records| self.pass_entries(records))
     }

@@ -202,6 +202,28 @@ fn hc23a_an_observer_that_missed_an_undone_change_gets_a_snapshot() {
 }
 
 #[test]
+fn hc23a_an_observer_that_replays_an_undone_change_gets_a_snapshot() {
+    let site = survivors().nodes(1).on_disk().start();
+    site.set_program(OBSERVER, program_of("surviving").env(NO_SNAPSHOTS, "1"));
+    site.start(OBSERVER);
+    site.wait_until_ready(OBSERVER);
+    undo_a_change(&site);
+    site.wait_for_log(OBSERVER, "the balance overflows");
+    site.kill(OBSERVER);
+    start_corrected(&site, OBSERVER);
+    site.wait_for_log(OBSERVER, "so a snapshot follows");
+    // Setting the balance again would hide the migration, so a session adds the next entry.
+    drop(site.client());
+    wait_until("a snapshot", || site.get(OBSERVER, "/status").contains(r#"_received":1"#));
+    let save = format!("snapshot save backup --observer {}", site.admin(OBSERVER));
+    super::await_ctl(&site, 0, &save, "");
+    site.kill_all();
+    fs::remove_dir_all(site.path("data/1")).unwrap();
+    site.start_with(1, "--restore backup");
+    assert_eq!(super::write(&mut site.client(), "\x02"), "\x05");
+}
+
+#[test]
 fn hc23a_health_reports_a_replay_of_an_undone_change_before_and_after() {
     let failing = program_of("surviving").env(NO_SNAPSHOTS, "1");
     let site = survivors().on_disk().program_of(3, failing).start();

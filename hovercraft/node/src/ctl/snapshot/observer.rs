@@ -24,6 +24,8 @@ struct Status {
     applied: u64,
     problem: Option<String>,
     stopped: Option<String>,
+    #[serde(default)]
+    has_replayed_change: bool,
 }
 
 /// Waits until the observer has all that the leader has committed. Returns a warning if the state may be saved although
@@ -41,6 +43,12 @@ pub(super) fn check(
             "it follows the group {}, not {}. Check the address, --group and --config",
             status.group, cli.group.name
         ));
+    }
+    if status.has_replayed_change {
+        stdio::eprintln!(
+            "warning: the observer has replayed a change of the version or the settings. If the members have undone \
+             that change, and its program has changed since, its state differs from theirs"
+        );
     }
     let seen = survey(cli.group, cli.timeout);
     let leader =
