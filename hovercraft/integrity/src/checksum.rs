@@ -19,17 +19,39 @@ impl Checksums {
     }
 
     /// Reads the whole snapshot.
-    pub fn of(snapshot: Box<dyn Snapshot>) -> Self {
-        let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
-        Self { hash: snapshot_hash(&mut counted), letters: counted.letters, bytes: counted.bytes }
+    pub fn of(mut snapshot: Box<dyn Snapshot>) -> Self {
+        let mut counted = Counted::new(&mut *snapshot);
+        let hash = snapshot_hash(&mut counted);
+        Self { hash, letters: counted.sum.letters, bytes: counted.sum.bytes }
+    }
+}
+
+/// The part of [`Checksums`] that ignores the order of the bytes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Sum {
+    pub(crate) letters: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Sum {
+    /// Reads the whole snapshot, in the form that can be restored.
+    pub(crate) fn of(snapshot: &mut dyn Snapshot) -> Self {
+        let (mut counted, mut buffer) = (Counted::new(snapshot), [0; 4_096]);
+        while counted.read(&mut buffer) > 0 {}
+        counted.sum
     }
 }
 
 /// Counts and sums the bytes that are read from a snapshot.
-struct Counted {
-    snapshot: Box<dyn Snapshot>,
-    letters: u64,
-    bytes: u64,
+pub(crate) struct Counted<'a> {
+    snapshot: &'a mut dyn Snapshot,
+    pub(crate) sum: Sum,
+}
+
+impl<'a> Counted<'a> {
+    pub(crate) fn new(snapshot: &'a mut dyn Snapshot) -> Self {
+        Self { snapshot, sum: Sum::default() }
+    }
 }
 
 /// A pseudo-random weight for each byte value. The sum of the weights does not depend on the order of the bytes.
@@ -46,12 +68,12 @@ const BYTE_WEIGHTS: [u64; 256] = {
     letters
 };
 
-impl Snapshot for Counted {
+impl Snapshot for Counted<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         let len = self.snapshot.read(buffer);
         let letters = buffer[..len].iter().map(|&byte| BYTE_WEIGHTS[usize::from(byte)]);
-        self.letters = letters.fold(self.letters, u64::wrapping_add);
-        self.bytes += len as u64;
+        self.sum.letters = letters.fold(self.sum.letters, u64::wrapping_add);
+        self.sum.bytes += len as u64;
         len
     }
 

@@ -12,4 +12,6 @@ pub mod comparison;
 #[doc(hidden)]
 pub mod provenance;
 #[doc(hidden)]
+pub mod round_trip;
+#[doc(hidden)]
 pub mod snapshot_faults;

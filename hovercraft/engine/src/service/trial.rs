@@ -1,4 +1,5 @@
-//! Trial restores: a spare instance of the service restores a snapshot, and is dropped (docs/operations/snapshots.md).
+//! Trial restores: a spare instance of the service restores a snapshot, and must give that snapshot again
+//! (docs/operations/snapshots.md).
 //!
 //! ```text
 //!   checkpoint, backup or probe ── blocks ──► hc-trial
@@ -24,6 +25,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, SendTimeoutError, Sender};
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError};
+use hovercraft_integrity::round_trip::Spare;
 pub(crate) use hovercraft_integrity::snapshot_faults::NotPassed;
 use hovercraft_integrity::snapshot_faults::may_replace_log;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -267,9 +269,12 @@ impl Trials {
         let (blocks, queue) = channel::bounded(BLOCKS_WAITING);
         let may_end = Arc::new(AtomicBool::new(isolated.is_none()));
         let input = Blocks::new(queue, Arc::clone(&may_end));
+        let trials = self.clone();
         let body = move || {
             ffi::lower_priority();
-            let result = restore(make.as_ref(), isolated.as_deref(), input);
+            let result = restore(make.as_ref(), isolated.as_deref(), input).and_then(|spare| {
+                if isolated.is_some() { Ok(()) } else { trials.check_round_trip(&spare) }
+            });
             slot.execution.trials.lock().cpu_time += cpu_time();
             drop(slot);
             result
@@ -278,6 +283,21 @@ impl Trials {
         let no_thread =
             |error: io::Error| NotPassed::Skipped(format!("cannot start a thread: {error}"));
         Ok(Running { blocks, may_end, reserve, thread: thread.spawn(body).map_err(no_thread)? })
+    }
+
+    /// The service may serialize its whole state at once. Without memory for that, the restore alone decides, unless
+    /// an earlier trial has failed (T4).
+    fn check_round_trip(&self, spare: &Spare) -> Result<(), NotPassed> {
+        match self.check_memory(|_| spare.bytes() + RESERVE) {
+            Ok(()) => spare.check(),
+            Err(NotPassed::Skipped(why)) if !self.execution.snapshots.is_unrestorable() => {
+                warn!(
+                    "a snapshot restores, but the restored state was not compared with it: {why}"
+                );
+                Ok(())
+            }
+            skipped => skipped,
+        }
     }
 
     /// An instance for the trial of a migration, if the memory suffices (T2). It takes no slot, because a migration

@@ -23,6 +23,13 @@ const PANIC_IN_COPY: u8 = 6;
 const ERROR_IN_COPY: u8 = 7;
 /// `restore` takes 300 ms of CPU time.
 const COSTLY_RESTORE: u8 = 8;
+/// `restore` reads the number of writes, and drops it.
+const LOSSY_RESTORE: u8 = 9;
+/// The first piece takes [`PAUSE`], like the dump of a large Redis.
+const LONG_PAUSE: u8 = 10;
+
+/// It exceeds the first read timeout of backups and observers.
+const PAUSE: Duration = Duration::from_secs(20);
 
 const FAILING: &str = "snapshot_failing";
 
@@ -49,6 +56,9 @@ impl NextPiece for Unwritten {
     fn next_piece(&mut self, piece: &mut Vec<u8>) -> bool {
         let Some(state) = self.0.take() else { return false };
         state.panic_at(PANIC_IN_PIECE);
+        if state.fault == LONG_PAUSE {
+            thread::sleep(PAUSE);
+        }
         piece.extend([state.fault, state.writes]);
         true
     }
@@ -76,6 +86,9 @@ impl Service for Flawed {
         let mut reader = SnapshotReader::new(snapshot);
         [self.fault, self.writes] = reader.array()?;
         self.is_copy = true;
+        if self.fault == LOSSY_RESTORE {
+            self.writes = 0;
+        }
         self.panic_at(PANIC_IN_RESTORE);
         while self.fault == COSTLY_RESTORE
             && clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 300_000_000
@@ -163,6 +176,40 @@ fn a_snapshot_that_does_not_restore_replaces_no_log() {
                 |it| it.stderr.contains("DOES NOT RESTORE"),
             )
             .exits(1);
+    });
+}
+
+#[test]
+fn a_restore_that_loses_data_replaces_no_log() {
+    let cluster = flawed(1).on_disk().config(EARLY_SNAPSHOTS).start();
+    fill_log(&cluster, LOSSY_RESTORE);
+    cluster.wait_for_log(1, "`restore` loses or changes data");
+    cluster.ctl_until("snapshot save backup", |it| it.stderr.contains("DOES NOT RESTORE")).exits(1);
+    cluster.restart(1);
+    assert_eq!(write(&cluster, SOUND), 21);
+}
+
+#[test]
+fn a_durable_node_finds_a_snapshot_that_does_not_restore_before_its_first_compaction() {
+    let cluster = flawed(1).on_disk().start();
+    write(&cluster, UNREADABLE);
+    // The first periodic trial is due after a minute.
+    thread::sleep(Duration::from_secs(60));
+    cluster.wait_for_metric(1, FAILING, |it| it > 0.0);
+}
+
+#[test]
+fn a_backup_and_an_observer_outlast_a_long_pause_of_their_snapshot() {
+    concurrently([false, true], |is_observer| {
+        let cluster = flawed(1).start();
+        write(&cluster, LONG_PAUSE);
+        if is_observer {
+            cluster.start(OBSERVER);
+            thread::sleep(2 * PAUSE);
+            cluster.wait_until_ready(OBSERVER);
+        } else {
+            cluster.ctl("snapshot save backup --skip-trial").succeeds();
+        }
     });
 }
 

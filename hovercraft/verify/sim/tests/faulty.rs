@@ -60,6 +60,11 @@ fn an_unreadable_snapshot_is_reported_and_replaces_no_log() {
 }
 
 #[test]
+fn a_restore_that_loses_data_is_reported() {
+    are_reported([Defect::Lossy], 2);
+}
+
+#[test]
 fn a_panic_in_each_callback_is_reported_and_loses_no_state() {
     are_reported(Callback::ALL.iter().copied().map(Defect::Panics), 2);
 }
@@ -71,6 +76,7 @@ fn a_check_fails_without_each_rule() {
         (Rule::OrderMatters, UNREPORTED),
         (Rule::Trials, DESTROYED),
         (Rule::FailureSticks, DESTROYED),
+        (Rule::RoundTrip, UNREPORTED),
         (Rule::CopiesAbstain, DESTROYED),
         (Rule::DurableMark, DESTROYED),
         (Rule::ExactConfirmation, DESTROYED),

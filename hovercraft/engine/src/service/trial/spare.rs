@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use crossbeam::channel::Receiver;
 use hovercraft::snapshot::Beginning;
 use hovercraft_config::Group;
+use hovercraft_integrity::round_trip::Spare;
 use r2p2::service::Snapshot;
 
 use super::NotPassed;
@@ -47,7 +48,7 @@ pub(super) fn restore(
     make: Option<&Make<AnyService>>,
     isolated: Option<&Isolated>,
     mut blocks: Blocks,
-) -> Result<(), NotPassed> {
+) -> Result<Spare, NotPassed> {
     let obstacle = Arc::default();
     let service = match isolated {
         Some(Isolated { make, group, .. }) => make(group, Arc::clone(&obstacle)),
@@ -56,9 +57,12 @@ pub(super) fn restore(
             .ok_or_else(|| "the program cannot create a second instance of the service".to_owned()),
     };
     let service = Watched::new(service.map_err(NotPassed::Skipped)?, &Arc::default(), &[]);
-    Beginning::read(service, &mut blocks).map(drop).map_err(|error| match obstacle.get() {
-        Some(why) => NotPassed::Skipped(why.clone()),
-        None => NotPassed::Failed(error.to_string()),
+    let spare = Spare::new(Box::new(service));
+    Beginning::read(spare.clone(), &mut blocks).map(|_| spare).map_err(|error| {
+        match obstacle.get() {
+            Some(why) => NotPassed::Skipped(why.clone()),
+            None => NotPassed::Failed(error.to_string()),
+        }
     })
 }
 

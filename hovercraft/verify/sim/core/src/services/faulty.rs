@@ -65,6 +65,8 @@ pub enum Rule {
     Trials,
     /// After a failed trial, an untried snapshot does not replace the log.
     FailureSticks,
+    /// The state of a trial must give its snapshot again.
+    RoundTrip,
 }
 
 /// What a seed selects for the service.

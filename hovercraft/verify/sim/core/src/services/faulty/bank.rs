@@ -29,6 +29,8 @@ pub enum Defect {
     Incomplete,
     /// `restore` rejects the snapshot.
     Unreadable,
+    /// `restore` reads a field and drops it.
+    Lossy,
     /// This method panics.
     Panics(Callback),
 }
@@ -91,7 +93,7 @@ pub(super) struct Bank {
     /// It is 0 in a correct state.
     skew: u64,
     owners: u64,
-    /// It is 1 from the onset on. [`Defect::Incomplete`] omits it.
+    /// It is 1 from the onset on. [`Defect::Incomplete`] omits it, and [`Defect::Lossy`] drops it.
     fee: u64,
     fees_paid: u64,
     /// Whether this instance has panicked.
@@ -249,6 +251,9 @@ impl Machine for Bank {
             *field = u64::from_be_bytes(reader.array()?);
         }
         self.enter(Callback::Restore);
+        if self.shows(Defect::Lossy) {
+            self.fee = 0;
+        }
         reader.check(!self.shows(Defect::Unreadable))
     }
 }

@@ -188,6 +188,10 @@ impl Cluster<Services> {
             return (is_broken && planes.all(|it| it.process.faults.inability().is_none()))
                 .then_some("snapshots fail");
         }
+        if case.defect == Defect::Lossy && self.running().all(has_correct_state) {
+            let is_reported = planes.any(|it| it.process.faults.inability().is_some());
+            return (!is_reported).then_some("a restore loses data");
+        }
         (differ(&self.deviations()) && planes.all(|it| it.alarms.reported().next().is_none()))
             .then_some("the states differ")
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hovercraft::snapshot::{Beginning, SnapshotError};
+use hovercraft_integrity::round_trip::Spare;
 use hovercraft_integrity::snapshot_faults::{FaultRecord, NotPassed, caught, may_replace_log};
 use hovercraft_machine::Runtime;
 use r2p2::service::Snapshot;
@@ -45,12 +46,22 @@ impl Process {
         result.map_err(|error| NotPassed::Failed(error.to_string()))
     }
 
+    fn trial(&self, snapshot: &mut dyn Snapshot) -> Result<(), NotPassed> {
+        let spare = Spare::new(Box::new(self.instance()));
+        self.restore(|| Beginning::read(spare.clone(), snapshot))?;
+        let result = if self.case.has(Rule::RoundTrip) { spare.check() } else { Ok(()) };
+        if let Err(NotPassed::Failed(why)) = &result {
+            self.faults.not_restored(why);
+        }
+        result
+    }
+
     /// Restores a snapshot on trial, and returns whether it may replace the log.
     pub(crate) fn accepts(&self, snapshot: &mut dyn Snapshot) -> bool {
         let has_failed = self.faults.is_unrestorable() && self.case.has(Rule::FailureSticks);
         // The node runs short of memory after two failures.
         let trial = match self.case.has(Rule::Trials) && self.faults.failures() < 2 {
-            true => self.restore(|| Beginning::read(self.instance(), snapshot)).map(drop),
+            true => self.trial(snapshot),
             false => Err(NotPassed::Skipped("no memory".to_owned())),
         };
         may_replace_log(&trial, has_failed)

@@ -31,6 +31,7 @@ pub fn run_scenario(rule: Rule, is_on: bool) -> Outcome {
         Rule::Trials | Rule::FailureSticks => {
             (Case { defect: Defect::Unreadable, ..skews }, finish)
         }
+        Rule::RoundTrip => (Case { defect: Defect::Lossy, ..skews }, finish),
         Rule::CopiesAbstain | Rule::DurableMark => (skews, copy_the_wrong_state),
         Rule::ExactConfirmation => (swaps, copy_the_wrong_state),
         Rule::KeepDisputed => (Case { strikes: [0, 60, 60, 0, 0], ..skews }, lag_in_a_dispute),
