@@ -13,7 +13,6 @@ use crate::admin_client::survey::survey;
 use crate::admin_client::{ask_status, remedies};
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion, View};
-use crate::storage::marks;
 
 /// The interval between requests to other nodes.
 const ASK_EVERY: Duration = Duration::from_secs(3);
@@ -33,8 +32,12 @@ impl Upkeep {
         let Ok(view) = handle.view() else { return };
         handle.follow_replay_floor(&view);
         self.follow_limits(handle, view.limits);
-        if view.suspicions.conflict.is_some() && self.suspicions.conflict.is_none() {
-            mark_conflict(handle);
+        if let Err(error) = handle.mark_conflict(&view)
+            && self.suspicions.conflict.is_none()
+        {
+            error!(
+                "cannot record a conflict of logs in the data directory, so do not restart this node on it: {error}"
+            );
         }
         self.log(view.status.id, view.suspicions);
         if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {
@@ -99,16 +102,6 @@ impl Upkeep {
         if let Some((id, from)) = now.wrong_address.filter(|_| before.wrong_address.is_none()) {
             warn!(node = id.number(), %from, "ignoring a member at an unknown address. {}", remedies::ADDRESS);
         }
-    }
-}
-
-/// HC18a: after a restart, the leader may no longer send the entries that show the conflict.
-fn mark_conflict(handle: &Handle) {
-    let plan = handle.plan();
-    let Some(directory) = plan.cluster.data_dir(&plan.group, plan.member.id) else { return };
-    let file = directory.join(marks::HISTORY_CONFLICT);
-    if let Err(error) = marks::write(&file, &[]) {
-        error!(file = %file.display(), "cannot record the conflict, so do not restart this node on its directory: {error}");
     }
 }
 

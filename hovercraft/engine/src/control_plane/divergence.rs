@@ -1,6 +1,7 @@
 //! A node's alarms about diverged states, and their effects (HC18d, HC26). `hovercraft-integrity` has the rules.
 
 use core::fmt;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -16,8 +17,9 @@ use super::provenance::StoredProvenance;
 use super::stored_alarms::StoredAlarms;
 use crate::admin_client::compare::{Comparison, voters};
 use crate::admin_client::responses::{Divergence, Repairs};
-use crate::data_path::questions::NetworkQuestion;
+use crate::data_path::questions::{NetworkQuestion, View};
 use crate::http::metrics::describe;
+use crate::storage::marks;
 
 /// One node's record of divergence.
 #[derive(Debug, Default)]
@@ -144,6 +146,16 @@ impl Divergences {
 }
 
 impl Handle {
+    /// HC18a: after a restart, the leader may no longer send the entries that show a conflict of the logs.
+    pub(crate) fn mark_conflict(&self, view: &View) -> io::Result<()> {
+        let plan = self.plan();
+        let directory = |_| plan.cluster.data_dir(&plan.group, plan.member.id);
+        let Some(directory) = view.suspicions.conflict.and_then(directory) else { return Ok(()) };
+        let file = directory.join(marks::HISTORY_CONFLICT);
+        let _only_writer = self.boards().divergence.stored.lock();
+        if file.exists() { Ok(()) } else { marks::write(&file, &[]) }
+    }
+
     /// Raises or clears the alarm.
     pub(crate) fn record_comparison(&self, comparison: &Comparison) -> Result<(), AskError> {
         let voters = voters(&self.members()?.members);

@@ -10,6 +10,7 @@ use super::handle::Handle;
 use crate::data_path::board::Board;
 use crate::data_path::progress;
 use crate::http::probes::Check;
+use crate::os::aborts;
 
 /// A thread counts as stuck if it starts no turn for this long, in addition to its longest sleep. A service call that
 /// takes longer also counts.
@@ -27,14 +28,22 @@ impl Handle {
     fn thread_checks(&self) -> Vec<Check> {
         let check = |(name, age): (&'static str, Duration)| {
             Check::new(name, age <= self.pause_max() + STUCK_AFTER, || {
-                let age = age.as_secs_f64();
-                match self.plan().execution.entry().filter(|_| name != "network-thread") {
-                    Some(index) => format!("stalled for {age:.1} s: executing entry {index}"),
-                    None => format!("stalled for {age:.1} s: the thread is stuck or has exited"),
-                }
+                let work = self.service_work().filter(|_| name != "network-thread");
+                let work = work.as_deref().unwrap_or("the thread is stuck or has exited");
+                format!("stalled for {:.1} s: {work}", age.as_secs_f64())
             })
         };
         self.threads().into_iter().map(check).collect()
+    }
+
+    /// What the service is doing, if anything.
+    fn service_work(&self) -> Option<String> {
+        let execution = &self.plan().execution;
+        if aborts::is_held() {
+            return Some("a read has aborted. The node exits when its retries end".to_owned());
+        }
+        let entry = execution.entry().map(|index| format!("executing entry {index}"));
+        entry.or_else(|| execution.is_reading().then(|| "executing a read".to_owned()))
     }
 
     /// The threads, each with the time since it started its last turn.

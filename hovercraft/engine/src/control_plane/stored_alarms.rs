@@ -55,6 +55,7 @@ fn write(file: &Path, open: &[Divergence]) -> io::Result<()> {
         marks::write(file, &serde_json::to_vec(open)?)?;
     } else if file.exists() {
         fs::remove_file(file)?;
+        fs::File::open(file.with_file_name("."))?.sync_all()?;
     }
     Ok(())
 }

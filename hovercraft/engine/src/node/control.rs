@@ -16,6 +16,7 @@ use hovercraft::replica::{Progress, Role};
 use raft_core::ids::NodeId;
 use tracing::{error, info, warn};
 
+use self::aborted_read::AbortedRead;
 use self::ending::Waited;
 use self::groups::Groups;
 use self::losses::Losses;
@@ -27,6 +28,7 @@ use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
 use crate::report::Namesake;
 
+mod aborted_read;
 mod ending;
 mod groups;
 mod losses;
@@ -78,6 +80,7 @@ pub(crate) enum Ended {
 /// Supervises a node until it stops.
 pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     let handle = node.handle();
+    AbortedRead::prepare(&handle);
     let mut watch = Watch::new(Instant::now());
     watch.groups = Groups::of(node.take_memberships(), node.take_nic());
     loop {
@@ -204,6 +207,7 @@ pub(crate) struct Watch {
     logged_outsiders: BTreeSet<IpAddr>,
     told_namesakes: BTreeSet<SocketAddr>,
     logged_bootstrap: LoggedBootstrap,
+    aborted_read: AbortedRead,
     groups: Groups,
     losses: Losses,
     progress: Progress,
@@ -233,6 +237,7 @@ impl Watch {
             logged_outsiders: BTreeSet::new(),
             told_namesakes: BTreeSet::new(),
             logged_bootstrap: LoggedBootstrap::default(),
+            aborted_read: AbortedRead::default(),
             groups: Groups::default(),
             losses: Losses::new(now),
             progress: Progress::default(),
@@ -241,6 +246,7 @@ impl Watch {
     }
 
     pub(crate) fn look(&mut self, handle: &Handle, now: Instant) {
+        self.aborted_read.poll(handle);
         self.groups.look(handle, now);
         let board = handle.boards().network.read();
         progress::log_changes(&mut self.progress, &board);
@@ -281,7 +287,8 @@ impl Watch {
                     info!("the network thread responds again");
                 }
                 self.compare(&view);
-                // `Upkeep` does this on every node, but a comparison of states can delay it.
+                // `Upkeep` does both on every node and logs errors, but a comparison of states can delay it.
+                let _ = handle.mark_conflict(&view);
                 handle.follow_replay_floor(&view);
                 let was_member = self.last.as_ref().is_some_and(|it| it.counters.births > 0);
                 if view.counters.births > 0 && !was_member && view.origin != 0 {

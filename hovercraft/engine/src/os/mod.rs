@@ -1,5 +1,6 @@
 //! What a node needs from the operating system: threads, signals, standard error, the allocator and the service manager.
 
+pub(crate) mod aborts;
 pub(crate) mod allocator;
 #[allow(unsafe_code, reason = "calls libc: see the header of the module")]
 pub mod ffi;

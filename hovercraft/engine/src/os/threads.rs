@@ -13,6 +13,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam::channel::Sender;
 use hovercraft_config::Idle;
 
+use super::aborts::SignalStack;
 use super::ffi;
 
 /// The kernel's list of cores that are isolated from the scheduler (`isolcpus`).
@@ -49,6 +50,7 @@ pub fn spawn(
         // The receiver is waiting, and the channel has capacity.
         let _ = started.send(refused.map_or(Ok(wanted), Err));
         if goes_on {
+            let _stack = SignalStack::install();
             body();
         }
     })

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use r2p2::service::events::{Event, MachineInfo};
@@ -21,6 +21,7 @@ use super::Make;
 use super::snapshot_faults::SnapshotFaults;
 use super::steps::Steps;
 use super::trial::TrialRecord;
+use crate::os::aborts;
 
 const FILE: &str = "executing";
 
@@ -40,6 +41,7 @@ const REPLAYING: &str = "replaying";
 pub(crate) struct Execution {
     /// Zero between two entries.
     index: AtomicU64,
+    is_reading: AtomicBool,
     /// The last entry of the log on disk while it is replayed, else zero.
     replay_end: AtomicU64,
     marker: OnceLock<Marker>,
@@ -90,6 +92,17 @@ impl Execution {
         Some(self.index.load(Relaxed)).filter(|&index| index > 0)
     }
 
+    /// Whether a read is being executed.
+    pub(crate) fn is_reading(&self) -> bool {
+        self.is_reading.load(Relaxed)
+    }
+
+    #[inline]
+    fn set_reading(&self, is_reading: bool) {
+        self.is_reading.store(is_reading, Relaxed);
+        aborts::set_reading(is_reading);
+    }
+
     /// The last entry of the log that is being replayed.
     pub(crate) fn replay_end(&self) -> Option<u64> {
         Some(self.replay_end.load(Relaxed)).filter(|&index| index > 0)
@@ -133,6 +146,16 @@ impl Execution {
         if let Some(marker) = self.marker_of(index) {
             marker.write(if self.replay_end().is_some() { REPLAYING } else { IDLE });
         }
+    }
+}
+
+/// Marks the end of a read, also after a panic.
+struct EndOfRead<'a>(&'a Execution);
+
+impl Drop for EndOfRead<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.set_reading(false);
     }
 }
 
@@ -193,6 +216,8 @@ impl Service for Watched {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
+        self.execution.set_reading(true);
+        let _end = EndOfRead(&self.execution);
         self.service.query(context, request, reply)
     }
 

@@ -1,4 +1,4 @@
-//! A slow read on node processes (design HC5a).
+//! Reads that are slow or abort, on node processes (design HC5a, HC5b).
 
 use core::ops::RangeInclusive;
 
@@ -9,7 +9,14 @@ use crate::support::*;
 
 const BEGINS: &str = "a slow read begins";
 
-/// A read names a file, and lasts while that exists.
+/// The read that overflows the stack.
+const OVERFLOW: &[u8] = b"overflow";
+
+fn recurse(depth: u64) -> u64 {
+    if depth == u64::MAX { 0 } else { std::hint::black_box(recurse(depth + 1)) }
+}
+
+/// Any other read names a file, and lasts while that exists.
 #[derive(Default)]
 struct Waiter;
 
@@ -27,6 +34,9 @@ impl Machine for Waiter {
         request: &[u8],
         _: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
+        if request == OVERFLOW {
+            recurse(0);
+        }
         let exists = || fs::exists(str::from_utf8(request).unwrap()).unwrap();
         if exists() {
             eprintln!("{BEGINS}");
@@ -72,4 +82,29 @@ fn hc5a_retries_leave_a_slow_read_on_one_node() {
     }
     let dropped = |&id| site.metric(id, r#"read_retries_total outcome="dropped""#);
     wait_until("dropped retries", || ALL.iter().filter_map(dropped).sum::<f64>() > 0.0);
+}
+
+#[test]
+fn health_names_a_read_that_hangs() {
+    let site = super::running(Program::test("machines::slow_reads::node")).nodes(1).start();
+    let (file, mut client) = (site.path("slow"), site.client());
+    fs::write(&file, "").unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| super::call(&mut client, Kind::Read, file.to_str().unwrap()));
+        site.ctl_until("health", |it| it.stdout.contains("s: executing a read"));
+        fs::remove_file(&file).unwrap();
+    });
+}
+
+#[test]
+fn hc5b_a_read_that_overflows_the_stack_ends_one_node() {
+    let site = super::running(Program::test("machines::slow_reads::node")).start();
+    // The retries outlast a hold that is not renewed.
+    let mut client = site.client_with(|it| it.request_timeout(Duration::from_secs(7)));
+    assert!(client.call(Kind::Read, OVERFLOW).is_err());
+    let aborted = ALL.into_iter().filter(|id| site.log(id).contains("overflowed its stack"));
+    let [victim] = Vec::from_iter(aborted)[..] else { panic!("not exactly one node has aborted") };
+    site.wait_for_log(victim, "the service aborted in a read");
+    assert_eq!(site.exit_code(victim), None, "a signal ends it");
+    super::write(&mut site.client(), "anything");
 }

@@ -69,6 +69,8 @@ totals! {
         read_retries_admitted,
         /// Retries of reads that were dropped, usually because an earlier attempt was in progress.
         read_retries_dropped,
+        /// Retries of reads that occupied this node, whichever node has checked them.
+        read_retries_occupied,
     }
 }
 

@@ -261,7 +261,9 @@ impl Replica {
                 Retry::ReadIndex(read) => read.cancel(),
             }
         }
-        self.occupancy(now, name)
+        let occupancy = self.occupancy(now, name);
+        self.reads.counters.read_retries_occupied += u64::from(occupancy == Occupancy::Occupied);
+        occupancy
     }
 
     fn drop_retry(&mut self, body: Body) {
