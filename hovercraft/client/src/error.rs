@@ -240,7 +240,8 @@ pub fn reason_text(reason: Reason) -> &'static str {
         Reason::NoLeader => "the node knows no leader",
         Reason::NotKept => "executed, reply lost",
         Reason::Failed => {
-            "the service failed or stopped (see `hovercraft-ctl health`), or the cluster requires encryption"
+            "the service failed or stopped (see `hovercraft-ctl health` and the nodes' logs), or the cluster \
+             requires encryption"
         }
         Reason::DiskFull => {
             "the cluster's disks are full. It resumes automatically when space is freed"

@@ -114,5 +114,5 @@ fn a_service_that_reads_the_clock_is_found_out() {
         assert_eq!(health["healthy"], false);
         Some(found["trouble"].as_str().unwrap().to_owned())
     });
-    assert!(trouble.contains("at index") && trouble.contains("differ from node"), "{trouble}");
+    assert!(trouble.contains("at index") && trouble.contains(" from node"), "{trouble}");
 }

@@ -255,7 +255,7 @@ fn two_nodes_that_missed_a_host_file_do_not_outvote_the_one_that_read_it() {
             shell.nodes.ctl("compare");
         }
         let log = shell.nodes.log(1);
-        let is_split = log.lines().any(|line| line.matches(" differ from ").count() == 2);
+        let is_split = log.lines().any(|line| line.matches(" differs from ").count() == 2);
         (is_split || log.contains("equal again")).then_some(log)
     });
     assert!(!log.contains("restoring this node's state"));

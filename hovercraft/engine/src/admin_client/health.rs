@@ -315,9 +315,13 @@ fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -
         && !is_busy
         && let Err(error) = &said.status
     {
-        let remedy = match error.is_denial() {
-            true => refusals::REMEDY,
-            false => "Its threads do not respond. Find the cause in its log, and restart it",
+        let remedy = match error {
+            _ if error.is_denial() => refusals::REMEDY,
+            // Its replay has ended between the two queries.
+            AdminError::Refused { text, .. } if text.starts_with("starting for") => {
+                "It has just started. Check again"
+            }
+            _ => "Its threads do not respond. Find the cause in its log, and restart it",
         };
         findings.push(Finding::new("status", &error.to_string(), remedy));
     }

@@ -10,8 +10,15 @@ pub fn names(nodes: &[u8]) -> String {
 impl Comparison {
     /// Names the groups of nodes with equal state: `nodes 1, 3 differ from node 2`.
     pub fn sides(&self) -> String {
-        let sides = self.states.iter().map(|state| names(&state.nodes));
-        sides.collect::<Vec<_>>().join(" differ from ")
+        let [first, others @ ..] = self.states.as_slice() else { return String::new() };
+        let (mut text, mut subject) = (names(&first.nodes), first);
+        for (place, other) in others.iter().enumerate() {
+            let which = if place == 0 { "" } else { ", which" };
+            let verb = if subject.nodes.len() == 1 { "differs" } else { "differ" };
+            text.push_str(&format!("{which} {verb} from {}", names(&other.nodes)));
+            subject = other;
+        }
+        text
     }
 
     /// The remedy for states that differ.
@@ -77,7 +84,9 @@ impl Comparison {
         }
         text.push_str(&match self.verdict {
             Verdict::Equal => "equal\n".to_owned(),
-            Verdict::Unknown => "nothing to compare: fewer than two members responded\n".to_owned(),
+            Verdict::Unknown => {
+                "nothing to compare: fewer than two members provided a state\n".to_owned()
+            }
             Verdict::Reordered if self.is_unordered => {
                 format!("the same bytes in another order\n    {UNORDERED}\n")
             }

@@ -35,7 +35,11 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     match transfer_leadership(cli, leader, at, to) {
         Ok(now) => {
             tell(now, format!("node {now} leads now; it was node {leader}\n"));
-            if to.is_none_or(|to| to == now) { 0 } else { REFUSED }
+            let Some(wanted) = to.filter(|&to| to != now) else { return 0 };
+            eprintln!(
+                "node {wanted} did not take or keep the leadership. Run `hovercraft-ctl health`"
+            );
+            REFUSED
         }
         Err(why) => fail((REFUSED, why)),
     }

@@ -141,7 +141,7 @@ fn hc18f_a_node_saves_its_disputed_state_before_it_catches_up() {
     let lagging = site.followers()[0];
     site.write(format!("hold {}", site.pid(lagging))).unwrap();
     skew(&site, &[1, 2]);
-    await_ctl(&site, 1, "compare", "node 1 differ from node 2 differ from node 3");
+    await_ctl(&site, 1, "compare", "node 1 differs from node 2, which differs from node 3");
     site.wait_for_metric(lagging, "states_differ", |it| it > 0.0);
     let transfers = || site.log(lagging).matches("loaded a received snapshot").count();
     let lag = |earlier| {

@@ -34,3 +34,12 @@ fn outdated_snapshots_are_a_finding_about_the_log() {
     assert_eq!(findings(0, false), ["caught-up"]);
     assert!(findings(2, true).is_empty(), "it has caught up after all");
 }
+
+#[test]
+fn a_node_whose_replay_has_just_ended_is_not_to_be_restarted() {
+    let text = "starting for 10.7 s, replaying its log up to 10".to_owned();
+    let status = Err(AdminError::Refused { status: 503, text });
+    let said = Responses { live: Ok(Vec::new()), ready: Ok(Vec::new()), status, noticed: None };
+    let verdict = verdict(1, "10.0.0.1:9000".parse().unwrap(), said, None);
+    assert_eq!(verdict.findings[0].remedy, "It has just started. Check again");
+}
