@@ -17,7 +17,11 @@ fn a_backup_is_whole_or_not_there() {
     let (applied, backup) = (equal_states(&cluster), cluster.path("backup"));
     let snapshot = |line: &str| cluster.ctl(&format!("snapshot {line}"));
 
-    let saved = snapshot("save backup --json").succeeds().json();
+    // A busy machine can keep a member out of a comparison.
+    let saved = wait_for("a compared backup", || {
+        let saved = snapshot("save backup --json").succeeds().json();
+        Some(saved).filter(|it| !it["states_equal"].is_null())
+    });
     assert_ne!(saved["node"], leader, "a follower has less to do");
     assert!(saved["whole"] == true && saved["sessions"] == 1, "{saved}");
     assert!(saved["index"].as_u64().unwrap() >= applied, "{saved}");
@@ -26,6 +30,7 @@ fn a_backup_is_whole_or_not_there() {
     let mut shown = snapshot("show backup --json").succeeds().json();
     shown["node"] = saved["node"].clone();
     (shown["restores"], shown["trial_problem"]) = (json!(true), Value::Null);
+    shown["states_equal"] = json!(true);
     assert_eq!(shown, saved);
     let of_leader = snapshot(&format!("save backup --node {leader} --json")).succeeds().json();
     assert_eq!(of_leader["node"], leader);

@@ -19,7 +19,7 @@ use hovercraft_integrity::checksum::Checksums;
 use raft_core::ids::LogIndex;
 
 use super::routes::Routes;
-use crate::admin_client::compare::{BUSY, NOT_REACHED, STALL_SHARE};
+use crate::admin_client::compare::{BUSY, NOT_REACHED, REPAIRING, STALL_SHARE};
 use crate::admin_client::responses::StateHash;
 use crate::control_plane::checksums::{POLL_INTERVAL, state_at};
 use crate::control_plane::handle::unavailable;
@@ -114,7 +114,7 @@ impl Routes {
             later("its service has panicked")?;
         }
         if view.repair.is_active {
-            later("it is restoring its state from the majority")?;
+            later(REPAIRING)?;
         }
         Ok(view)
     }

@@ -28,6 +28,9 @@ use crate::report::{MemberReport, NodeStatus};
 /// A node hashes one state at a time. Released nodes refuse a second request with this text.
 pub const BUSY: &str = "another comparison is in progress on this node";
 
+/// The response of a node during its repair.
+pub const REPAIRING: &str = "it is restoring its state from the majority";
+
 /// The maximum number of attempts.
 const TRIES: u32 = 6;
 
@@ -35,7 +38,7 @@ const TRIES: u32 = 6;
 pub(crate) const NOT_REACHED: &str = "this node did not reach that index";
 
 /// The IDs of the voters, each once.
-pub(crate) fn voters(members: &[MemberReport]) -> Vec<u8> {
+pub fn voters(members: &[MemberReport]) -> Vec<u8> {
     let mut voters = Vec::from_iter(members.iter().filter(|it| it.votes()).map(|it| it.id));
     voters.sort_unstable();
     voters.dedup();

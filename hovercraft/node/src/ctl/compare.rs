@@ -8,12 +8,12 @@ use clap::Args;
 use hovercraft_config::Durability;
 use hovercraft_engine::admin_client::compare::{BUSY, Comparison, compare};
 use hovercraft_engine::admin_client::survey::survey;
-use stdio::eprintln;
+use hovercraft_engine::storage::backup::Failure;
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, fail, no_leader, say};
 
 /// The default timeout for hashing the states.
-const HASHING: Duration = Duration::from_secs(60);
+pub(super) const HASHING: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct CompareArgs {
@@ -36,26 +36,34 @@ fn was_blocked(compared: &Comparison) -> bool {
     compared.states.len() <= 1 && compared.missing.iter().any(|member| member.why.contains(BUSY))
 }
 
-/// Returns the exit code.
-pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
+/// Compares the states. `hashing` is the timeout for hashing them.
+pub(super) fn now(cli: &Context<'_>, hashing: Duration) -> Result<Comparison, Failure> {
     let seen = survey(cli.group, cli.timeout);
     let (Some((leader, _)), Some(best)) = (seen.leader(), seen.best()) else {
-        return fail(no_leader(&seen));
+        return Err(no_leader(&seen));
     };
     let started = Instant::now();
-    let compared = loop {
+    loop {
         let attempt = Instant::now();
-        match compare(leader, &best.members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
+        match compare(leader, &best.members, "", (cli.timeout, hashing), cli.keys.as_ref()) {
             // The pause is random, so that two commands do not keep blocking each other.
-            Ok(compared) if was_blocked(&compared) && started.elapsed() < args.time() => {
+            Ok(compared) if was_blocked(&compared) && started.elapsed() < hashing => {
                 thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
             }
-            Ok(compared) => break compared,
+            Ok(compared) => return Ok(compared),
             Err(error) => {
-                eprintln!("cannot get the commit index from the leader: {error}");
-                return NO_LEADER;
+                let why = format!("cannot get the commit index from the leader: {error}");
+                return Err((NO_LEADER, why));
             }
         }
+    }
+}
+
+/// Returns the exit code.
+pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
+    let compared = match now(cli, args.time()) {
+        Ok(compared) => compared,
+        Err(failure) => return fail(failure),
     };
     if args.json {
         let text = serde_json::to_string(&compared).unwrap_or_else(|error| error.to_string());

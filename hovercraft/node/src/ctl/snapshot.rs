@@ -1,6 +1,7 @@
 //! `hovercraft-ctl snapshot`: backups. `save` writes one node's state to a file atomically, and `show` describes a
 //! file.
 
+mod agreement;
 mod observer;
 mod sources;
 
@@ -15,6 +16,7 @@ use std::time::Instant;
 use clap::Subcommand;
 use hovercraft::snapshot::Summary;
 use hovercraft_engine::admin_client::auth::command_into;
+use hovercraft_engine::admin_client::compare::Comparison;
 use hovercraft_engine::storage::backup::destination::{Destination, Kept};
 use hovercraft_engine::storage::backup::trailer::TrialResult;
 use hovercraft_engine::storage::backup::{
@@ -22,7 +24,9 @@ use hovercraft_engine::storage::backup::{
 };
 use stdio::{eprint, eprintln};
 
+use self::agreement::Agreement;
 use self::sources::{Source, Sources};
+use super::compare::{self, HASHING};
 use super::{AdminError, Context, REFUSED, Timeouts, WRONG, say};
 
 /// Subcommands of `snapshot`.
@@ -35,7 +39,7 @@ pub(super) enum SnapshotCommand {
     /// path is kept under a new name, which is printed
     ///
     /// The node restores the backup on trial. If that fails, the backup is saved as FILE.unrestorable, and the exit
-    /// code is 1
+    /// code is 1. The members then compare their states, so that the backup does not come from a diverged node
     Save {
         /// The output file, or `-` for standard output. With `-`, the backup is staged in an unnamed file in $TMPDIR
         /// until it is complete, and messages go to standard error
@@ -57,10 +61,14 @@ pub(super) enum SnapshotCommand {
         /// Do not check that the backup restores. The trial needs memory for a second copy of the state on the node
         #[arg(long)]
         skip_trial: bool,
+        /// Do not compare the members' states. A comparison takes a snapshot on all members at once
+        #[arg(long)]
+        skip_compare: bool,
         /// The default timeout is one hour
         #[command(flatten)]
         patience: Timeouts,
-        /// Print one JSON object: node, the fields of `show`, `restores`, and `kept` if an existing file was renamed
+        /// Print one JSON object: node, the fields of `show`, `states_equal`, `restores`, and `kept` if an existing file
+        /// was renamed
         #[arg(long)]
         json: bool,
     },
@@ -77,6 +85,9 @@ pub(super) enum SnapshotCommand {
 /// The default timeout of `save`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+const TIMED_OUT: &str = "the download timed out. Raise the `--timeout` of `snapshot save`";
+const INCOMPLETE: &str = "the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log";
+
 /// The observer to save from.
 #[derive(Clone, Copy)]
 struct Observer {
@@ -89,6 +100,7 @@ struct Observer {
 struct Options {
     after_panic: bool,
     skip_trial: bool,
+    skip_compare: bool,
     end: Instant,
 }
 
@@ -101,13 +113,23 @@ struct Done {
     caveat: Option<String>,
     /// `None` for `show`.
     trial: Option<TrialResult>,
+    /// `None` for `show`, and for an observer.
+    agreement: Option<Agreement>,
     /// The file, if the backup does not restore.
     saved_as: Option<PathBuf>,
 }
 
 impl Done {
     fn new(summary: Summary) -> Self {
-        Self { node: None, summary, kept: None, caveat: None, trial: None, saved_as: None }
+        Self {
+            node: None,
+            summary,
+            kept: None,
+            caveat: None,
+            trial: None,
+            agreement: None,
+            saved_as: None,
+        }
     }
 
     fn is_unrestorable(&self) -> bool {
@@ -125,6 +147,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             allow_stale,
             after_panic,
             skip_trial,
+            skip_compare,
             patience,
             json,
         } => {
@@ -135,7 +158,12 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             // An observer whose service has panicked is always behind.
             let allows_stale = *allow_stale || *after_panic;
             let observer = observer.map(|admin| Observer { admin, allows_stale });
-            let options = Options { after_panic: *after_panic, skip_trial: *skip_trial, end };
+            let options = Options {
+                after_panic: *after_panic,
+                skip_trial: *skip_trial,
+                skip_compare: *skip_compare,
+                end,
+            };
             let saved = save(cli, file, (*node, observer), options);
             tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
@@ -161,14 +189,14 @@ pub(super) fn save_any(
     file: &Path,
 ) -> Result<(Summary, Option<String>), Failure> {
     let end = Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout);
-    let done =
-        save(cli, file, (None, None), Options { after_panic: false, skip_trial: true, end })?;
+    let options = Options { after_panic: false, skip_trial: true, skip_compare: true, end };
+    let done = save(cli, file, (None, None), options)?;
     Ok((done.summary, done.caveat))
 }
 
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     let is_unrestorable = done.as_ref().is_ok_and(Done::is_unrestorable);
-    let Done { node, summary, kept, caveat, trial, saved_as } = match done {
+    let Done { node, summary, kept, caveat, trial, agreement, saved_as } = match done {
         Ok(done) => done,
         Err((code, why)) => {
             eprintln!("{why}");
@@ -195,6 +223,9 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         if let Some(kept) = &kept {
             report["kept"] = kept_report(kept);
         }
+        if let Some(agreement) = agreement {
+            report["states_equal"] = agreement.is_equal().into();
+        }
         if let Some(trial) = trial {
             report["restores"] = trial.restores.into();
             report["trial_problem"] = trial.reason.into();
@@ -204,7 +235,8 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         }
         say(&format!("{report}\n"));
     } else {
-        say(&(text(node, &summary) + &trial.map(|it| it.text()).unwrap_or_default()));
+        let agreement = agreement.map(|it| it.text()).unwrap_or_default();
+        say(&(text(node, &summary) + &agreement + &trial.map(|it| it.text()).unwrap_or_default()));
     }
     if summary.whole && !is_unrestorable { 0 } else { REFUSED }
 }
@@ -234,8 +266,22 @@ fn save(
         let done = fetch_observed(cli, observer, &mut place, options)?;
         return deliver(place, done);
     }
-    let sources = Sources::find(cli, node)?;
+    let sources = Sources::find(cli, node, None)?;
+    let began = Instant::now();
     let (source, mut done) = fetch_applied(cli, &sources, &mut place, options)?;
+    match compare_after(cli, &sources, began.elapsed(), options) {
+        Err(why) => done.agreement = Some(Agreement::Unchecked(why)),
+        Ok(comparison) => {
+            let index = done.summary.head.point.index.to_wire();
+            let mut id = source.id;
+            if let Some(trusted) = replacements(cli, node, &comparison, id, index)? {
+                eprintln!("the state from node {id} may be wrong, so the backup is taken again");
+                let (other, again) = fetch_applied(cli, &trusted, &mut place, options)?;
+                (id, done) = (other.id, again);
+            }
+            done.agreement = Some(Agreement::of(&comparison, id));
+        }
+    }
     if !sources.has_unapplied(source, &done.summary.head) {
         return deliver(place, done);
     }
@@ -254,7 +300,8 @@ fn save(
     match fetch(cli, source.admin, "/snapshot?whole-log", &mut place, options) {
         Ok(whole) => {
             let caveat = sources.judge(&whole.summary.head).map_err(|why| (REFUSED, why))?;
-            done = deliver(place, Done { node: done.node, kept: done.kept, caveat, ..whole })?;
+            let Done { node, kept, agreement, .. } = done;
+            done = deliver(place, Done { node, kept, caveat, agreement, ..whole })?;
         }
         Err(Trouble::Here(why) | Trouble::There(why)) => {
             eprintln!("the rest of the log of node {id} was not saved: {why}");
@@ -264,6 +311,42 @@ fn save(
         }
     }
     Ok(done)
+}
+
+/// Compares the states after a download, so that the comparison covers every entry of the backup.
+fn compare_after(
+    cli: &Context<'_>,
+    sources: &Sources,
+    download: Duration,
+    options: Options,
+) -> Result<Comparison, String> {
+    let left = options.end.saturating_duration_since(Instant::now());
+    if options.skip_compare {
+        return Err("--skip-compare was given".to_owned());
+    }
+    if left.is_zero() {
+        return Err("--timeout has expired".to_owned());
+    }
+    if let Some(why) = sources.why_incomparable() {
+        return Err(why.to_owned());
+    }
+    compare::now(cli, HASHING.max(2 * download).min(left)).map_err(|(_, why)| why)
+}
+
+/// The members to save from instead, if the comparison speaks against the state that `source` had at `index`.
+fn replacements(
+    cli: &Context<'_>,
+    node: Option<u8>,
+    comparison: &Comparison,
+    source: u8,
+    index: u64,
+) -> Result<Option<Sources>, Failure> {
+    let is_repaired = agreement::is_repaired_since(comparison, source, index);
+    if !is_repaired && !comparison.is_finding() {
+        return Ok(None);
+    }
+    let trusted = Sources::find(cli, node, Some(comparison))?;
+    Ok(Some(trusted).filter(|it| is_repaired || it.ordered.iter().all(|it| it.id != source)))
 }
 
 /// Fetches the state of an observer.
@@ -344,15 +427,16 @@ fn fetch(
         match command_into(at, cli.timeout, cli.keys.as_ref(), &path, options.end, bytes) {
             Ok(()) => None,
             Err(AdminError::Output(error)) => return Err(here(error)),
+            Err(_) if Instant::now() >= options.end => Some(TIMED_OUT.to_owned()),
             // The snapshot may be complete, and only its trial unfinished.
             Err(error) => Some(error.to_string()),
         };
     let bytes = place.whole().map_err(here)?;
     let (summary, trial) = read_tried(bytes, &part).map_err(|(code, why)| match interruption {
- Some(why) => Trouble::There(why),
- None if code == WRONG => Trouble::Here(why),
- None => Trouble::There("the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log".to_owned()),
-})?;
+        Some(why) => Trouble::There(why),
+        None if code == WRONG => Trouble::Here(why),
+        None => Trouble::There(INCOMPLETE.to_owned()),
+    })?;
     if !summary.whole {
         return Err(Trouble::There(
             "the received snapshot is corrupt: its hash is wrong".to_owned(),

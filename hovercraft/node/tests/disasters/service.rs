@@ -230,6 +230,21 @@ fn compare_finds_a_difference(site: &Site) {
     wait_until("a difference between all three", || differs(site.attempt(Step::Compare, 0, &[])));
 }
 
+#[test]
+fn a_backup_does_not_come_from_a_node_that_has_just_diverged() {
+    let site = Site::serving(false, &[1]);
+    // Node 1 is now the first choice.
+    site.ctl_until("transfer --to 3", Output::is_success);
+    site.ctl_until("snapshot save backup", |it| it.stdout.contains("equal on nodes 1, 2, 3"));
+    site.trigger("skew");
+    site.ctl("snapshot save other --skip-compare").succeeds().prints("not compared: --skip");
+    // The command refuses if the third member misses the comparison.
+    let saved = site.ctl_until("snapshot save backup --json", Output::is_success).json();
+    assert!(saved["node"] != 1 && saved["states_equal"] == false, "{saved}");
+    let backup = fs::read(site.path("backup")).unwrap();
+    assert!(backup.windows(4).any(|it| it == b"skew"));
+}
+
 fn an_outvoted_node_is_silent_until_it_is_renewed(on_disk: bool) {
     let mut site = Site::serving(on_disk, &[2]);
     site.trigger("skew");
@@ -240,14 +255,15 @@ fn an_outvoted_node_is_silent_until_it_is_renewed(on_disk: bool) {
     }
     assert!(site.get(1, "/cluster").contains("nodes 1, 3 differ from node 2"));
     // The diverged node transfers leadership back, and the alarm survives both changes.
-    site.ctl("transfer --to 2");
+    let transfer = site.ctl("transfer --to 2");
+    assert!(transfer.is_success() || transfer.stderr.contains("Run `hovercraft-ctl"), "{transfer}");
     wait_until("another leader", || site.leader() != 2);
     let mut client = site.client();
     for _ in 0..30 {
         assert_eq!(value_of(&mut client, "fault").unwrap(), b"skew");
     }
     site.attempt(Step::SaveTrusted, 2, &[]).exits(1).warns("differs from the majority");
-    assert!(!site.run(Step::SaveSurvivors, 0, &[]).text().contains("from node 2"));
+    assert!(!site.run(Step::SaveSurvivors, 0, &[]).text().contains("saved from node 2"));
     site.advises(
         0,
         "states",

@@ -4,7 +4,7 @@ use core::cmp::Reverse;
 use core::net::SocketAddr;
 
 use hovercraft::snapshot::SnapshotHead;
-use hovercraft_engine::admin_client::compare::Verdict;
+use hovercraft_engine::admin_client::compare::{Comparison, Verdict, voters};
 use hovercraft_engine::admin_client::health::LAG_MAX;
 use hovercraft_engine::admin_client::responses::{Divergence, LogEnd, Noticed};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
@@ -31,6 +31,8 @@ pub(super) struct Sources {
     wanted: Wanted,
     /// The operator named the node, so missing writes cause a warning instead of an error.
     is_named: bool,
+    /// The number of members that respond.
+    responding: usize,
 }
 
 enum Wanted {
@@ -68,17 +70,29 @@ impl Source {
 }
 
 impl Sources {
-    pub(super) fn find(cli: &Context<'_>, node: Option<u8>) -> Result<Self, Failure> {
+    /// `fresh` counts like an alarm, because the members may have missed its result.
+    pub(super) fn find(
+        cli: &Context<'_>,
+        node: Option<u8>,
+        fresh: Option<&Comparison>,
+    ) -> Result<Self, Failure> {
         let seen = survey(cli.group, cli.timeout);
         let in_cluster: Vec<_> = seen.said().filter(|(_, said)| !said.members.is_empty()).collect();
         let all = ask_each(&in_cluster, |&(admin, said)| Ok(Source::ask(cli, admin, said)));
         let mut ordered: Vec<Source> = all.into_iter().flatten().collect();
+        let responding = ordered.len();
         let newest = |alarm: fn(&Noticed) -> Option<&Divergence>| {
             let alarms = ordered.iter().filter_map(|one| alarm(&one.noticed));
             alarms.max_by_key(|open| open.comparison.index).cloned()
         };
-        let alarms =
-            [newest(|it| it.divergence.as_ref()), newest(|it| it.output_divergence.as_ref())];
+        let fresh = fresh.filter(|it| it.verdict == Verdict::Different).map(|comparison| {
+            Divergence::new(comparison, &voters(seen.best().map_or(&[], |it| &it.members)))
+        });
+        let alarms = [
+            fresh,
+            newest(|it| it.divergence.as_ref()),
+            newest(|it| it.output_divergence.as_ref()),
+        ];
         let wanted = match seen.leader() {
             Some((_, leader)) => order_behind_leader(&mut ordered, &seen, leader, node.is_some()),
             None => order_by_log(&mut ordered, node)?,
@@ -125,7 +139,15 @@ impl Sources {
                 found.sides()
             );
         }
-        Ok(Self { ordered, wanted, is_named: node.is_some() })
+        Ok(Self { ordered, wanted, is_named: node.is_some(), responding })
+    }
+
+    /// Why the members' states cannot be compared.
+    pub(super) fn why_incomparable(&self) -> Option<&'static str> {
+        match self.wanted {
+            Wanted::Committed(_) => (self.responding < 2).then_some("only one member responds"),
+            _ => Some("there is no leader"),
+        }
     }
 
     /// Whether this source's log has entries after its snapshot that the backup needs.
@@ -241,7 +263,7 @@ mod tests {
         let mut ordered = vec![survivor(1, term, 50), survivor(2, term + 1, 20)];
         let wanted = order_by_log(&mut ordered, None).unwrap();
         assert_eq!(ordered[0].id, 2);
-        let sources = Sources { ordered, wanted, is_named: false };
+        let sources = Sources { ordered, wanted, is_named: false, responding: 2 };
         let caveat = sources.judge(&head).unwrap().unwrap();
         assert!(caveat.starts_with("WRITES MAY BE MISSING") && caveat.contains("index 20"));
     }
