@@ -1,12 +1,15 @@
 //! The checksums by which states are compared, between members and between two executions of a log.
 
-use r2p2::service::{Snapshot, snapshot_hash};
+use core::hash::Hasher as _;
+
+use r2p2::service::Snapshot;
+use siphasher::sip::SipHasher13;
 
 /// The checksums of one snapshot.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Checksums {
-    /// It depends on the order of the bytes.
+    /// It depends on the order of the bytes, and equals `r2p2::service::snapshot_hash`.
     pub hash: u64,
     /// It ignores their order.
     pub letters: u64,
@@ -18,39 +21,35 @@ impl Checksums {
         Self { hash, letters, bytes }
     }
 
-    /// Reads the whole snapshot.
+    /// Reads the whole snapshot, or the service's digest of it.
     pub fn of(mut snapshot: Box<dyn Snapshot>) -> Self {
-        let mut counted = Counted::new(&mut *snapshot);
-        let hash = snapshot_hash(&mut counted);
-        Self { hash, letters: counted.sum.letters, bytes: counted.sum.bytes }
+        snapshot.only_compared();
+        Self::of_bytes(&mut *snapshot)
     }
-}
 
-/// The part of [`Checksums`] that ignores the order of the bytes.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Sum {
-    pub(crate) letters: u64,
-    pub(crate) bytes: u64,
-}
-
-impl Sum {
-    /// Reads the whole snapshot, in the form that can be restored.
-    pub(crate) fn of(snapshot: &mut dyn Snapshot) -> Self {
+    /// Reads the snapshot as it is.
+    pub(crate) fn of_bytes(snapshot: &mut dyn Snapshot) -> Self {
         let (mut counted, mut buffer) = (Counted::new(snapshot), [0; 4_096]);
         while counted.read(&mut buffer) > 0 {}
-        counted.sum
+        counted.checksums()
     }
 }
 
-/// Counts and sums the bytes that are read from a snapshot.
+/// Counts, sums and hashes the bytes that are read from a snapshot.
 pub(crate) struct Counted<'a> {
     snapshot: &'a mut dyn Snapshot,
-    pub(crate) sum: Sum,
+    hasher: SipHasher13,
+    letters: u64,
+    bytes: u64,
 }
 
 impl<'a> Counted<'a> {
     pub(crate) fn new(snapshot: &'a mut dyn Snapshot) -> Self {
-        Self { snapshot, sum: Sum::default() }
+        Self { snapshot, hasher: SipHasher13::new(), letters: 0, bytes: 0 }
+    }
+
+    pub(crate) fn checksums(&self) -> Checksums {
+        Checksums::new(self.hasher.finish(), self.letters, self.bytes)
     }
 }
 
@@ -72,13 +71,10 @@ impl Snapshot for Counted<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         let len = self.snapshot.read(buffer);
         let letters = buffer[..len].iter().map(|&byte| BYTE_WEIGHTS[usize::from(byte)]);
-        self.sum.letters = letters.fold(self.sum.letters, u64::wrapping_add);
-        self.sum.bytes += len as u64;
+        self.letters = letters.fold(self.letters, u64::wrapping_add);
+        self.hasher.write(&buffer[..len]);
+        self.bytes += len as u64;
         len
-    }
-
-    fn only_compared(&mut self) {
-        self.snapshot.only_compared();
     }
 }
 
@@ -87,6 +83,13 @@ mod tests {
     use r2p2::service::SnapshotBytes;
 
     use super::*;
+
+    #[test]
+    fn the_hash_is_the_one_that_earlier_releases_compare() {
+        let snapshot = || SnapshotBytes::new(b"state".repeat(2_000));
+        let expected = r2p2::service::snapshot_hash(&mut snapshot());
+        assert_eq!(Checksums::of(Box::new(snapshot())).hash, expected);
+    }
 
     #[test]
     fn the_same_bytes_in_another_order_differ_only_in_their_hash() {

@@ -41,7 +41,7 @@ fn later(text: &str) -> Result<Answer, Answer> {
     Err(Answer::text(Status::ServiceUnavailable, text))
 }
 
-fn index_of(request: &Request<'_>) -> Result<LogIndex, Answer> {
+pub(crate) fn index_of(request: &Request<'_>) -> Result<LogIndex, Answer> {
     let index = request.field("index").and_then(|index| index.parse().ok());
     let index = index.map(LogIndex::from_wire).filter(|index| *index > LogIndex::ZERO);
     index.ok_or_else(|| Answer::text(Status::BadRequest, "index must be a log index of at least 1"))

@@ -75,7 +75,7 @@ mod checker;
 mod clients;
 mod dns;
 mod gateway_host;
-mod hashes;
+pub(crate) mod hashes;
 mod histograms;
 mod joining;
 pub(crate) mod log;

@@ -121,6 +121,8 @@ impl Notices {
             encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
             is_encryption_overruled: handle.plan().credentials.is_overruled(),
             snapshot_fault: handle.plan().execution.snapshots.open(),
+            reordered_restore: handle.plan().has_reordered_restore(),
+            changed_backup: handle.plan().execution.changed_backup.get().cloned(),
             reordered_replay: handle.plan().execution.reordered_replay.get().copied(),
             trial_obstacle: handle.plan().execution.trials.obstacle(),
             ..Noticed::default()

@@ -7,13 +7,15 @@ use std::time::Instant;
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
 
 use super::routes::Routes;
+use crate::admin_client::health::snapshots::RESTORE_ORDER;
+use crate::control_plane::handle::Handle;
 use crate::control_plane::snapshots::Saved;
 use crate::data_path::questions::NetworkQuestion;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
 use crate::os::ffi;
 use crate::plan::Plan;
 use crate::service::snapshot_faults::{caught, read};
-use crate::service::trial::Trial;
+use crate::service::trial::{NotPassed, Trial};
 use crate::storage::backup::trailer;
 
 /// A trial that holds up a block for this long is abandoned, before the client's read times out.
@@ -21,7 +23,7 @@ const TRIAL_DELAY_MAX: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// The response of a route that reads a snapshot.
-pub(super) fn from_snapshot(route: impl FnOnce() -> Result<Answer, Answer>) -> Answer {
+pub(crate) fn from_snapshot(route: impl FnOnce() -> Result<Answer, Answer>) -> Answer {
     match caught(route) {
         Ok(Ok(answer) | Err(answer)) => answer,
         Err(why) => Answer::text(Status::ServiceUnavailable, why),
@@ -33,8 +35,9 @@ impl Routes {
         let handle = &self.handle;
         let tail = request.has("whole-log").then(|| handle.ask_network(NetworkQuestion::Tail));
         let tail = tail.transpose().map_err(|error| error.to_string())?;
-        let mut saved =
-            handle.snapshot(request.has("after-panic")).map_err(|why| why.to_string())?;
+        let take =
+            if request.has("diverged") { Handle::untrusted_snapshot } else { Handle::snapshot };
+        let mut saved = take(handle, request.has("after-panic")).map_err(|why| why.to_string())?;
         let head = saved.taken.head();
         if let Some(tail) =
             tail.filter(|tail| head.panicked.is_none() && tail.reaches_past(head.point.index))
@@ -85,10 +88,10 @@ pub(crate) fn stream(
         }
         len = read(taken, &mut block)?;
     }
-    trial.map_or(Ok(()), |trial| write_trailer(trial, out))
+    trial.map_or(Ok(()), |trial| write_trailer(plan, trial, out))
 }
 
-fn write_trailer(trial: Trial<'_>, out: &mut impl Write) -> io::Result<()> {
+fn write_trailer(plan: &Plan, trial: Trial<'_>, out: &mut impl Write) -> io::Result<()> {
     let mut due = Instant::now();
     let result = trial.finish(&mut || {
         if Instant::now() < due {
@@ -97,5 +100,9 @@ fn write_trailer(trial: Trial<'_>, out: &mut impl Write) -> io::Result<()> {
         due = Instant::now() + KEEP_ALIVE;
         out.write_all(b" ").and_then(|()| out.flush()).is_ok()
     });
+    let result = match result {
+        Ok(()) if plan.has_reordered_restore() => Err(NotPassed::Skipped(RESTORE_ORDER.to_owned())),
+        result => result,
+    };
     out.write_all(trailer::line(&result).as_bytes())
 }

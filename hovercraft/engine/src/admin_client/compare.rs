@@ -31,6 +31,9 @@ pub const BUSY: &str = "another comparison is in progress on this node";
 /// The response of a node during its repair.
 pub const REPAIRING: &str = "it is restoring its state from the majority";
 
+/// The node ID that stands for the observer in [`compare_observer`].
+pub const OBSERVER: u8 = 0;
+
 /// The maximum number of attempts.
 const TRIES: u32 = 6;
 
@@ -63,12 +66,44 @@ pub fn compare(
     (timeout, hashing): (Duration, Duration),
     keys: Option<&ClusterKeys>,
 ) -> Result<Comparison, AdminError> {
+    let (voters, mut members) = (voters(members), addresses(members));
+    let (comparison, cluster_id) = collect(leader, &members, &voters, more, (timeout, hashing))?;
+    let path = result_path(&comparison, &cluster_id);
+    // Earlier releases and unreachable members miss the result. The leader will compare again.
+    members.retain(|(id, _)| !comparison.missing.iter().any(|it| it.node == *id && it.is_down));
+    ask_each(&members, |&(_, admin)| command(admin, timeout, keys, &path));
+    Ok(comparison)
+}
+
+/// Compares an observer's state with those of the members. They do not get the result.
+///
+/// # Errors
+///
+/// The leader does not report its commit index.
+pub fn compare_observer(
+    leader: SocketAddr,
+    members: &[MemberReport],
+    observer: SocketAddr,
+    timeouts: (Duration, Duration),
+) -> Result<Comparison, AdminError> {
+    let mut nodes = addresses(members);
+    nodes.push((OBSERVER, observer));
+    collect(leader, &nodes, &voters(members), "", timeouts).map(|(comparison, _)| comparison)
+}
+
+/// Asks for the hashes at one index. Also returns the leader's cluster ID.
+fn collect(
+    leader: SocketAddr,
+    members: &[(u8, SocketAddr)],
+    voters: &[u8],
+    more: &str,
+    (timeout, hashing): (Duration, Duration),
+) -> Result<(Comparison, String), AdminError> {
     let status = || -> Result<NodeStatus, AdminError> {
         serde_json::from_slice(&get(leader, "/status", timeout)?)
             .map_err(|_| AdminError::Strange("the status has an unknown format"))
     };
     let committed = || status().map(|status| status.commit);
-    let (voters, members) = (voters(members), &addresses(members));
     // Find unreachable members first, so that the long hashing timeout does not apply to them.
     let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
         Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
@@ -98,18 +133,12 @@ pub fn compare(
         let is_beyond = answers.iter().all(Result::is_err)
             && (answers.iter().any(early) || committed().is_ok_and(|now| now < index));
         if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
-            let mut comparison = judge(index, members, &voters, answers);
+            let mut comparison = judge(index, members, voters, answers);
             for missing in &mut comparison.missing {
                 missing.is_down =
                     asked.iter().any(|((id, _), silent)| *id == missing.node && silent.is_some());
             }
-            let path = result_path(&comparison, &cluster_id);
-            // Earlier releases and unreachable members miss the result. The leader will compare again.
-            ask_each(&asked, |&(&(_, admin), silent)| match silent {
-                Some(_) => Ok(Vec::new()),
-                None => command(admin, timeout, keys, &path),
-            });
-            return Ok(comparison);
+            return Ok((comparison, cluster_id));
         }
         times_late += u32::from(answers.iter().any(late));
     }

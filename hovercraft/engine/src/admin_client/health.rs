@@ -403,7 +403,8 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
             find("quorum", trouble, &remedy);
         }
         if let Some((trouble, remedy)) = safety::states(members, on_disk) {
-            find("states", trouble, &remedy);
+            let serves = has_majority(best, members, |it| it.answers);
+            find("states", trouble, if serves { &remedy } else { safety::KEEP_DISPUTED });
         }
         let sessions_max = data::limits_in_force(members).unwrap_or(group.limits).sessions_max;
         if let Some((trouble, remedy)) = safety::full_sessions(members, sessions_max) {

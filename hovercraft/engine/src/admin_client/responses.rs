@@ -79,6 +79,11 @@ pub struct Noticed {
     pub trial_obstacle: Option<String>,
     /// The entry at which its replay has reached the recorded bytes in another order.
     pub(crate) reordered_replay: Option<u64>,
+    /// Whether the state of its last trial restore gave the same bytes in another order.
+    #[serde(default)]
+    pub(crate) reordered_restore: bool,
+    /// How the state from `--restore` differs from its file.
+    pub(crate) changed_backup: Option<String>,
 }
 
 /// An observer's cluster keys, by their check values.

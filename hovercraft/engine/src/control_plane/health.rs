@@ -1,6 +1,7 @@
 //! Liveness and readiness checks. They use only what the threads publish, so they also detect a stuck thread.
 
 use core::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 
 use dataplane::backend::Instant;
 use hovercraft::replica::{Role, Stall};
@@ -43,7 +44,7 @@ impl Handle {
             return Some("a read has aborted. The node exits when its retries end".to_owned());
         }
         let entry = execution.entry().map(|index| format!("executing entry {index}"));
-        entry.or_else(|| execution.is_reading().then(|| "executing a read".to_owned()))
+        entry.or_else(|| execution.is_reading.load(Relaxed).then(|| "executing a read".to_owned()))
     }
 
     /// The threads, each with the time since it started its last turn.

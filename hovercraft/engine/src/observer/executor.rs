@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crossbeam::channel::{Receiver, RecvError};
+use crossbeam::channel::{Receiver, RecvError, Sender};
 use crossbeam::select;
 use hovercraft::application::Application;
 use hovercraft::disk::FoundError;
@@ -21,6 +21,7 @@ use super::receiver::{Input, build};
 use super::store::{Directory, Store};
 use super::{NO_STATE, Observer, Query};
 use crate::access::Publishing;
+use crate::data_path::questions::State;
 use crate::gateway::Port;
 use crate::service::machine::ServiceView;
 use crate::shipping::frames::Record;
@@ -47,6 +48,8 @@ pub(super) struct Executor<S> {
     stored_at: Instant,
     /// The last executed entry, or 0 without a state.
     applied: u64,
+    /// The pending [`Query::State`].
+    wanted_state: Option<(u64, Sender<State>)>,
     began: Instant,
 }
 
@@ -72,6 +75,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             store_again_at: None,
             stored_at: began,
             applied: 0,
+            wanted_state: None,
             began,
         }
     }
@@ -254,12 +258,24 @@ impl<S: Service + Send + 'static> Executor<S> {
             ));
         }
         self.applied = index;
+        self.give_state_if_due();
         if wire::entries::read(entry).is_some_and(|it| it.payload == Payload::Configuration)
             && let Ok(configuration) = wire::configuration::decode(bytes)
         {
             self.follow_configuration(&configuration.data);
         }
         Ok(())
+    }
+
+    fn give_state_if_due(&mut self) {
+        let due = self.wanted_state.take_if(|(index, _)| *index <= self.applied);
+        let Some((_, to)) = due.filter(|(index, _)| *index == self.applied) else { return };
+        let begin = self.began.elapsed();
+        if let Some(snapshot) = self.application.state(begin) {
+            let end = self.began.elapsed();
+            self.application.handled(end);
+            let _ = to.try_send(State { snapshot, stall: end.saturating_sub(begin) });
+        }
     }
 
     fn follow_configuration(&mut self, config: &GroupConfig) {
@@ -304,6 +320,10 @@ impl<S: Service + Send + 'static> Executor<S> {
     fn answer(&mut self, query: Query) {
         match query {
             Query::Snapshot(after_panic, to) => _ = to.try_send(self.snapshot(after_panic)),
+            Query::State(index, to) => {
+                self.wanted_state = Some((index, to));
+                self.give_state_if_due();
+            }
             Query::Tap(tap, to) => _ = to.try_send(self.tap.replace(&mut self.replica, *tap).1),
             Query::Gateway(it) => self.gateway.answer(&self.application, self.reply_max, it),
             Query::Keys(keys, to) => {

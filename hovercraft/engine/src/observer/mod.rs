@@ -17,6 +17,7 @@
 
 mod connection;
 mod executor;
+mod hash;
 mod migration;
 mod receiver;
 mod routes;
@@ -38,6 +39,7 @@ use tracing::error;
 
 pub(crate) use self::start::{Options, plan, run};
 use crate::access::{Access, InForce};
+use crate::data_path::questions;
 use crate::gateway::{Host, HostStatus, Question};
 use crate::http::probes::Check;
 use crate::plan::Plan;
@@ -99,6 +101,8 @@ struct State {
 enum Query {
     /// Take a snapshot. The flag allows the state that a panic left.
     Snapshot(bool, Sender<Result<Box<Taken>, String>>),
+    /// Capture the state after this entry. The channel closes if that is impossible.
+    State(u64, Sender<questions::State>),
     /// Replace the tap. Replies with the applied index.
     Tap(Box<Tap>, Sender<u64>),
     Keys(ClusterKeys, Sender<()>),
@@ -188,20 +192,22 @@ impl Observer {
         })
     }
 
+    fn lock_snapshots(&self) -> Result<MutexGuard<'_, ()>, String> {
+        match self.saving.try_lock() {
+            Ok(only) => Ok(only),
+            Err(TryLockError::Poisoned(poisoned)) => Ok(poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => {
+                Err("another snapshot is being saved from this observer. Try again".to_owned())
+            }
+        }
+    }
+
     /// Takes a snapshot. No other one is taken until the guard is dropped.
     pub(crate) fn snapshot(
         &self,
         after_panic: bool,
     ) -> Result<(Box<Taken>, MutexGuard<'_, ()>), String> {
-        let only = match self.saving.try_lock() {
-            Ok(only) => only,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                return Err(
-                    "another snapshot is being saved from this observer. Try again".to_owned()
-                );
-            }
-        };
+        let only = self.lock_snapshots()?;
         Ok((self.query(|to| Query::Snapshot(after_panic, to))??, only))
     }
 

@@ -23,7 +23,7 @@ use crate::report::Challenge;
 use crate::service::execution::Execution;
 use crate::shipping::Shipping;
 
-const QUERIES: [&str; 5] = ["/status", "/livez", "/readyz", "/metrics", "/challenge"];
+const QUERIES: [&str; 6] = ["/status", "/hash", "/livez", "/readyz", "/metrics", "/challenge"];
 const COMMANDS: [&str; 2] = ["/snapshot", "/log"];
 
 /// The request handler of an observer.
@@ -90,6 +90,10 @@ impl Respond for ObserverRoutes {
                 let node = (self.guard(), &self.shipping, observer.plan.group.name.as_str());
                 return log::answer(node, request, out);
             }
+            "/hash" => snapshot::from_snapshot(|| {
+                self.guard().authorize_query(request)?;
+                super::hash::answer(observer, request)
+            }),
             "/livez" => health("livez", &[], request),
             "/readyz" => health("readyz", &observer.ready_checks(), request),
             "/metrics" => text_of(

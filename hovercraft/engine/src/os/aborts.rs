@@ -1,21 +1,23 @@
 //! Delays the end of a process that aborts in a read, such as by a stack overflow (design HC5b).
 //!
-//! The client would otherwise retry that read on one node after another. The handler of `SIGABRT` holds the service's
+//! The client would otherwise retry that read on one node after another. The handler of `SIGABRT` holds the aborting
 //! thread, so the other threads treat the read as one that hangs.
 //!
 //! Invariants:
-//! - B1. Only an abort that a read raises on its own thread is held.
+//! - B1. An abort is held only while the service is in a read, which may use threads of its own. A signal from another
+//!   process is not held.
 //! - B2. The hold ends unless another thread keeps renewing it. The read may own a lock that all other threads need.
 //! - B3. The process then ends by `SIGABRT`, with the read's stack in its core dump.
 
 #[allow(unsafe_code, reason = "installs a signal handler and its stack")]
 mod ffi;
 
-use core::cell::Cell;
 use core::time::Duration;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::thread;
 
-pub(crate) use self::ffi::{SignalStack, install_handler};
+pub(crate) use self::ffi::SignalStack;
 
 const STEP: Duration = Duration::from_millis(100);
 
@@ -25,14 +27,12 @@ const STEPS: u32 = 30;
 /// 0 unless a thread is held.
 static STEPS_LEFT: AtomicU32 = AtomicU32::new(0);
 
-thread_local! {
-    static IS_READING: Cell<bool> = const { Cell::new(false) };
-}
+static IS_READING: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
-/// Marks the start or the end of a read on the calling thread (B1).
-#[inline]
-pub(crate) fn set_reading(is_reading: bool) {
-    IS_READING.set(is_reading);
+/// Holds aborts while this flag is set. Returns false if the program has its own action for `SIGABRT`.
+pub(crate) fn watch(is_reading: &Arc<AtomicBool>) -> bool {
+    IS_READING.get_or_init(|| Arc::clone(is_reading));
+    ffi::install_handler()
 }
 
 /// Whether a read has aborted, and its thread is held.
@@ -47,11 +47,13 @@ pub(crate) fn renew() {
 
 /// Runs in the signal handler, so it must not allocate or lock.
 fn hold_if_reading() {
-    if !IS_READING.get() {
+    let is_reading = || IS_READING.get().is_some_and(|it| it.load(Relaxed));
+    if !is_reading() {
         return;
     }
-    STEPS_LEFT.store(STEPS, Relaxed);
-    while STEPS_LEFT.fetch_sub(1, Relaxed) > 1 {
-        std::thread::sleep(STEP);
+    // Of several threads that abort, the first one counts the time.
+    let is_first = STEPS_LEFT.compare_exchange(0, STEPS, Relaxed, Relaxed).is_ok();
+    while is_reading() && STEPS_LEFT.fetch_sub(is_first.into(), Relaxed) > 1 {
+        thread::sleep(STEP);
     }
 }

@@ -206,6 +206,11 @@ impl Plan {
         Trials::new(&self.execution, self.profile.trial_restores)
     }
 
+    /// Whether the last trial has changed an order of bytes that the service has not declared as arbitrary.
+    pub(crate) fn has_reordered_restore(&self) -> bool {
+        self.execution.trials.has_reordered() && !self.profile.has_unordered_snapshot
+    }
+
     /// Uses DPDK instead of kernel UDP.
     #[must_use]
     pub fn on_dpdk(self, options: DpdkOptions) -> Self {

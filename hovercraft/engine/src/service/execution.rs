@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use hovercraft_integrity::round_trip;
 use r2p2::service::events::{Event, MachineInfo};
 use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
@@ -21,7 +22,6 @@ use super::Make;
 use super::snapshot_faults::SnapshotFaults;
 use super::steps::Steps;
 use super::trial::TrialRecord;
-use crate::os::aborts;
 
 const FILE: &str = "executing";
 
@@ -41,7 +41,8 @@ const REPLAYING: &str = "replaying";
 pub(crate) struct Execution {
     /// Zero between two entries.
     index: AtomicU64,
-    is_reading: AtomicBool,
+    /// Whether a read is being executed. The handler of aborts shares it.
+    pub(crate) is_reading: Arc<AtomicBool>,
     /// The last entry of the log on disk while it is replayed, else zero.
     replay_end: AtomicU64,
     marker: OnceLock<Marker>,
@@ -51,6 +52,10 @@ pub(crate) struct Execution {
     pub(crate) snapshots: Arc<SnapshotFaults>,
     /// The entry at which the replay has reached the recorded bytes in another order (HC18e).
     pub(crate) reordered_replay: OnceLock<u64>,
+    /// Set for the restore of a backup, before any other instance restores.
+    pub(crate) checks_next_restore: AtomicBool,
+    /// The warning, if the state of that restore differs from the backup.
+    pub(crate) changed_backup: OnceLock<String>,
     pub(crate) trials: TrialRecord,
 }
 
@@ -90,17 +95,6 @@ impl Execution {
     /// The entry that is being executed.
     pub(crate) fn entry(&self) -> Option<u64> {
         Some(self.index.load(Relaxed)).filter(|&index| index > 0)
-    }
-
-    /// Whether a read is being executed.
-    pub(crate) fn is_reading(&self) -> bool {
-        self.is_reading.load(Relaxed)
-    }
-
-    #[inline]
-    fn set_reading(&self, is_reading: bool) {
-        self.is_reading.store(is_reading, Relaxed);
-        aborts::set_reading(is_reading);
     }
 
     /// The last entry of the log that is being replayed.
@@ -150,12 +144,12 @@ impl Execution {
 }
 
 /// Marks the end of a read, also after a panic.
-struct EndOfRead<'a>(&'a Execution);
+struct EndOfRead<'a>(&'a AtomicBool);
 
 impl Drop for EndOfRead<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.0.set_reading(false);
+        self.0.store(false, Relaxed);
     }
 }
 
@@ -180,6 +174,19 @@ impl Watched {
         execution.trials.set_factory(Arc::clone(&make));
         let execution = Arc::clone(execution);
         Arc::new(move || Self::new(make(), &execution, &[]))
+    }
+
+    /// A difference is only a warning, because a newer program may convert the format of a backup.
+    fn restore_backup(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let input = round_trip::restore(&mut *self.service, snapshot)?;
+        if let Err(why) = round_trip::check(&*self.service, input) {
+            let warning = format!(
+                "THE STATE FROM --restore DIFFERS FROM ITS FILE: {why}. That is expected only if this program writes \
+                 another snapshot format. Otherwise keep the file, correct the service, and restore it again"
+            );
+            tracing::warn!("{}", self.execution.changed_backup.get_or_init(|| warning));
+        }
+        Ok(())
     }
 
     /// Only a state machine learns of a skip.
@@ -216,8 +223,8 @@ impl Service for Watched {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
-        self.execution.set_reading(true);
-        let _end = EndOfRead(&self.execution);
+        self.execution.is_reading.store(true, Relaxed);
+        let _end = EndOfRead(&self.execution.is_reading);
         self.service.query(context, request, reply)
     }
 
@@ -226,7 +233,12 @@ impl Service for Watched {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        self.service.restore(snapshot).inspect_err(|_| {
+        let restored = if self.execution.checks_next_restore.swap(false, Relaxed) {
+            self.restore_backup(snapshot)
+        } else {
+            self.service.restore(snapshot)
+        };
+        restored.inspect_err(|_| {
             // A `RestoreError` has no room for the reason.
             if let Some(reason) = self.service.machine_info().and_then(|it| it.restore_error()) {
                 tracing::error!("{reason}");

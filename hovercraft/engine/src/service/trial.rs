@@ -25,7 +25,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, SendTimeoutError, Sender};
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError};
-use hovercraft_integrity::round_trip::Spare;
+use hovercraft_integrity::round_trip::{Order, Spare};
 pub(crate) use hovercraft_integrity::snapshot_faults::NotPassed;
 use hovercraft_integrity::snapshot_faults::may_replace_log;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -89,6 +89,7 @@ struct Record {
     /// Replaces `make` in trial restores.
     isolated: Option<Arc<Isolated>>,
     is_running: bool,
+    has_reordered: bool,
     passed: u64,
     failed: u64,
     skipped: u64,
@@ -122,6 +123,11 @@ impl TrialRecord {
     /// Why the last trial could not run, unless trials are off.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.lock().obstacle.clone()
+    }
+
+    /// Whether the state of the last trial that passed gave its bytes in another order.
+    pub(crate) fn has_reordered(&self) -> bool {
+        self.lock().has_reordered
     }
 
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -289,7 +295,11 @@ impl Trials {
     /// an earlier trial has failed (T4).
     fn check_round_trip(&self, spare: &Spare) -> Result<(), NotPassed> {
         match self.check_memory(|_| spare.bytes() + RESERVE) {
-            Ok(()) => spare.check(),
+            Ok(()) => {
+                let order = spare.check()?;
+                self.execution.trials.lock().has_reordered = order == Order::Changed;
+                Ok(())
+            }
             Err(NotPassed::Skipped(why)) if !self.execution.snapshots.is_unrestorable() => {
                 warn!(
                     "a snapshot restores, but the restored state was not compared with it: {why}"

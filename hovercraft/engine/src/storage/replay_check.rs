@@ -100,7 +100,7 @@ impl Recorded {
                     && self.hash.is_some_and(|it| it != found.hash) =>
             {
                 self.execution.reordered_replay.get_or_init(|| index.to_wire());
-                error!(%index, "{REORDERED}. {REORDERED_REMEDY}");
+                error!(index = index.to_wire(), "{REORDERED}. {REORDERED_REMEDY}");
             }
             Some(found) if found.letters == self.checksum => {
                 let order_checked = self.hash.is_some();

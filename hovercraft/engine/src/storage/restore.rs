@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, Seek as _};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 use hovercraft::snapshot::Beginning;
 use hovercraft_config::Encryption;
@@ -16,6 +17,7 @@ use crate::plan::Plan;
 use crate::plan::settings::started_ms;
 use crate::plan::start_error::StartError;
 use crate::service::by_name::{imports_rdb, is_rdb, is_renumbered};
+use crate::service::profile::TrialRestores;
 
 mod clients;
 
@@ -97,6 +99,9 @@ pub(crate) fn origin<S: Service + Send + 'static>(
     if bytes.file.fill_buf().is_ok_and(is_rdb) {
         return imported(file, bytes, plan, service).map_err(refused);
     }
+    let is_checked =
+        plan.profile.trial_restores == TrialRestores::Always && plan.trials().why_off().is_none();
+    plan.execution.checks_next_restore.store(is_checked, Relaxed);
     let origin = Beginning::read(service, &mut bytes);
     if let Some(error) = bytes.error {
         return Err(refused(error.to_string()));

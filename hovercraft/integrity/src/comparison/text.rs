@@ -49,6 +49,7 @@ impl Comparison {
                      is not deterministic: look for clocks, randomness or a varying iteration order"
                 )
             }
+            [_, _] if compared == 2 && !self.missing.is_empty() => THIRD_OPINION.to_owned(),
             _ => "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
                 randomness or a varying iteration order. Fix the service, save the state that you trust \
                 (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
@@ -97,6 +98,10 @@ impl Comparison {
         text
     }
 }
+
+const THIRD_OPINION: &str = "Only two members were compared. Start the others, and run `hovercraft-ctl compare`. If \
+    they are lost, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it \
+    (docs/operations/recovery.md)";
 
 const SELF_REPAIR: &str = "Wait. A node in the minority saves its state for inspection, and restores itself from the \
     majority. If this recurs, the service is not deterministic, or that node's machine is faulty \

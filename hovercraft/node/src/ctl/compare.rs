@@ -1,12 +1,13 @@
 //! `hovercraft-ctl compare`: checks that all members have the same state at one log index.
 
+use core::net::SocketAddr;
 use core::time::Duration;
 use std::thread;
 use std::time::Instant;
 
 use clap::Args;
 use hovercraft_config::Durability;
-use hovercraft_engine::admin_client::compare::{BUSY, Comparison, compare};
+use hovercraft_engine::admin_client::compare::{BUSY, Comparison, compare, compare_observer};
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::storage::backup::Failure;
 
@@ -36,8 +37,12 @@ fn was_blocked(compared: &Comparison) -> bool {
     compared.states.len() <= 1 && compared.missing.iter().any(|member| member.why.contains(BUSY))
 }
 
-/// Compares the states. `hashing` is the timeout for hashing them.
-pub(super) fn now(cli: &Context<'_>, hashing: Duration) -> Result<Comparison, Failure> {
+/// Compares the states of the members, and of this observer. `hashing` is the timeout for hashing them.
+pub(super) fn now(
+    cli: &Context<'_>,
+    observer: Option<SocketAddr>,
+    hashing: Duration,
+) -> Result<Comparison, Failure> {
     let seen = survey(cli.group, cli.timeout);
     let (Some((leader, _)), Some(best)) = (seen.leader(), seen.best()) else {
         return Err(no_leader(&seen));
@@ -45,7 +50,12 @@ pub(super) fn now(cli: &Context<'_>, hashing: Duration) -> Result<Comparison, Fa
     let started = Instant::now();
     loop {
         let attempt = Instant::now();
-        match compare(leader, &best.members, "", (cli.timeout, hashing), cli.keys.as_ref()) {
+        let timeouts = (cli.timeout, hashing);
+        let result = match observer {
+            Some(observer) => compare_observer(leader, &best.members, observer, timeouts),
+            None => compare(leader, &best.members, "", timeouts, cli.keys.as_ref()),
+        };
+        match result {
             // The pause is random, so that two commands do not keep blocking each other.
             Ok(compared) if was_blocked(&compared) && started.elapsed() < hashing => {
                 thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
@@ -61,7 +71,7 @@ pub(super) fn now(cli: &Context<'_>, hashing: Duration) -> Result<Comparison, Fa
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
-    let compared = match now(cli, args.time()) {
+    let compared = match now(cli, None, args.time()) {
         Ok(compared) => compared,
         Err(failure) => return fail(failure),
     };

@@ -16,7 +16,6 @@ use std::time::Instant;
 use clap::Subcommand;
 use hovercraft::snapshot::Summary;
 use hovercraft_engine::admin_client::auth::command_into;
-use hovercraft_engine::admin_client::compare::Comparison;
 use hovercraft_engine::storage::backup::destination::{Destination, Kept};
 use hovercraft_engine::storage::backup::trailer::TrialResult;
 use hovercraft_engine::storage::backup::{
@@ -24,9 +23,8 @@ use hovercraft_engine::storage::backup::{
 };
 use stdio::{eprint, eprintln};
 
-use self::agreement::Agreement;
-use self::sources::{Source, Sources};
-use super::compare::{self, HASHING};
+use self::agreement::{Agreement, compare_after, replacements};
+use self::sources::{Alarms, Source, Sources};
 use super::{AdminError, Context, REFUSED, Timeouts, WRONG, say};
 
 /// Subcommands of `snapshot`.
@@ -54,6 +52,9 @@ pub(super) enum SnapshotCommand {
         /// Save the observer's state even if it is behind the members, or belongs to an earlier cluster
         #[arg(long, requires = "observer", conflicts_with = "node")]
         allow_stale: bool,
+        /// Save the state of --node even if it differs from the majority's. It may be wrong
+        #[arg(long, requires = "node")]
+        allow_diverged: bool,
         /// If no other node can provide a backup, use one whose service has panicked. The request that panicked may be
         /// partly applied in it
         #[arg(long)]
@@ -98,6 +99,7 @@ struct Observer {
 /// How to fetch a snapshot.
 #[derive(Clone, Copy)]
 struct Options {
+    allow_diverged: bool,
     after_panic: bool,
     skip_trial: bool,
     skip_compare: bool,
@@ -113,7 +115,7 @@ struct Done {
     caveat: Option<String>,
     /// `None` for `show`.
     trial: Option<TrialResult>,
-    /// `None` for `show`, and for an observer.
+    /// `None` for `show`.
     agreement: Option<Agreement>,
     /// The file, if the backup does not restore.
     saved_as: Option<PathBuf>,
@@ -145,6 +147,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             node,
             observer,
             allow_stale,
+            allow_diverged,
             after_panic,
             skip_trial,
             skip_compare,
@@ -159,6 +162,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             let allows_stale = *allow_stale || *after_panic;
             let observer = observer.map(|admin| Observer { admin, allows_stale });
             let options = Options {
+                allow_diverged: *allow_diverged,
                 after_panic: *after_panic,
                 skip_trial: *skip_trial,
                 skip_compare: *skip_compare,
@@ -189,7 +193,13 @@ pub(super) fn save_any(
     file: &Path,
 ) -> Result<(Summary, Option<String>), Failure> {
     let end = Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout);
-    let options = Options { after_panic: false, skip_trial: true, skip_compare: true, end };
+    let options = Options {
+        allow_diverged: false,
+        after_panic: false,
+        skip_trial: true,
+        skip_compare: true,
+        end,
+    };
     let done = save(cli, file, (None, None), options)?;
     Ok((done.summary, done.caveat))
 }
@@ -266,15 +276,21 @@ fn save(
         let done = fetch_observed(cli, observer, &mut place, options)?;
         return deliver(place, done);
     }
-    let sources = Sources::find(cli, node, None)?;
+    let alarms = if options.allow_diverged { Alarms::Ignored } else { Alarms::OfMembers };
+    let sources = Sources::find(cli, node, alarms)?;
     let began = Instant::now();
     let (source, mut done) = fetch_applied(cli, &sources, &mut place, options)?;
-    match compare_after(cli, &sources, began.elapsed(), options) {
+    match sources
+        .check_comparable()
+        .and_then(|()| compare_after(cli, None, began.elapsed(), options))
+    {
         Err(why) => done.agreement = Some(Agreement::Unchecked(why)),
         Ok(comparison) => {
             let index = done.summary.head.point.index.to_wire();
             let mut id = source.id;
-            if let Some(trusted) = replacements(cli, node, &comparison, id, index)? {
+            if !options.allow_diverged
+                && let Some(trusted) = replacements(cli, node, &comparison, id, index)?
+            {
                 eprintln!("the state from node {id} may be wrong, so the backup is taken again");
                 let (other, again) = fetch_applied(cli, &trusted, &mut place, options)?;
                 (id, done) = (other.id, again);
@@ -313,42 +329,6 @@ fn save(
     Ok(done)
 }
 
-/// Compares the states after a download, so that the comparison covers every entry of the backup.
-fn compare_after(
-    cli: &Context<'_>,
-    sources: &Sources,
-    download: Duration,
-    options: Options,
-) -> Result<Comparison, String> {
-    let left = options.end.saturating_duration_since(Instant::now());
-    if options.skip_compare {
-        return Err("--skip-compare was given".to_owned());
-    }
-    if left.is_zero() {
-        return Err("--timeout has expired".to_owned());
-    }
-    if let Some(why) = sources.why_incomparable() {
-        return Err(why.to_owned());
-    }
-    compare::now(cli, HASHING.max(2 * download).min(left)).map_err(|(_, why)| why)
-}
-
-/// The members to save from instead, if the comparison speaks against the state that `source` had at `index`.
-fn replacements(
-    cli: &Context<'_>,
-    node: Option<u8>,
-    comparison: &Comparison,
-    source: u8,
-    index: u64,
-) -> Result<Option<Sources>, Failure> {
-    let is_repaired = agreement::is_repaired_since(comparison, source, index);
-    if !is_repaired && !comparison.is_finding() {
-        return Ok(None);
-    }
-    let trusted = Sources::find(cli, node, Some(comparison))?;
-    Ok(Some(trusted).filter(|it| is_repaired || it.ordered.iter().all(|it| it.id != source)))
-}
-
 /// Fetches the state of an observer.
 fn fetch_observed(
     cli: &Context<'_>,
@@ -359,17 +339,26 @@ fn fetch_observed(
     let refuse = |why| (REFUSED, format!("nothing was saved: observer {observer}: {why}"));
     let warning = observer::check(cli, observer, allows_stale, options.end).map_err(refuse)?;
     let path = if options.after_panic { "/snapshot?after-panic" } else { "/snapshot" };
+    let began = Instant::now();
     let done = fetch(cli, observer, path, place, options).map_err(|trouble| match trouble {
         Trouble::Here(why) => (REFUSED, format!("nothing was saved: {why}")),
         Trouble::There(why) => refuse(why),
     })?;
+    let compared = match warning {
+        None => compare_after(cli, Some(observer), began.elapsed(), options),
+        Some(_) => Err("the observer may be stale".to_owned()),
+    };
+    let agreement = match compared {
+        Ok(comparison) => Agreement::of_observer(&comparison).map_err(refuse)?,
+        Err(why) => Agreement::Unchecked(why),
+    };
     let caveat = format!(
         "saved from the observer {observer}, up to index {}. Writes that the cluster committed after that index are \
          not in this backup{}",
         done.summary.head.point.index.to_wire(),
         warning.map(|why| format!(". The observer may be stale: {why}")).unwrap_or_default()
     );
-    Ok(Done { caveat: Some(caveat), ..done })
+    Ok(Done { caveat: Some(caveat), agreement: Some(agreement), ..done })
 }
 
 /// Fetches the applied state from the first source that provides it.
@@ -421,8 +410,12 @@ fn fetch(
     let part = place.part().to_owned();
     let here = |error: io::Error| Trouble::Here(format!("{}: {error}", part.display()));
     let bytes = place.begin().map_err(here)?;
-    let separator = if path.contains('?') { '&' } else { '?' };
-    let path = if options.skip_trial { path.to_owned() } else { format!("{path}{separator}trial") };
+    let mut path = path.to_owned();
+    for (field, is_set) in [("trial", !options.skip_trial), ("diverged", options.allow_diverged)] {
+        if is_set {
+            path.extend([if path.contains('?') { "&" } else { "?" }, field]);
+        }
+    }
     let interruption =
         match command_into(at, cli.timeout, cli.keys.as_ref(), &path, options.end, bytes) {
             Ok(()) => None,

@@ -243,6 +243,13 @@ fn a_backup_does_not_come_from_a_node_that_has_just_diverged() {
     assert!(saved["node"] != 1 && saved["states_equal"] == false, "{saved}");
     let backup = fs::read(site.path("backup")).unwrap();
     assert!(backup.windows(4).any(|it| it == b"skew"));
+
+    // The diverged state is better than none.
+    site.wait_for_metric(1, "diverged", |it| it == 1.0);
+    [2, 3].into_iter().for_each(|id| site.kill(id));
+    site.advises(0, "states", "--allow-diverged");
+    site.ctl("snapshot save last").exits(1).warns("--allow-diverged");
+    site.ctl("snapshot save last --node 1 --allow-diverged").succeeds().warns("may be wrong");
 }
 
 fn an_outvoted_node_is_silent_until_it_is_renewed(on_disk: bool) {

@@ -2,6 +2,7 @@
 
 use hovercraft_machine::Runtime;
 use hovercraft_node::Services;
+use hovercraft_testkit::processes::OBSERVER;
 use r2p2::service::events::Event;
 use r2p2::service::{Context, Service as _};
 
@@ -51,6 +52,21 @@ fn values_that_changed_places_are_a_finding_unless_the_service_declares_that() {
     await_ctl(&site, 0, "compare", "declares an unordered snapshot");
     await_ctl(&site, 0, "health", "comparison: the states of nodes 1, 2, 3 were compared");
     site.ctl_until("health --json", |it| it.json()["compared_seconds_ago"].is_u64());
+}
+
+#[test]
+fn a_backup_from_an_observer_is_compared_with_the_members() {
+    let site = drifting().nodes(1).observers(1).start();
+    site.wait_until_ready(OBSERVER);
+    site.write("add").unwrap();
+    let save = format!("snapshot save backup --observer {}", site.admin(OBSERVER));
+    await_ctl(&site, 0, &save, "equal on node 1");
+    skew(&site, &[OBSERVER]);
+    site.write("add").unwrap();
+    await_ctl(&site, 1, &save, "its state differs from the members'");
+    await_ctl(&site, 0, &format!("{save} --skip-compare"), "not compared");
+    site.restart(OBSERVER);
+    await_ctl(&site, 0, &save, "equal on node 1");
 }
 
 #[test]

@@ -11,6 +11,8 @@ const BEGINS: &str = "a slow read begins";
 
 /// The read that overflows the stack.
 const OVERFLOW: &[u8] = b"overflow";
+/// The read that aborts on two threads of its own.
+const PARALLEL_ABORT: &[u8] = b"abort";
 
 fn recurse(depth: u64) -> u64 {
     if depth == u64::MAX { 0 } else { std::hint::black_box(recurse(depth + 1)) }
@@ -36,6 +38,9 @@ impl Machine for Waiter {
     ) -> Result<Outcome, ChangesState> {
         if request == OVERFLOW {
             recurse(0);
+        }
+        if request == PARALLEL_ABORT {
+            concurrently([1, 2], |_| std::process::abort());
         }
         let exists = || fs::exists(str::from_utf8(request).unwrap()).unwrap();
         if exists() {
@@ -97,14 +102,18 @@ fn health_names_a_read_that_hangs() {
 }
 
 #[test]
-fn hc5b_a_read_that_overflows_the_stack_ends_one_node() {
+fn hc5b_a_read_that_aborts_ends_one_node() {
+    concurrently([OVERFLOW, PARALLEL_ABORT], ends_one_node);
+}
+
+fn ends_one_node(read: &[u8]) {
     let site = super::running(Program::test("machines::slow_reads::node")).start();
     // The retries outlast a hold that is not renewed.
     let mut client = site.client_with(|it| it.request_timeout(Duration::from_secs(7)));
-    assert!(client.call(Kind::Read, OVERFLOW).is_err());
-    let aborted = ALL.into_iter().filter(|id| site.log(id).contains("overflowed its stack"));
+    assert!(client.call(Kind::Read, read).is_err());
+    let aborted =
+        ALL.into_iter().filter(|id| site.log(id).contains("the service aborted in a read"));
     let [victim] = Vec::from_iter(aborted)[..] else { panic!("not exactly one node has aborted") };
-    site.wait_for_log(victim, "the service aborted in a read");
     assert_eq!(site.exit_code(victim), None, "a signal ends it");
     super::write(&mut site.client(), "anything");
 }

@@ -27,6 +27,8 @@ const COSTLY_RESTORE: u8 = 8;
 const LOSSY_RESTORE: u8 = 9;
 /// The first piece takes [`PAUSE`], like the dump of a large Redis.
 const LONG_PAUSE: u8 = 10;
+/// `restore` swaps the two fields.
+const SWAP_IN_RESTORE: u8 = 11;
 
 /// It exceeds the first read timeout of backups and observers.
 const PAUSE: Duration = Duration::from_secs(20);
@@ -95,6 +97,9 @@ impl Service for Flawed {
         {}
         if self.fault == HANG_IN_RESTORE {
             thread::sleep(PATIENCE);
+        }
+        if self.fault == SWAP_IN_RESTORE {
+            core::mem::swap(&mut self.fault, &mut self.writes);
         }
         reader.check(self.fault != UNREADABLE)?;
         reader.end()
@@ -187,6 +192,21 @@ fn a_restore_that_loses_data_replaces_no_log() {
     cluster.ctl_until("snapshot save backup", |it| it.stderr.contains("DOES NOT RESTORE")).exits(1);
     cluster.restart(1);
     assert_eq!(write(&cluster, SOUND), 21);
+
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.path("data/1")).unwrap();
+    cluster.start_with(1, "--restore backup.unrestorable");
+    health_says(&cluster, "THE STATE FROM --restore DIFFERS FROM ITS FILE");
+}
+
+#[test]
+fn a_restore_that_swaps_values_is_a_finding_and_does_not_stop_compaction() {
+    let cluster = flawed(1).on_disk().config(EARLY_SNAPSHOTS).start();
+    fill_log(&cluster, SWAP_IN_RESTORE);
+    cluster.wait_for_metric(1, "disk_snapshots_total", |it| it > 0.0);
+    let doubt = "not checked: a restored state gives its snapshot's bytes in another order";
+    cluster.ctl_until("snapshot save backup", |it| it.stdout.contains(doubt)).succeeds();
+    health_says(&cluster, "restore-order").exits(1);
 }
 
 #[test]

@@ -169,6 +169,10 @@ pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, Stri
     ))
 }
 
+/// The remedy for states that differ while most voters are down.
+pub(super) const KEEP_DISPUTED: &str = "Replace no node's state while a majority is down. Start the other members \
+    first. If their data is lost, run `hovercraft-ctl snapshot save FILE --node N --allow-diverged`";
+
 /// A recent bootstrap is noted, because it may follow an unnoticed restart of all nodes.
 pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let born = members.iter().filter_map(|member| member.noticed.as_ref()?.born.as_ref());

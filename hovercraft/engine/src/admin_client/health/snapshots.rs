@@ -16,6 +16,19 @@ pub(crate) const REORDERED_REMEDY: &str = "Either values have changed places, or
     Check the data. If only `snapshot` varies, sort its output or declare `Node::unordered_snapshot`, and restart \
     the node. See \"A replay that differs\" in docs/operations/recovery.md";
 
+pub(crate) const RESTORE_ORDER: &str =
+    "a restored state gives its snapshot's bytes in another order";
+
+const RESTORE_ORDER_REMEDY: &str = "Either `restore` mixes up values, or the snapshot has no fixed order. Correct \
+    `restore` before you restart a node. If only the order of `snapshot` varies, sort its output or declare \
+    `Node::unordered_snapshot`";
+
+fn reordered_restore(member: &Verdict) -> Option<Finding> {
+    let trouble = format!("node {}: {RESTORE_ORDER}", member.id);
+    let finding = || Finding::new("restore-order", &trouble, RESTORE_ORDER_REMEDY);
+    member.noticed.as_ref()?.reordered_restore.then(finding)
+}
+
 fn reordered_replay(member: &Verdict) -> Option<Finding> {
     let index = member.noticed.as_ref()?.reordered_replay?;
     let trouble = format!("node {}: {REORDERED}, at index {index}", member.id);
@@ -34,12 +47,16 @@ pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
             member.noticed.as_ref()?.snapshot_fault.as_ref()?,
         ))
     });
-    faults.chain(members.iter().filter_map(reordered_replay))
+    faults
+        .chain(members.iter().filter_map(reordered_replay))
+        .chain(members.iter().filter_map(reordered_restore))
 }
 
 pub(super) fn notes(members: &[Verdict]) -> impl Iterator<Item = String> {
-    members.iter().filter_map(|member| {
+    let changed = members.iter().find_map(|it| it.noticed.as_ref()?.changed_backup.clone());
+    let untried = members.iter().filter_map(|member| {
         let why = member.noticed.as_ref()?.trial_obstacle.as_ref()?;
         Some(format!("node {} has not checked that its last snapshot restores: {why}", member.id))
-    })
+    });
+    untried.chain(changed)
 }

@@ -15,7 +15,8 @@ pub(super) struct AbortedRead {
 impl AbortedRead {
     /// Installs the signal handler, if a read could reach other members.
     pub(super) fn prepare(handle: &Handle) {
-        if handle.plan().group.mode != Mode::Unreplicated && !aborts::install_handler() {
+        let plan = handle.plan();
+        if plan.group.mode != Mode::Unreplicated && !aborts::watch(&plan.execution.is_reading) {
             warn!(
                 "the program handles SIGABRT itself, so a read that aborts can end several nodes"
             );

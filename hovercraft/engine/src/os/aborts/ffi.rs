@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 static OWNER: AtomicI32 = AtomicI32::new(0);
 
 /// Returns false if the program has its own action for `SIGABRT`. That action stays.
-pub(crate) fn install_handler() -> bool {
+pub(super) fn install_handler() -> bool {
     // SAFETY: all zero is a valid `sigaction`, and it lives through both calls. The handler has the signature that
     // `SA_SIGINFO` asks for, and calls only functions that are safe in a signal handler.
     unsafe {
@@ -20,7 +20,7 @@ pub(crate) fn install_handler() -> bool {
         }
         OWNER.store(libc::getpid(), Relaxed);
         action.sa_sigaction = on_abort as *const () as usize;
-        action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_RESETHAND;
+        action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
         libc::sigaction(libc::SIGABRT, &raw const action, null_mut()) == 0
     }
 }
@@ -32,8 +32,11 @@ extern "C" fn on_abort(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void
     if is_own {
         super::hold_if_reading();
     }
-    // SAFETY: no pointer is passed. `SA_RESETHAND` has restored the default action, which follows this handler's end.
-    unsafe { libc::raise(signal) };
+    // SAFETY: no pointer is passed. The default action follows this handler's end.
+    unsafe {
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
 }
 
 /// The calling thread's stack for signal handlers, until it is dropped.

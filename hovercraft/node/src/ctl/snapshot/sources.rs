@@ -35,6 +35,15 @@ pub(super) struct Sources {
     responding: usize,
 }
 
+/// The alarms about diverged states that exclude members.
+#[derive(Clone, Copy)]
+pub(super) enum Alarms<'a> {
+    OfMembers,
+    /// Also that of this comparison, because the members may have missed its result.
+    With(&'a Comparison),
+    Ignored,
+}
+
 enum Wanted {
     /// A leader had committed this index when the command began.
     Committed(u64),
@@ -70,11 +79,10 @@ impl Source {
 }
 
 impl Sources {
-    /// `fresh` counts like an alarm, because the members may have missed its result.
     pub(super) fn find(
         cli: &Context<'_>,
         node: Option<u8>,
-        fresh: Option<&Comparison>,
+        heeded: Alarms<'_>,
     ) -> Result<Self, Failure> {
         let seen = survey(cli.group, cli.timeout);
         let in_cluster: Vec<_> = seen.said().filter(|(_, said)| !said.members.is_empty()).collect();
@@ -85,9 +93,12 @@ impl Sources {
             let alarms = ordered.iter().filter_map(|one| alarm(&one.noticed));
             alarms.max_by_key(|open| open.comparison.index).cloned()
         };
-        let fresh = fresh.filter(|it| it.verdict == Verdict::Different).map(|comparison| {
-            Divergence::new(comparison, &voters(seen.best().map_or(&[], |it| &it.members)))
-        });
+        let fresh = match heeded {
+            Alarms::With(comparison) if comparison.verdict == Verdict::Different => Some(
+                Divergence::new(comparison, &voters(seen.best().map_or(&[], |it| &it.members))),
+            ),
+            _ => None,
+        };
         let alarms = [
             fresh,
             newest(|it| it.divergence.as_ref()),
@@ -109,10 +120,18 @@ impl Sources {
         }
         for open in alarms.into_iter().flatten() {
             let sides = open.comparison.sides();
+            if let Alarms::Ignored = heeded {
+                stdio::eprintln!(
+                    "warning: the members' states differ ({sides}), so this backup may be wrong"
+                );
+                break;
+            }
             if open.outvoted.is_empty() && node.is_none() {
                 return Err((
                     REFUSED,
-                    format!("the members' states differ ({sides}): choose one with --node"),
+                    format!(
+                        "the members' states differ ({sides}): follow `hovercraft-ctl health`, or choose one with --node"
+                    ),
                 ));
             }
             ordered.retain(|one| !open.outvoted.contains(&one.id));
@@ -121,7 +140,8 @@ impl Sources {
                 return Err((
                     REFUSED,
                     format!(
-                        "the state of {outvoted} differs from the majority's. Choose another node"
+                        "the state of {outvoted} differs from the majority's. Choose another node. If none is \
+                         left, add --node N --allow-diverged"
                     ),
                 ));
             }
@@ -142,11 +162,12 @@ impl Sources {
         Ok(Self { ordered, wanted, is_named: node.is_some(), responding })
     }
 
-    /// Why the members' states cannot be compared.
-    pub(super) fn why_incomparable(&self) -> Option<&'static str> {
+    /// An error if the members' states cannot be compared.
+    pub(super) fn check_comparable(&self) -> Result<(), String> {
         match self.wanted {
-            Wanted::Committed(_) => (self.responding < 2).then_some("only one member responds"),
-            _ => Some("there is no leader"),
+            Wanted::Committed(_) if self.responding > 1 => Ok(()),
+            Wanted::Committed(_) => Err("only one member responds".to_owned()),
+            _ => Err("there is no leader".to_owned()),
         }
     }
 

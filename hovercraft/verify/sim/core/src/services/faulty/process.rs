@@ -49,7 +49,7 @@ impl Process {
     fn trial(&self, snapshot: &mut dyn Snapshot) -> Result<(), NotPassed> {
         let spare = Spare::new(Box::new(self.instance()));
         self.restore(|| Beginning::read(spare.clone(), snapshot))?;
-        let result = if self.case.has(Rule::RoundTrip) { spare.check() } else { Ok(()) };
+        let result = if self.case.has(Rule::RoundTrip) { spare.check().map(drop) } else { Ok(()) };
         if let Err(NotPassed::Failed(why)) = &result {
             self.faults.not_restored(why);
         }
