@@ -289,7 +289,11 @@ fn an_observer_stops_at_a_version_that_it_lacks_and_continues_after_its_upgrade(
     observer.is_saved_only_with("--after-panic", &cluster, "lacks the version");
     cluster.set_program(OBSERVER, new);
     cluster.restart(OBSERVER);
-    assert_eq!(observer.reaches(index)["snapshots_received"], 0);
+    observer.reaches(index);
+    cluster.wait_for_log(OBSERVER, "resumed from the data directory");
+    // HC23a: it cannot know whether the members have undone the change that it has replayed.
+    let later = cluster.write("later").unwrap().index;
+    assert_eq!(observer.reaches(later)["snapshots_received"], 1);
     observer.equals_member(1);
 }
 
