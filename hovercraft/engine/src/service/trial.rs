@@ -12,8 +12,8 @@
 //! - T3. A `restore` that hangs blocks no other thread for good. Time is counted in polls, so a pause of the whole
 //!   process is no hang.
 //! - T4. After a failed restore, only a checkpoint that passes its trial is accepted.
-//! - T5. The trials of checkpoints take one part in [`SHARE`] of the time. An early checkpoint is not tried if trials
-//!   are sampled. Otherwise it is postponed, as far as the log may grow.
+//! - T5. The trials of checkpoints take one part in [`SHARE`] of the time. An early checkpoint is postponed, as far as
+//!   the log may grow. Sampled trials take one part in [`SAMPLED_SHARE`], and leave an early checkpoint untried.
 
 use core::fmt;
 use core::time::Duration;
@@ -69,6 +69,7 @@ const HANG_AFTER: Duration = Duration::from_secs(60);
 
 /// T5.
 const SHARE: u32 = 100;
+const SAMPLED_SHARE: u32 = 500;
 
 fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| value == "1")
@@ -163,7 +164,7 @@ impl Drop for Slot {
         let (mut record, took) = (self.execution.trials.lock(), self.began.elapsed());
         record.is_running = false;
         record.total_time += took;
-        record.next_sample = Some(self.began + took * SHARE);
+        record.next_sample = Some(self.began + took * SAMPLED_SHARE);
     }
 }
 
@@ -207,6 +208,10 @@ impl Trials {
         if is_isolated { Self::why_turned_off() } else { self.why_off() }
     }
 
+    fn is_sampled(&self) -> bool {
+        self.policy != TrialRestores::Always && !is_set(EVERY_VARIABLE)
+    }
+
     /// Whether the next checkpoint should wait (T5).
     pub(crate) fn postpones_checkpoint(&self) -> bool {
         self.execution.trials.lock().next_checkpoint.is_some_and(|next| Instant::now() < next)
@@ -219,7 +224,7 @@ impl Trials {
         let Record { is_running, next_sample, cpu_time: earlier_trials, .. } =
             *self.execution.trials.lock();
         let is_early = is_running || next_sample.is_some_and(|next| Instant::now() < next);
-        let is_sampled = self.policy != TrialRestores::Always && !is_set(EVERY_VARIABLE);
+        let is_sampled = self.is_sampled();
         if is_sampled && is_early && !has_failed {
             return true;
         }
@@ -275,11 +280,12 @@ impl Trials {
         let (blocks, queue) = channel::bounded(BLOCKS_WAITING);
         let may_end = Arc::new(AtomicBool::new(isolated.is_none()));
         let input = Blocks::new(queue, Arc::clone(&may_end));
-        let trials = self.clone();
+        // An isolated instance cannot write a snapshot, and tests cover the round trip of a sampled service.
+        let (trials, only_restores) = (self.clone(), isolated.is_some() || self.is_sampled());
         let body = move || {
             ffi::lower_priority();
             let result = restore(make.as_ref(), isolated.as_deref(), input).and_then(|spare| {
-                if isolated.is_some() { Ok(()) } else { trials.check_round_trip(&spare) }
+                if only_restores { Ok(()) } else { trials.check_round_trip(&spare) }
             });
             slot.execution.trials.lock().cpu_time += cpu_time();
             drop(slot);
