@@ -235,8 +235,7 @@ groups:
       - alert: HovercraftPacketsLost
         # Packets are lost in the kernel's buffers or in the network. Network loss makes a member fetch requests from
         # other nodes. Three other causes of fetches are excluded: mode raft, an overloaded member that dropped the
-        # requests itself, and filtered packets (HovercraftPacketsFiltered). A few expired requests are no overload,
-        # because the retries of reads that the leader drops also expire on the followers.
+        # requests itself, and filtered packets (HovercraftPacketsFiltered).
         expr: |
           sum by (job, instance) (rate(hovercraft_packets_dropped_total[2m]))
             > 0.02 * sum by (job, instance) (rate(hovercraft_packets_received_total[2m]))
@@ -244,8 +243,7 @@ groups:
           rate(hovercraft_recovery_requests_total[2m]) > 0.02 * rate(hovercraft_request_packets_total[2m])
             and on (job, instance) hovercraft_node_info{mode!="raft"}
             unless on (job, instance) (
-              rate(hovercraft_unordered_expired_total[2m]) > 0.5 * rate(hovercraft_recovery_requests_total[2m])
-              or hovercraft_deaf == 1 or hovercraft_narrow == 1
+              rate(hovercraft_unordered_expired_total[2m]) > 0 or hovercraft_deaf == 1 or hovercraft_narrow == 1
             )
         for: 5m
         labels:

@@ -120,6 +120,8 @@ pub struct Store {
     kept: VecDeque<(LogIndex, u32)>,
     burst: u64,
     spare: SpareBoxes<Origin>,
+    /// Expired retries of reads. The leader drops those on purpose, so they indicate no overload (HC5a).
+    pub(crate) retries_expired: u64,
     /// Totals.
     pub counters: StoreCounters,
 }
@@ -163,6 +165,7 @@ impl Store {
             waiting_bytes: 0,
             kept: VecDeque::with_capacity(QUEUE_MIN.min(2 * slots)),
             burst: 1,
+            retries_expired: 0,
             counters: StoreCounters::default(),
         }
     }
@@ -356,7 +359,11 @@ impl Store {
 
     /// Removes a body that has waited for too long, and counts it.
     pub(crate) fn drop_expired(&mut self, at: BodyRef, pool: &mut Pool) {
-        self.counters.unordered_expired += 1;
+        if self.slots[at.0 as usize].burst == UNCHECKED {
+            self.retries_expired += 1;
+        } else {
+            self.counters.unordered_expired += 1;
+        }
         self.drop_waiting(at, pool);
     }
 

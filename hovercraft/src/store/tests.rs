@@ -41,3 +41,20 @@ fn hc5a_a_retried_read_does_not_keep_later_requests_from_expiring() {
     assert!(store.find(&read).is_some());
     assert_eq!(store.find(&later), None);
 }
+
+#[test]
+fn hc5a_a_dropped_retry_of_a_read_has_its_own_expiry_counter() {
+    let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 10 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(1 << 16));
+    let origin = store.slots[0].origin;
+    let [retry, request] = [1, 2].map(|hash| BodyKey { id: RequestId::default(), hash });
+    for key in [retry, request] {
+        let body = pool.copy(b"body").unwrap();
+        store.insert(key, origin, body, true, &mut pool).unwrap();
+    }
+    store.keep_from_ordering(&retry);
+    store.expire(Duration::from_secs(1), 0, Duration::from_millis(400), &mut pool);
+    assert_eq!(store.unordered(), 0);
+    assert_eq!(store.counters.unordered_expired, 1);
+    assert_eq!(store.retries_expired, 1);
+}

@@ -145,6 +145,7 @@ pub(super) const COUNTERS: &[Family] = &[
         net("read_retries_admitted", &[("outcome", "admitted")]),
         net("read_retries_dropped", &[("outcome", "dropped")]),
     ]),
+    family("read_retries_expired", "Retries of reads that expired on a follower, because the leader did not order them", &[net("read_retries_expired", &[])]),
     family("read_retries_occupied", "Retries of reads that this node was still executing", &[net("read_retries_occupied", &[])]),
     family("answers", "Replies sent by the application thread, including refusals", &[app("answers", &[])]),
     family("nack", "Refusals sent to clients, by reason", &[

@@ -134,6 +134,7 @@ impl Replica {
             ("terms_at_limit", core.term_at_limit),
             ("impossible_messages", core.impossible),
             ("stale_messages", core.stale),
+            ("read_retries_expired", self.store.retries_expired),
             ("copies_dropped", intake.copies_dropped),
             ("shared_sessions", self.dispatch.shared_sessions()),
             ("early_entries_skipped", self.dispatch.early_entries()),

@@ -59,7 +59,8 @@ impl Waiting {
     /// A leader also drops what the tables know; a follower does not, whomever it follows.
     fn survives(&mut self, view: &View<'_>) -> Found {
         let totals = view.replica.totals();
-        let expired = totals.filter(|(name, _)| *name == "unordered_expired").map(|(_, n)| n);
+        let is_expiry = |name| matches!(name, "unordered_expired" | "read_retries_expired");
+        let expired = totals.filter(|&(name, _)| is_expiry(name)).map(|(_, n)| n);
         let now = (view.replica.gauges().unordered, expired.sum(), view.leads);
         let before = self.before.insert(view.place, now).unwrap_or(now);
         let bound = view.news.last.saturating_sub(view.news.from - 1);
