@@ -420,6 +420,11 @@ unsigned int shim_ring_put(struct rte_ring *ring, void *const *objects, unsigned
 	return rte_ring_enqueue_burst(ring, objects, count, NULL);
 }
 
+unsigned int shim_ring_count(const struct rte_ring *ring)
+{
+	return rte_ring_count(ring);
+}
+
 unsigned int shim_ring_take(struct rte_ring *ring, void **objects, unsigned int count)
 {
 	return rte_ring_dequeue_burst(ring, objects, count, NULL);

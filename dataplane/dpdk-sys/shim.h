@@ -133,5 +133,6 @@ unsigned int shim_bond_discard(uint16_t port);
 
 unsigned int shim_ring_put(struct rte_ring *ring, void *const *objects, unsigned int count);
 unsigned int shim_ring_take(struct rte_ring *ring, void **objects, unsigned int count);
+unsigned int shim_ring_count(const struct rte_ring *ring);
 
 #endif

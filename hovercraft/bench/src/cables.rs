@@ -80,6 +80,13 @@ impl Queue for Port {
     }
 }
 
+impl Cables {
+    /// Whether frames wait at the port of the node at `place`.
+    pub(crate) fn has_frames_for(&self, place: usize) -> bool {
+        self.plugs[place].has_frames()
+    }
+}
+
 impl Fabric for Cables {
     type Queue = Port;
 

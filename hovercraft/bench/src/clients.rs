@@ -75,7 +75,7 @@ impl Clients {
             open: BTreeMap::new(),
             next: 0,
             busy: Vec::new(),
-            reply: (shape.service == ServiceName::Synthetic).then_some(shape.reply),
+            reply: (shape.service != ServiceName::Kv).then_some(shape.reply),
             reader: shape.read_index.then(|| address(reader)),
             answered: 0,
             writes_answered: 0,

@@ -43,6 +43,9 @@ const fn shape(mode: Mode, nodes: u8, batch: usize, request: usize, reply: usize
         service: ServiceName::Synthetic,
         reads_per_thousand: 0,
         read_index: false,
+        engine: false,
+        disk: false,
+        alone: false,
     }
 }
 

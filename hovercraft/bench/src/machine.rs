@@ -6,16 +6,20 @@ use core::ops::Range;
 use std::collections::VecDeque;
 
 use hovercraft::access::Signer;
-use hovercraft::application::Application;
+use hovercraft::application::{Application, ApplicationCounters, ApplicationSettings};
 use hovercraft::outbox::Output;
 use hovercraft::replica::{Arrival, Replica};
 use hovercraft::ring::Command;
 use hovercraft::spans::Spans;
 use hovercraft::trace::Trace;
 use r2p2::Instant;
+use r2p2::service::Service as _;
 use raft_core::ids::{NodeId, NodeSet};
 
+use crate::network::Node;
 use crate::services::Running;
+use crate::setup;
+use crate::shape::Shape;
 
 /// A node's default for `trace.events`.
 const TRACE_EVENTS: usize = 16_384;
@@ -101,17 +105,52 @@ impl Inbox {
     }
 }
 
+impl Node for Machine {
+    fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    fn counters(&self) -> &ApplicationCounters {
+        &self.application.counters
+    }
+
+    fn state(&self) -> Running {
+        self.application.service().clone()
+    }
+
+    fn deadline(&self) -> Instant {
+        let application = self.application.deadline().unwrap_or(Instant::MAX);
+        self.replica.deadline().min(application)
+    }
+}
+
 impl Machine {
-    pub(crate) fn new(replica: Replica, application: Application<Running>) -> Self {
+    pub(crate) fn new(shape: Shape, id: u8, now: Instant) -> anyhow::Result<Self> {
+        let plan = setup::plan(shape, id, None)?;
+        let service = Running::new(shape.service);
+        let mut replica = Replica::new(setup::settings(&plan, shape), now);
+        replica.bootstrap_with_newest_rules();
+        if let Some(info) = service.machine_info() {
+            replica.set_machine(now, info, "");
+        }
+        let settings = ApplicationSettings { seed: u64::from(id), ..*plan.application() };
         let mut machine = Self {
             replica,
-            application,
+            application: Application::new(service, settings),
             signer: Signer::default(),
             has_defaults: false,
             commands: VecDeque::with_capacity(1 << 12),
         };
         machine.count_spans();
-        machine
+        if shape.sessions > 0 {
+            machine.use_defaults();
+        }
+        let access = setup::access(shape)?;
+        if !access.is_open() {
+            machine.replica.set_first_access(access.clone());
+            machine.signer.follow(&access.into());
+        }
+        Ok(machine)
     }
 
     /// Enables span counting, as on a real node. It is off in a copy until this is called.
@@ -128,12 +167,6 @@ impl Machine {
             self.application.set_trace(Trace::new(TRACE_EVENTS, id, 1));
         }
         self.application.set_limits(&self.replica.limits());
-    }
-
-    /// The time of the next timer.
-    pub(crate) fn deadline(&self) -> Instant {
-        let application = self.application.deadline().unwrap_or(Instant::MAX);
-        self.replica.deadline().min(application)
     }
 
     /// Runs one iteration of the network side, then one of the application side, whose results are reported at once.

@@ -12,6 +12,8 @@
 mod cables;
 mod clients;
 mod costs;
+#[cfg(feature = "dpdk")]
+mod engines;
 mod machine;
 mod measurement;
 mod network;
@@ -20,6 +22,7 @@ mod reference;
 mod report;
 mod rings;
 mod services;
+mod setup;
 mod shape;
 mod stages;
 mod switch;
@@ -69,6 +72,9 @@ struct Options {
     /// Requests per batch. The next batch arrives while the previous one commits.
     #[arg(long, value_delimiter = ',', default_value = "1,16")]
     batch: Vec<usize>,
+    /// Send a batch only when the previous one is answered and the network is idle.
+    #[arg(long)]
+    alone: bool,
     /// Number of sessions. They take turns, and send one request per packet to nodes with their default settings.
     /// Without this option, one session coalesces its requests, and the nodes keep neither a trace nor long replies.
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=i64::from(SESSIONS_MAX)))]
@@ -89,6 +95,13 @@ struct Options {
     /// uses the RDMA back end on a simulated fabric.
     #[arg(long, default_value = "memory")]
     wire: Wire,
+    /// Run the poll loop of a real node, with its command ring and statistics. This needs --wire inproc. By default,
+    /// a shorter loop drives the protocol code.
+    #[arg(long)]
+    engine: bool,
+    /// Keep the logs on disk, in a temporary directory. The disk's own threads are not measured.
+    #[arg(long, requires = "engine")]
+    disk: bool,
     /// Do not authenticate messages between nodes, as on a trusted network.
     #[arg(long)]
     no_key: bool,
@@ -135,7 +148,7 @@ struct Options {
 }
 
 /// The options that describe rows.
-const SHAPE_OPTIONS: [&str; 14] = [
+const SHAPE_OPTIONS: [&str; 17] = [
     "mode",
     "nodes",
     "request",
@@ -150,6 +163,9 @@ const SHAPE_OPTIONS: [&str; 14] = [
     "no_key",
     "client_key",
     "encryption",
+    "engine",
+    "disk",
+    "alone",
 ];
 
 /// The further options that have no effect with `--costs`.
@@ -236,6 +252,9 @@ impl Options {
             service: self.service,
             reads_per_thousand: self.reads,
             read_index: self.read_index,
+            engine: self.engine,
+            disk: self.disk,
+            alone: self.alone,
         };
         let shapes = vary(&[first], &self.mode, |it, mode| Shape { mode, ..it });
         let shapes = vary(&shapes, &self.nodes, |it, nodes| Shape { nodes, ..it });
@@ -275,6 +294,11 @@ fn check(shape: &Shape) -> Result<()> {
         !shape.read_index || (shape.reads_per_thousand > 0 && shape.nodes > 1),
         "--read-index needs reads and a follower. Give --reads above 0, and at least 2 nodes"
     );
+    ensure!(
+        !shape.engine || shape.wire == Wire::Inproc,
+        "--engine runs on DPDK. Add --wire inproc"
+    );
+    ensure!(!shape.disk || shape.engine, "only the engine has a disk. Add --engine");
     ensure!(
         shape.wire == Wire::Memory || shape.mode != Mode::HovercraftPlusPlus,
         "--mode hovercraft++ needs an aggregator, which --wire inproc and rdma do not have. Omit --wire"

@@ -16,13 +16,14 @@ use serde::Serialize;
 
 #[cfg(feature = "dpdk")]
 use crate::cables::Cables;
-use crate::network::{Memory, Network, Rerun};
+#[cfg(feature = "dpdk")]
+use crate::engines::Engines;
+use crate::network::{Memory, Network, Node as _};
 use crate::ports::Ports;
 use crate::rings::Rings;
 use crate::services;
 use crate::shape::{Mode, Shape, Wire, word};
 use crate::stages;
-use crate::tape::Tape;
 use crate::world::World;
 
 /// One row of the table and of the JSON. All values are per operation.
@@ -83,13 +84,13 @@ impl Messages {
     /// Totals of the leader, in the order of the fields.
     fn totals<N: Network>(world: &World<N>, mode: Mode) -> [u64; 5] {
         let leader = &world.machines[world.measured];
-        let counters = leader.replica.counters();
+        let counters = leader.replica().counters();
         let acknowledgements = match mode {
             Mode::HovercraftPlusPlus => counters.aggregates_received,
             Mode::Raft | Mode::Hovercraft => counters.append_acks_received,
         };
         let appends = counters.appends_sent + counters.appends_aggregated;
-        let answers = leader.application.counters.answers;
+        let answers = leader.counters().answers;
         [world.clients.answered, counters.request_packets, acknowledgements, appends, answers]
     }
 
@@ -137,6 +138,8 @@ pub(crate) fn measure(shape: Shape, effort: Effort) -> Result<Row> {
         Wire::Memory => measure_on::<Memory>(shape, effort),
         Wire::Rdma => measure_on::<Ports<Rings>>(shape, effort),
         #[cfg(feature = "dpdk")]
+        Wire::Inproc if shape.engine => measure_on::<Engines>(shape, effort),
+        #[cfg(feature = "dpdk")]
         Wire::Inproc => measure_on::<Ports<Cables>>(shape, effort),
         #[cfg(not(feature = "dpdk"))]
         Wire::Inproc => bail!(WITHOUT_DPDK),
@@ -152,6 +155,8 @@ pub(crate) fn run_counted(shape: Shape, what: Counted) -> Result<()> {
     match shape.wire {
         Wire::Memory => run_counted_on::<Memory>(shape, what),
         Wire::Rdma => run_counted_on::<Ports<Rings>>(shape, what),
+        #[cfg(feature = "dpdk")]
+        Wire::Inproc if shape.engine => run_counted_on::<Engines>(shape, what),
         #[cfg(feature = "dpdk")]
         Wire::Inproc => run_counted_on::<Ports<Cables>>(shape, what),
         #[cfg(not(feature = "dpdk"))]
@@ -179,9 +184,7 @@ fn measure_on<N: Network>(shape: Shape, effort: Effort) -> Result<Row> {
     let (rx, tx) = (world.leader_rx - rx, world.leader_tx - tx);
     let messages = Messages::between(before, Messages::totals(&world, shape.mode));
     world.check()?;
-    let leader = with_replay(world, batches, |network, place, rerun| {
-        network.time(place, rerun, effort.rounds)
-    })?;
+    let leader = N::time(world, batches, effort.rounds)?;
     let ops = batches * shape.batch as u64;
     let counts = effort.instructions.then(|| count::<N>(shape)).transpose()?;
     Ok(Row {
@@ -207,29 +210,12 @@ fn run_counted_on<N: Network>(shape: Shape, what: Counted) -> Result<()> {
     world.run(batches, None)?;
     match what {
         Counted::Whole => world.run_counted(batches),
-        Counted::Leader => with_replay(world, batches, N::count),
+        Counted::Leader => N::count(world, batches),
         Counted::Follower => {
             world.measure_follower();
-            with_replay(world, batches, N::count)
+            N::count(world, batches)
         }
     }
-}
-
-/// Runs the cluster for twice the number of batches, and lets `again` replay the measured node's part. The copy reuses the
-/// buffers that the cluster releases first.
-fn with_replay<N: Network, R>(
-    mut world: World<N>,
-    batches: u64,
-    again: impl FnOnce(&mut N, usize, Rerun<'_>) -> R,
-) -> Result<R> {
-    let place = world.measured;
-    let first = world.machines[place].clone();
-    let (mut warm, mut measured) = (Tape::default(), Tape::default());
-    world.run(batches, Some(&mut warm))?;
-    world.run(batches, Some(&mut measured))?;
-    let World { mut network, machines, .. } = world;
-    drop(machines);
-    Ok(again(&mut network, place, Rerun { first: &first, warm: &warm, measured: &measured }))
 }
 
 /// Runs `count` on this program, as a child that runs one part of a shape.

@@ -6,14 +6,17 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use anyhow::Result;
+use hovercraft::application::ApplicationCounters;
+use hovercraft::replica::Replica;
 use r2p2::Instant;
 use raft_core::ids::NodeSet;
 
 use crate::machine::{Inbox, Machine, Wire};
+use crate::services::Running;
 use crate::shape::Shape;
 use crate::switch::{SWITCH, Switch};
 use crate::tape::Tape;
-use crate::world::{CLIENT, GROUP, address};
+use crate::world::{CLIENT, GROUP, World, address};
 
 /// Packets that a machine got and sent in a turn.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,8 +36,20 @@ pub(crate) struct Rerun<'a> {
     pub measured: &'a Tape,
 }
 
-/// Carries packets between machines and a client.
+/// What the benchmark reads from a node.
+pub(crate) trait Node {
+    fn replica(&self) -> &Replica;
+    fn counters(&self) -> &ApplicationCounters;
+    /// A copy of the service.
+    fn state(&self) -> Running;
+    /// When the next turn is due if no packet arrives.
+    fn deadline(&self) -> Instant;
+}
+
+/// Carries packets between nodes and a client.
 pub(crate) trait Network: Sized {
+    type Node: Node;
+
     /// The function in which callgrind counts during [`Self::count`].
     const COUNTED: &str;
 
@@ -44,6 +59,8 @@ pub(crate) trait Network: Sized {
     ///
     /// DPDK fails.
     fn open(shape: Shape) -> Result<Self>;
+    /// Starts a node. The nodes start in the order of their IDs.
+    fn start(&mut self, shape: Shape, id: u8, now: Instant) -> Result<Self::Node>;
     /// Delivers the sent packets, and runs the switch if there is one.
     fn deliver(&mut self, now: Instant);
     /// Whether no packet is in flight.
@@ -54,7 +71,7 @@ pub(crate) trait Network: Sized {
     fn turn(
         &mut self,
         place: usize,
-        machine: &mut Machine,
+        node: &mut Self::Node,
         now: Instant,
         tape: Option<&mut Tape>,
     ) -> Passed;
@@ -64,10 +81,10 @@ pub(crate) trait Network: Sized {
     fn client_sends(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]);
     /// Called when the client has sent all packets of a step.
     fn client_done(&mut self) {}
-    /// The time of the measured part for node `place`, as the best of `rounds` replays.
-    fn time(&mut self, place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration;
-    /// One rerun, with the measured part in the function [`Self::COUNTED`].
-    fn count(&mut self, place: usize, rerun: Rerun<'_>);
+    /// The time of the measured node for so many batches, as the best of `rounds`.
+    fn time(world: World<Self>, batches: u64, rounds: u32) -> Result<Duration>;
+    /// Runs the measured node's part of so many batches in the function [`Self::COUNTED`].
+    fn count(world: World<Self>, batches: u64) -> Result<()>;
 }
 
 /// Datagrams in vectors.
@@ -115,6 +132,8 @@ impl Wire for Links<'_> {
 }
 
 impl Network for Memory {
+    type Node = Machine;
+
     const COUNTED: &str = "*Tape::replay_counted*";
 
     fn open(shape: Shape) -> Result<Self> {
@@ -126,6 +145,10 @@ impl Network for Memory {
             client_inbox: Inbox::default(),
             client_sent: Inbox::default(),
         })
+    }
+
+    fn start(&mut self, shape: Shape, id: u8, now: Instant) -> Result<Machine> {
+        Machine::new(shape, id, now)
     }
 
     fn deliver(&mut self, now: Instant) {
@@ -185,22 +208,26 @@ impl Network for Memory {
         }
     }
 
-    fn time(&mut self, _place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration {
-        let mut best = Duration::MAX;
-        for _ in 0..rounds {
-            let mut machine = rerun.machine();
-            rerun.warm.replay(&mut machine);
-            let begin = measure::thread_cpu();
-            rerun.measured.replay(&mut machine);
-            best = best.min(measure::thread_cpu().saturating_sub(begin));
-        }
-        best
+    fn time(world: World<Self>, batches: u64, rounds: u32) -> Result<Duration> {
+        with_replay(world, batches, |_, _, rerun| {
+            let mut best = Duration::MAX;
+            for _ in 0..rounds {
+                let mut machine = rerun.machine();
+                rerun.warm.replay(&mut machine);
+                let begin = measure::thread_cpu();
+                rerun.measured.replay(&mut machine);
+                best = best.min(measure::thread_cpu().saturating_sub(begin));
+            }
+            best
+        })
     }
 
-    fn count(&mut self, _place: usize, rerun: Rerun<'_>) {
-        let mut machine = rerun.machine();
-        rerun.warm.replay(&mut machine);
-        rerun.measured.replay_counted(&mut machine);
+    fn count(world: World<Self>, batches: u64) -> Result<()> {
+        with_replay(world, batches, |_, _, rerun| {
+            let mut machine = rerun.machine();
+            rerun.warm.replay(&mut machine);
+            rerun.measured.replay_counted(&mut machine);
+        })
     }
 }
 
@@ -214,4 +241,21 @@ impl Rerun<'_> {
         }
         machine
     }
+}
+
+/// Runs the cluster for twice the number of batches, and lets `again` replay the measured node's part. The copy reuses the
+/// buffers that the cluster releases first.
+pub(crate) fn with_replay<N: Network<Node = Machine>, R>(
+    mut world: World<N>,
+    batches: u64,
+    again: impl FnOnce(&mut N, usize, Rerun<'_>) -> R,
+) -> Result<R> {
+    let place = world.measured;
+    let first = world.machines[place].clone();
+    let (mut warm, mut measured) = (Tape::default(), Tape::default());
+    world.run(batches, Some(&mut warm))?;
+    world.run(batches, Some(&mut measured))?;
+    let World { mut network, machines, .. } = world;
+    drop(machines);
+    Ok(again(&mut network, place, Rerun { first: &first, warm: &warm, measured: &measured }))
 }

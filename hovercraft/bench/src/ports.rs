@@ -18,10 +18,10 @@ use r2p2::Instant;
 use raft_core::ids::{NodeId, NodeSet};
 
 use crate::machine::{Datagram, Inbox, Machine, Wire};
-use crate::network::{Network, Passed, Rerun};
+use crate::network::{Network, Passed, Rerun, with_replay};
 use crate::shape::Shape;
 use crate::tape::Tape;
-use crate::world::{CLIENT, GROUP, address};
+use crate::world::{CLIENT, GROUP, World, address};
 
 /// Steps allowed for address resolution.
 pub(crate) const MEETING: u32 = 1_000;
@@ -168,6 +168,8 @@ impl<F: Fabric> Node<F> {
 }
 
 impl<F: Fabric> Network for Ports<F> {
+    type Node = Machine;
+
     const COUNTED: &str = "*::turn_counted*";
 
     fn open(shape: Shape) -> Result<Self> {
@@ -187,6 +189,10 @@ impl<F: Fabric> Network for Ports<F> {
             Self { nodes, client, addresses, sent: Sent::default(), there: 0, coalesces, wire };
         ports.meet()?;
         Ok(ports)
+    }
+
+    fn start(&mut self, shape: Shape, id: u8, now: Instant) -> Result<Machine> {
+        Machine::new(shape, id, now)
     }
 
     fn deliver(&mut self, _now: Instant) {
@@ -229,7 +235,7 @@ impl<F: Fabric> Network for Ports<F> {
 
     fn client_takes(&mut self, take: &mut impl FnMut(SocketAddr, &[u8])) {
         if self.there & TO_CLIENT != 0 {
-            while self.client.receive_each(|arrival| take(arrival.from, arrival.bytes)) > 0 {}
+            self.poll_client(take);
         }
     }
 
@@ -243,8 +249,18 @@ impl<F: Fabric> Network for Ports<F> {
         self.client.flush();
     }
 
+    fn time(world: World<Self>, batches: u64, rounds: u32) -> Result<Duration> {
+        with_replay(world, batches, |ports, place, rerun| ports.time_replay(place, rerun, rounds))
+    }
+
+    fn count(world: World<Self>, batches: u64) -> Result<()> {
+        with_replay(world, batches, Self::count_replay)
+    }
+}
+
+impl<F: Fabric> Ports<F> {
     /// The sum of each iteration's fastest time, minus the clock overhead. Feeding the frames is not counted.
-    fn time(&mut self, place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration {
+    fn time_replay(&mut self, place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration {
         let [warm, measured] =
             [rerun.warm, rerun.measured].map(|it| datagrams(place, it, self.coalesces));
         let (clock, mut best) = (Clock::start(), vec![Duration::MAX; measured.len()]);
@@ -267,7 +283,7 @@ impl<F: Fabric> Network for Ports<F> {
         best.iter().map(|time| time.saturating_sub(of_clock)).sum()
     }
 
-    fn count(&mut self, place: usize, rerun: Rerun<'_>) {
+    fn count_replay(&mut self, place: usize, rerun: Rerun<'_>) {
         let [warm, measured] =
             [rerun.warm, rerun.measured].map(|it| datagrams(place, it, self.coalesces));
         let mut machine = rerun.machine();
@@ -278,9 +294,19 @@ impl<F: Fabric> Network for Ports<F> {
             node.turn_counted(&mut machine, now, addresses);
         });
     }
-}
 
-impl<F: Fabric> Ports<F> {
+    /// Passes the client's received packets to `take`.
+    pub(crate) fn poll_client(&mut self, take: &mut impl FnMut(SocketAddr, &[u8])) {
+        while self.client.receive_each(|arrival| take(arrival.from, arrival.bytes)) > 0 {}
+    }
+
+    /// Removes the queues of the first remaining node, for a node that owns them.
+    #[cfg(feature = "dpdk")]
+    pub(crate) fn take_first_node(&mut self) -> [Coalescing<F::Queue>; 2] {
+        let node = self.nodes.remove(0);
+        [node.network, node.application]
+    }
+
     /// The receiving queue of each node and of the client, with its address.
     pub(crate) fn queues(
         &mut self,
@@ -371,7 +397,7 @@ fn datagrams(place: usize, tape: &Tape, coalesces: bool) -> Vec<(Instant, Vec<Re
 }
 
 /// The overhead between two clock reads.
-fn time_of(clock: Clock) -> Duration {
+pub(crate) fn time_of(clock: Clock) -> Duration {
     let look = || {
         let begin = clock.now();
         clock.now().saturating_sub(begin)

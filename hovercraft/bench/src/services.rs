@@ -1,7 +1,7 @@
 //! The services that a row can run, and their requests.
 
 use clap::ValueEnum;
-use hovercraft_machine::Runtime;
+use hovercraft_machine::{Env, Machine, Runtime};
 use measure::callgrind::Counts;
 use r2p2::service::events::{Event, MachineInfo};
 use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
@@ -23,12 +23,48 @@ pub(crate) enum ServiceName {
     Synthetic,
     /// Puts and gets of 1,000 keys.
     Kv,
+    /// The synthetic service as a default `Machine`, which gets callers and session events.
+    Machine,
 }
 
 /// A running service that can be copied.
 pub(crate) enum Running {
     Synthetic(Synthetic),
     Kv(Box<Runtime<kv::Store>>),
+    Machine(Box<Runtime<SyntheticMachine>>),
+}
+
+/// See [`ServiceName::Machine`].
+#[derive(PartialEq)]
+pub(crate) struct SyntheticMachine(Synthetic);
+
+impl Machine for SyntheticMachine {
+    type Settings = ();
+
+    fn execute(&mut self, env: &mut Env<()>, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        self.0.execute(&context_of(env), request, reply)
+    }
+
+    fn query(
+        &self,
+        env: &Env<()>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        self.0.query(&context_of(env), request, reply)
+    }
+
+    fn snapshot(&self, _version: u16) -> Box<dyn Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, _version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        self.0.restore(snapshot)
+    }
+}
+
+fn context_of(env: &Env<()>) -> Context {
+    Context { index: env.index(), log_time_us: env.log_time_us() }
 }
 
 /// Evaluates `$call` with `$it` as the service of either variant.
@@ -37,6 +73,7 @@ macro_rules! either {
         match $running {
             Running::Synthetic($it) => $call,
             Running::Kv($it) => $call,
+            Running::Machine($it) => $call,
         }
     };
 }
@@ -46,6 +83,26 @@ impl Running {
         match name {
             ServiceName::Synthetic => Self::Synthetic(Synthetic::new(Pace::NONE)),
             ServiceName::Kv => Self::Kv(Box::default()),
+            ServiceName::Machine => {
+                let machine = SyntheticMachine(Synthetic::new(Pace::NONE));
+                Self::Machine(Box::new(Runtime::new(machine)))
+            }
+        }
+    }
+
+    /// A service with the state of `snapshot`.
+    pub(crate) fn restored(name: ServiceName, snapshot: &mut dyn Snapshot) -> Self {
+        let mut service = Self::new(name);
+        let restored = service.restore(snapshot);
+        assert!(restored.is_ok(), "the service refuses its own snapshot: {restored:?}");
+        service
+    }
+
+    fn name(&self) -> ServiceName {
+        match self {
+            Self::Synthetic(_) => ServiceName::Synthetic,
+            Self::Kv(_) => ServiceName::Kv,
+            Self::Machine(_) => ServiceName::Machine,
         }
     }
 }
@@ -54,12 +111,7 @@ impl Clone for Running {
     fn clone(&self) -> Self {
         match self {
             Self::Synthetic(service) => Self::Synthetic(service.clone()),
-            Self::Kv(service) => {
-                let mut copy = Self::new(ServiceName::Kv);
-                let restored = copy.restore(&mut *service.snapshot());
-                assert!(restored.is_ok(), "the store refuses its own snapshot: {restored:?}");
-                copy
-            }
+            Self::Kv(_) | Self::Machine(_) => Self::restored(self.name(), &mut *self.snapshot()),
         }
     }
 }
@@ -69,6 +121,7 @@ impl PartialEq for Running {
         match (self, other) {
             (Self::Synthetic(one), Self::Synthetic(other)) => one == other,
             (Self::Kv(one), Self::Kv(other)) => one.machine() == other.machine(),
+            (Self::Machine(one), Self::Machine(other)) => one.machine() == other.machine(),
             _ => false,
         }
     }
@@ -76,7 +129,7 @@ impl PartialEq for Running {
 
 impl core::fmt::Debug for Running {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str(if matches!(self, Self::Kv(_)) { "Kv" } else { "Synthetic" })
+        self.name().fmt(f)
     }
 }
 
@@ -84,7 +137,7 @@ impl core::fmt::Debug for Running {
 pub(crate) fn instructions(counts: &Counts) -> u64 {
     let is_call = |name: &str| {
         name.contains("services::Running")
-            && (name.ends_with("::execute") || name.ends_with("::query"))
+            && ["::execute", "::query", "::handle_event"].iter().any(|it| name.ends_with(it))
     };
     counts.functions.iter().filter(|(name, _)| is_call(name)).map(|(_, it)| it.inclusive).sum()
 }
@@ -118,6 +171,7 @@ impl Service for Running {
         either!(self, it => it.machine_info())
     }
 
+    #[inline(never)]
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
         either!(self, it => it.handle_event(context, event));
     }
@@ -133,7 +187,7 @@ pub(crate) struct Bodies {
 impl Bodies {
     pub(crate) fn new(shape: Shape) -> anyhow::Result<Self> {
         let (mut writes, mut reads) = (Vec::new(), Vec::new());
-        if shape.service == ServiceName::Synthetic {
+        if shape.service != ServiceName::Kv {
             let (filler, mut body) = (vec![b'r'; shape.request - REQUEST_MIN], Vec::new());
             let reply_size = (shape.reply - REPLY_MIN) as u64;
             synthetic::Request { service_time_us: 0, reply_size, body: &filler }.encode(&mut body);

@@ -49,6 +49,15 @@ pub(crate) struct Shape {
     /// Whether the reads use ReadIndex, all at the node after the leader.
     #[serde(default)]
     pub read_index: bool,
+    /// Whether the nodes run the engine's turns instead of the benchmark's loop.
+    #[serde(default)]
+    pub engine: bool,
+    /// Whether the nodes keep their logs on disk.
+    #[serde(default)]
+    pub disk: bool,
+    /// Whether a batch waits until the last one is answered and the network is idle.
+    #[serde(default)]
+    pub alone: bool,
 }
 
 /// The network that carries the packets.
@@ -140,6 +149,9 @@ impl Shape {
             client_key.then_some("--client-key"),
             self.encryption.then_some("--encryption"),
             self.read_index.then_some("--read-index"),
+            self.engine.then_some("--engine"),
+            self.disk.then_some("--disk"),
+            self.alone.then_some("--alone"),
         ];
         named.chain(flags.into_iter().flatten().map(str::to_owned)).collect()
     }

@@ -37,6 +37,13 @@ const FILES: &[(&str, &str)] = &[
     ("hovercraft/src/lib.rs", "receive"),
     // Code without a line, as the look whether something is to be dropped, counts for the root of the crate that made it.
     ("hovercraft/engine/src/lib.rs", "apply"),
+    ("hovercraft/engine/src/data_path/application", "apply"),
+    ("hovercraft/engine/src/service/", "apply"),
+    ("hovercraft/engine/src/storage/", "append"),
+    ("hovercraft/engine/", "receive"),
+    ("hovercraft/src/disk", "append"),
+    ("hovercraft/src/ring.rs", "apply"),
+    ("hovercraft/src/totals.rs", "receive"),
     ("hovercraft/bench/src/tape.rs", "send"),
     ("hovercraft/bench/src/services.rs", "apply"),
     ("hovercraft/bench/", "receive"),

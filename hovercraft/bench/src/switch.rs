@@ -6,8 +6,8 @@ use hovercraft::aggregator::Aggregator;
 use r2p2::Instant;
 
 use crate::machine::Inbox;
+use crate::setup::keys;
 use crate::shape::{Mode, Shape};
-use crate::world::keys;
 
 /// Where nodes find it.
 pub(crate) const SWITCH: SocketAddr =

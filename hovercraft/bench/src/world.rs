@@ -5,27 +5,15 @@
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
-use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use hovercraft::access::{AccessList, KeyGrant, Right};
-use hovercraft::application::{Application, ApplicationSettings};
-use hovercraft::limits::Limits;
-use hovercraft::replica::{Replica, Role, Settings};
-use hovercraft::wire::ClusterKeys;
-use hovercraft::wire::keys::Encryption;
-use hovercraft_config::Cluster;
-use hovercraft_engine::Plan;
+use hovercraft::replica::Role;
 use r2p2::Instant;
-use r2p2::service::Service as _;
-use raft_core::ids::Incarnation;
 
-use crate::clients::{Clients, client_key};
-use crate::machine::Machine;
-use crate::network::{Network, Passed};
-use crate::services::{Bodies, KEYS, Running, ServiceName};
-use crate::shape::{Mode, Shape, word};
-use crate::switch::SWITCH;
+use crate::clients::Clients;
+use crate::network::{Network, Node, Passed};
+use crate::services::{Bodies, KEYS, ServiceName};
+use crate::shape::Shape;
 use crate::tape::Tape;
 
 /// Where requests go, but in mode `raft`.
@@ -38,9 +26,9 @@ pub(crate) const CLIENT: SocketAddr =
 const STEPS_MAX: u32 = 1_000;
 
 /// A cluster, its network and its client.
-pub(crate) struct World<N> {
+pub(crate) struct World<N: Network> {
     shape: Shape,
-    pub machines: Vec<Machine>,
+    pub machines: Vec<N::Node>,
     pub network: N,
     pub clients: Clients,
     bodies: Bodies,
@@ -59,16 +47,16 @@ pub(crate) struct World<N> {
 impl<N: Network> World<N> {
     /// An elected cluster and a client with its session open.
     pub(crate) fn start(shape: Shape) -> Result<Self> {
-        let cluster = cluster(shape)?;
+        let mut network = N::open(shape)?;
         let now = Duration::from_secs(1);
         let mut machines = Vec::new();
         for id in 1..=shape.nodes {
-            machines.push(machine(&cluster, shape, id, now)?);
+            machines.push(network.start(shape, id, now)?);
         }
         let mut world = Self {
             shape,
             machines,
-            network: N::open(shape)?,
+            network,
             clients: Clients::new(Shape { sessions: 0, ..shape }, 0, now)?,
             bodies: Bodies::new(shape)?,
             now,
@@ -108,6 +96,12 @@ impl<N: Network> World<N> {
             for _ in 0..self.shape.period() {
                 self.step(tape.as_deref_mut());
             }
+            for _ in 0..STEPS_MAX {
+                if !self.shape.alone || self.is_quiet() {
+                    break;
+                }
+                self.step(tape.as_deref_mut());
+            }
         }
         for _ in 0..STEPS_MAX {
             if self.clients.answered + self.clients.not_kept == self.submitted {
@@ -117,7 +111,7 @@ impl<N: Network> World<N> {
                     "{lost} of {all} replies were dropped for lack of buffer space"
                 );
                 // Followers outside the quorum acknowledge last, and a commit notification may be delayed.
-                let executed = |one: &Machine| one.application.counters.executed;
+                let executed = |one: &N::Node| one.counters().executed;
                 let first = executed(&self.machines[0]);
                 if self.network.is_idle() && self.machines.iter().all(|it| executed(it) == first) {
                     return Ok(());
@@ -126,12 +120,17 @@ impl<N: Network> World<N> {
             self.step(tape.as_deref_mut());
         }
         let dropped: u64 =
-            self.machines.iter().map(|one| one.application.counters.long_answers_dropped).sum();
+            self.machines.iter().map(|one| one.counters().long_answers_dropped).sum();
         bail!(
             "{} of {} requests were answered, and {dropped} large replies were dropped for lack of buffer space",
             self.clients.answered,
             self.submitted,
         )
+    }
+
+    /// Whether all requests are answered, and no packet is in flight.
+    fn is_quiet(&self) -> bool {
+        self.clients.answered + self.clients.not_kept == self.submitted && self.network.is_idle()
     }
 
     /// [`Self::run`] under a separate name, which callgrind uses to select the counted part.
@@ -151,9 +150,7 @@ impl<N: Network> World<N> {
 
     /// Every node's service has executed the same.
     pub(crate) fn check(&self) -> Result<()> {
-        let executed = |machine: &Machine| {
-            (machine.application.counters.executed, machine.application.service().clone())
-        };
+        let executed = |machine: &N::Node| (machine.counters().executed, machine.state());
         let (count, first) = executed(&self.machines[0]);
         for (place, machine) in self.machines.iter().enumerate() {
             let (other, state) = executed(machine);
@@ -171,14 +168,14 @@ impl<N: Network> World<N> {
     /// Runs until there is a leader and all sessions are open.
     fn elect(&mut self) -> Result<()> {
         for _ in 0..5_000_000 {
-            let role = |machine: &Machine| machine.replica.status().role;
+            let role = |machine: &N::Node| machine.replica().status().role;
             let leader = self.machines.iter().position(|machine| role(machine) == Role::Leader);
             if let Some(leader) = leader.filter(|_| self.clients.are_open()) {
                 self.measured = leader;
                 return Ok(());
             }
             if self.network.is_idle() {
-                let next = self.machines.iter().map(Machine::deadline).min();
+                let next = self.machines.iter().map(Node::deadline).min();
                 let next = next.into_iter().chain(self.clients.deadline()).min();
                 self.now = self.now.max(next.unwrap_or(self.now));
             }
@@ -212,60 +209,4 @@ impl<N: Network> World<N> {
 pub(crate) fn address(place: usize) -> SocketAddr {
     let number = u8::try_from(place + 1).unwrap_or(u8::MAX);
     SocketAddr::from(([10, 0, 0, number], 8_000))
-}
-
-/// The configuration as a file would give it, with the usual defaults for everything else.
-fn cluster(shape: Shape) -> Result<Cluster> {
-    let members: String = (1..=shape.nodes)
-        .map(|id| format!("(id: {id}, data: \"10.0.0.{id}:8000\", admin: \"10.0.1.{id}:9000\"),"))
-        .collect();
-    let (mode, replier, service) = (word(shape.mode), word(shape.replier), word(shape.service));
-    let switches = match shape.mode {
-        Mode::HovercraftPlusPlus => format!("switches: [\"{SWITCH}\"],"),
-        Mode::Raft | Mode::Hovercraft => String::new(),
-    };
-    // One more session waits for the election.
-    let sessions = (shape.sessions + 1).max(Limits::default().sessions_max);
-    let text = format!(
-        "(name: \"bench\", groups: [(name: \"bench\", mode: \"{mode}\", {switches} multicast: \"{GROUP}\", \
-         service: {service}, replier: {replier}, limits: (sessions_max: {sessions}), members: [{members}])])"
-    );
-    Ok(Cluster::from_str_at(Path::new("bench.ron"), &text)?)
-}
-
-/// What messages between nodes and aggregator are signed with.
-pub(crate) fn keys(shape: Shape) -> Option<ClusterKeys> {
-    let encryption = if shape.encryption { Encryption::Required } else { Encryption::Off };
-    shape.key.then(|| ClusterKeys::listed(Some([7; 32]), None, encryption))
-}
-
-fn machine(cluster: &Cluster, shape: Shape, id: u8, now: Instant) -> Result<Machine> {
-    let plan = Plan::new(cluster.clone(), None, Some(id))?;
-    // The same run every time.
-    let settings = Settings {
-        incarnation: Incarnation::from_wire(1_000 + u64::from(id)),
-        seed: u64::from(id),
-        keys: keys(shape),
-        ..plan.replica().clone()
-    };
-    ensure!(settings.me.number() == id, "node {id} has the wrong ID");
-    let application = ApplicationSettings { seed: u64::from(id), ..*plan.application() };
-    let (service, mut replica) = (Running::new(shape.service), Replica::new(settings, now));
-    replica.bootstrap_with_newest_rules();
-    if let Some(info) = service.machine_info() {
-        replica.set_machine(now, info, "");
-    }
-    let mut machine = Machine::new(replica, Application::new(service, application));
-    if shape.sessions > 0 {
-        machine.use_defaults();
-    }
-    if let Some(key) = client_key(shape) {
-        let list = AccessList::new(
-            vec![KeyGrant { name: "bench".into(), key, may: Right::Write }],
-            Vec::new(),
-        )?;
-        machine.replica.set_first_access(list.clone());
-        machine.signer.follow(&list.into());
-    }
-    Ok(machine)
 }

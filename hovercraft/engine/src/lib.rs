@@ -86,6 +86,8 @@ pub use admin_client::report;
 pub use compat::bench;
 pub use control_plane::handle::{AskError, Handle, StateReport};
 pub use control_plane::keys::ReloadError;
+#[doc(hidden)]
+pub use node::measured::Measured;
 pub use node::{Node, Wire, stepped};
 pub use os::threads::Started;
 pub use plan::start_error::StartError;

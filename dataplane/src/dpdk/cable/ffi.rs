@@ -108,6 +108,11 @@ impl Ring {
         burst.pop()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        // SAFETY: the ring lives as long as `self`, and any thread may read its count.
+        unsafe { sys::shim_ring_count(self.raw()) == 0 }
+    }
+
     fn take_some(&self, burst: &mut Burst, at_most: u16) -> usize {
         let take = |first: *mut *mut sys::rte_mbuf, capacity: u16| {
             let count = capacity.min(at_most);

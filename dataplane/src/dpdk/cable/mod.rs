@@ -188,6 +188,12 @@ impl Plug {
         packet.append(frame) && burst.push(packet).is_ok() && self.port.inbox.put(&mut burst) == 1
     }
 
+    /// Whether frames wait in the port's receive ring.
+    #[must_use]
+    pub fn has_frames(&self) -> bool {
+        !self.port.inbox.is_empty()
+    }
+
     /// Removes a frame directly from the port's transmit rings.
     #[must_use]
     pub fn take(&self) -> Option<Mbuf> {

@@ -76,6 +76,8 @@ pub(crate) struct ApplicationHalf<S, Q> {
     output_hashes: OutputHashes,
     gathering: Gathering,
     flushing: Flushing,
+    /// [`RUN_CYCLES`], except in virtual time.
+    run_cycles: u64,
     /// Constant properties of the service. Asking it costs an indirect call.
     takes_batches: bool,
     is_machine: bool,
@@ -124,6 +126,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             output_hashes,
             gathering: Gathering::default(),
             flushing: Flushing::default(),
+            run_cycles: RUN_CYCLES,
             machine_status: Arc::default(),
             gateway: Port::default(),
         }
@@ -223,10 +226,14 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         Turn { now: begin, busy, requests: busy, stop }
     }
 
-    /// Writes executed, for tests that run the turns themselves.
-    #[cfg(test)]
-    pub(crate) fn executed(&self) -> u64 {
-        self.application.counters.executed
+    /// The application, for callers that run the turns themselves.
+    pub(crate) fn application(&self) -> &Application<S> {
+        &self.application
+    }
+
+    /// Lets no run end by the CPU's cycle counter, which does not follow a virtual clock.
+    pub(crate) fn ignore_cycle_counter(&mut self) {
+        self.run_cycles = u64::MAX;
     }
 
     /// The time of the next turn if no input arrives.
@@ -334,7 +341,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             match later.get(count - 1) {
                 Some(command @ Command::Execute(next))
                     if !self.flushing.is_due()
-                        && is_recent(began)
+                        && is_recent(began, self.run_cycles)
                         && self.application.runs_on_to(command) =>
                 {
                     self.shared.set_place_in_run(count);
@@ -387,8 +394,8 @@ fn transmit(
 
 /// Whether a run that began at this value of the cycle counter may go on without a look at the clock (P3).
 #[inline]
-fn is_recent(began: Option<u64>) -> bool {
-    began.zip(cycles()).is_some_and(|(began, now)| now.wrapping_sub(began) < RUN_CYCLES)
+fn is_recent(began: Option<u64>, limit: u64) -> bool {
+    began.zip(cycles()).is_some_and(|(began, now)| now.wrapping_sub(began) < limit)
 }
 
 /// The published statistics, in board order.

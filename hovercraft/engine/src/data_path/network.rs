@@ -243,10 +243,15 @@ impl<Q: Queue> Network<Q> {
         self.destinations.pin_others(self.replica.status().id, &mut self.queue);
     }
 
-    /// The replica's status, for tests that run the turns themselves.
-    #[cfg(test)]
-    pub(crate) fn status(&self) -> hovercraft::replica::Status {
-        self.replica.status()
+    /// The replica, for callers that run the turns themselves.
+    pub(crate) fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Blocks until the replica's writes are durable. Returns false if it waits for none.
+    pub(crate) fn wait_for_disk(&self) -> bool {
+        let awaited = self.disk.as_ref().zip(self.replica.awaited_write());
+        awaited.map(|(disk, seq)| disk.wait_for(seq)).is_some()
     }
 
     /// The time of the next turn if no input arrives.

@@ -7,6 +7,7 @@ pub mod dpdk;
 pub(crate) mod halves;
 mod log_typos;
 pub mod logs;
+pub(crate) mod measured;
 pub mod stepped;
 
 use core::time::Duration;

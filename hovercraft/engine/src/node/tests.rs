@@ -141,7 +141,7 @@ impl World {
 
 /// Queries a node like the control thread, but without waiting.
 fn status(node: &Halves<Synthetic, SimQueue>) -> Status {
-    node.network.status()
+    node.network.replica().status()
 }
 
 fn leads(node: &Halves<Synthetic, SimQueue>) -> bool {
@@ -158,7 +158,7 @@ fn three_nodes_in_virtual_time_serve_in_calm_and_in_bad_weather() {
             let leaders = statuses.iter().filter(|status| status.role.name() == "leader");
             assert_eq!(leaders.count(), 1, "{mode}, loss {loss_ppm}: {statuses:?}");
             for node in &world.nodes {
-                let executed = node.application.executed();
+                let executed = node.application.application().counters.executed;
                 assert!(executed >= 1_000, "{mode}, loss {loss_ppm}: {executed} writes");
                 assert!(executed <= world.submitted.div_ceil(2), "HC7: none twice");
                 let rings = &node.handle.boards().traces;

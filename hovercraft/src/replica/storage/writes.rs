@@ -44,6 +44,12 @@ impl Replica {
         self.storage.disk.as_ref().map_or(0, |disk| disk.writes.len())
     }
 
+    /// The last sequence number that [`Self::persisted`] has yet to report, if any.
+    #[must_use]
+    pub fn awaited_write(&self) -> Option<Seq> {
+        self.storage.disk.as_ref()?.owed.map(|(seq, _)| seq)
+    }
+
     /// The next record to write, in order. The log accepts no requests while thousands of records are queued.
     #[inline]
     pub fn poll_write(&mut self) -> Option<Write> {

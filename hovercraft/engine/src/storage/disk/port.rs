@@ -72,6 +72,17 @@ impl DiskPort {
         }
     }
 
+    /// Blocks until the write `seq` is durable, or the disk is full or has failed.
+    pub(crate) fn wait_for(&self, seq: Seq) {
+        let is_full = || Room::from_wire(self.news.room.load(Ordering::Relaxed)) != Room::default();
+        while self.news.durable.load(Ordering::Acquire) < seq.to_wire() {
+            if self.has_failed() || is_full() {
+                return;
+            }
+            std::thread::sleep(core::time::Duration::from_micros(50));
+        }
+    }
+
     /// Whether the disk has failed permanently (HC15c).
     pub(crate) fn has_failed(&self) -> bool {
         self.news.ends.load(Ordering::Relaxed)
