@@ -84,7 +84,7 @@ pub(super) struct Requests {
     table: Table<Number, Open>,
     /// Last bucket looked at, counted from the epoch.
     turned_to: u64,
-    /// All buckets after that one and before this one are empty.
+    /// All buckets after that one and before this one are empty. It is the maximum for an empty wheel.
     filled_from: u64,
 }
 
@@ -154,7 +154,7 @@ impl Open {
 impl Requests {
     pub(super) fn new(capacity: usize, seed: u64, now: Instant) -> Self {
         let turned_to = ticks(now);
-        Self { table: Table::new(capacity, LISTS, seed), turned_to, filled_from: turned_to + 1 }
+        Self { table: Table::new(capacity, LISTS, seed), turned_to, filled_from: u64::MAX }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -177,6 +177,9 @@ impl Requests {
     /// Adds a request to be sent. `None` when there are too many.
     #[inline(always)]
     pub(super) fn add(&mut self, number: u64, open: impl FnOnce() -> Open) -> Option<Place> {
+        if self.len() == 0 {
+            self.filled_from = u64::MAX;
+        }
         self.table.insert_with(Number(number), open, FRESH)
     }
 
