@@ -268,3 +268,36 @@ fn the_costs_file_has_a_cost_for_each_part_of_the_model() {
     assert_eq!(warnings.contains("built without DPDK"), falls_back, "{warnings}");
     assert_eq!(costs.machine.contains("reference machine's DPDK costs"), falls_back, "{text}");
 }
+
+#[cfg(feature = "dpdk")]
+fn engine_row(name: &str, options: &str) -> Value {
+    let all = format!(
+        "--wire inproc --engine --mode hovercraft --nodes 3 --request 24 --reply 8 --sessions 40 \
+         --no-instructions {options}"
+    );
+    rows(name, &Vec::from_iter(all.split(' '))).remove(0)
+}
+
+#[cfg(feature = "dpdk")]
+#[test]
+fn the_engine_answers_a_lone_request_with_one_round_of_appends() {
+    let row = engine_row("alone.json", "--batch 1 --alone --service machine");
+    assert_eq!(row["messages"]["appends_out"], 2 * 1_260);
+    assert_eq!(row["messages"]["answers_out"], 1_260, "the leader replies under a light load");
+    assert!(row["leader_ns_per_op"].as_f64().unwrap() > 0.0);
+}
+
+#[cfg(feature = "dpdk")]
+#[test]
+fn the_engine_runs_the_settings_of_init() {
+    let row = engine_row("init.json", "--batch 30 --disk --encryption --service kv");
+    assert_eq!(row["disk"], true);
+    assert_eq!(row["messages"]["operations"], 1_260);
+}
+
+#[test]
+fn the_engine_needs_dpdk() {
+    let output = bench(&["--engine"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("Add --wire inproc"));
+}

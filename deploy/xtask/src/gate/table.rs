@@ -69,6 +69,7 @@ pub(super) const STEPS: &[Step] = &[
     background("short-script", "deploy/tests/short.sh").after("build").programs("jq"),
     background("instructions", "instructions debug reference-debug.json").after("build").programs("valgrind"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
+    background("alternate-script", "deploy/tests/alternate.sh").programs("jq"),
     background("edited-script", "deploy/tests/edited.sh").programs("git"),
     background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
     background("crates", "package_sdk --no-verify --exclude-lockfile"),
