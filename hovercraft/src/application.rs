@@ -21,6 +21,7 @@ use r2p2::buffer::{Pool, copy_short};
 use r2p2::opening::OpeningReply;
 use r2p2::pacing::{self, LongSends};
 use r2p2::refusal::Reason;
+use r2p2::request_id::RequestId;
 use r2p2::service::events::Caller;
 use r2p2::service::{ChangesState, Context, Outcome, Service};
 use r2p2::signed;
@@ -47,7 +48,7 @@ mod long_replies;
 mod snapshots;
 mod timing;
 
-use answers::Done;
+use answers::{Done, RETRY};
 pub use counters::ApplicationCounters;
 use finished::Finished;
 pub use flushing::Flushing;
@@ -172,12 +173,12 @@ impl<S: Service + 'static> Application<S> {
             Command::Tell(tell) => self.tell(now, &tell, transmit),
             Command::Also(to) => {
                 if self.is_young(now, &to) {
-                    self.answer_done(now, &to, self.until(&to), transmit);
+                    self.answer_done(now, &to, RETRY, transmit);
                 }
             }
             Command::Kept { slot, index, to } => {
                 if self.is_young(now, &to) {
-                    self.answer_kept(now, slot, index, &to, self.until(&to), transmit);
+                    self.answer_kept(now, slot, index, &to, RETRY, transmit);
                 }
             }
             Command::Events(events) => self.handle_events(&events),
@@ -197,7 +198,7 @@ impl<S: Service + 'static> Application<S> {
         }
     }
 
-    /// The fast path of [`Self::handle_command`] for an execute command, which it reads in place.
+    /// [`Self::handle_command`] for an execute command, which it reads in place.
     #[inline]
     pub fn handle_execute(
         &mut self,
@@ -210,6 +211,7 @@ impl<S: Service + 'static> Application<S> {
         self.execute(now, execute, transmit);
     }
 
+    #[inline(always)]
     fn begin(&mut self, now: Instant, heard_us: u64) {
         self.trace.at(now);
         self.commands += 1;
@@ -308,28 +310,30 @@ impl<S: Service + 'static> Application<S> {
         self.applied = execute.index;
         self.log_time_us = execute.stamp_us;
         let ended = self.run(execute);
-        let phase = if execute.read { Phase::Queried } else { Phase::Executed };
-        if self.trace.is_on() {
-            let id = execute.answer.map(|to| to.id()).unwrap_or_default();
-            self.trace.record(phase, execute.index, &id);
-        }
         if let Some(slot) = execute.keep {
             self.keep(slot, execute, ended);
         }
-        self.done = Done::Ran { ended, executed: execute.reported_index() };
-        let answer = execute.answer.as_ref();
-        if let Some(request) = answer {
-            self.finished.add(request, execute.replicated);
+        let phase = if execute.read { Phase::Queried } else { Phase::Executed };
+        let executed = execute.reported_index();
+        self.done = Done::Ran { ended, executed };
+        self.begun = Begun::Execution;
+        let Some(to) = &execute.answer else {
+            return self.trace.record(phase, execute.index, &RequestId::default());
+        };
+        self.trace.record(phase, execute.index, &to.id());
+        self.finished.add(to, execute.replicated);
+        if self.is_in_time(now, to, execute.stamp_us) {
+            self.begun = Begun::Answer(to.asked);
+            self.send(now, to, execute.stamp_us, ended, executed, transmit);
         }
-        let is_answered = self.answer_unasked(now, answer, execute.stamp_us, transmit);
-        let logged = answer.filter(|_| is_answered).map(|to| to.asked);
-        self.begun = logged.map_or(Begun::Execution, Begun::Answer);
     }
 
     /// Runs the service; its reply is in the buffer.
     fn run(&mut self, execute: &Execute) -> Ended {
         let context = Context { index: execute.index.to_wire(), log_time_us: execute.stamp_us };
-        if let Some(to) = execute.answer.as_ref().filter(|_| !execute.replicated) {
+        if !execute.replicated
+            && let Some(to) = &execute.answer
+        {
             // Mode `unreplicated` has no access list.
             self.name_caller(&context, || Caller::new(to.session, to.client).with_operate(true));
         }
@@ -338,7 +342,7 @@ impl<S: Service + 'static> Application<S> {
             return self.read(&context, &execute.body, execute.reply_max, execute.answer.as_ref());
         }
         let mut reply = self.reply.begin(execute.reply_max as usize);
-        self.counters.executed += 1;
+        self.counters.executed = self.counters.executed.wrapping_add(1);
         let service = &mut self.service;
         let run = AssertUnwindSafe(|| service.execute(&context, &execute.body, &mut reply));
         let Ok(outcome) = catch_unwind(run) else {
@@ -355,6 +359,7 @@ impl<S: Service + 'static> Application<S> {
     /// Queries the service and leaves the reply in the buffer. A read runs on only one node. Its panic must fail only
     /// that request, and not stop one replier after another (HC13). A read changes nothing, so the state stays
     /// consistent.
+    #[inline(never)]
     fn read(
         &mut self,
         context: &Context,
@@ -393,6 +398,14 @@ impl<S: Service + 'static> Application<S> {
             self.counters.reply_bytes_copied += reply.len() as u64;
             return kept.result = KeptResult::Reply(outcome);
         }
+        self.keep_resized(slot, execute, ended);
+    }
+
+    /// Keeps a result that does not replace one of the same length.
+    #[inline(never)]
+    fn keep_resized(&mut self, slot: Slot, execute: &Execute, ended: Ended) {
+        let keep_max = execute.reply_keep_max as usize;
+        let (kept, reply) = (self.kept.at(slot), self.reply.bytes());
         kept.bytes.clear();
         kept.let_go(reply.len());
         kept.result = match ended {
@@ -437,8 +450,10 @@ impl<S: Service + 'static> Application<S> {
         self.done = Done::Told { index: tell.index, what: tell.what };
         if let Some(request) = &tell.answer {
             self.finished.add(request, true);
+            if self.is_in_time(now, request, tell.stamp_us) {
+                self.answer_done(now, request, tell.stamp_us, transmit);
+            }
         }
-        self.answer_unasked(now, tell.answer.as_ref(), tell.stamp_us, transmit);
     }
 
     fn query(
@@ -459,7 +474,7 @@ impl<S: Service + 'static> Application<S> {
             self.read(&context, body, self.settings.reply_max, Some(to))
         };
         if refuse || ended != Ended::Refused(Reason::ChangesState) {
-            self.send(now, to, self.until(to), ended, 0, transmit);
+            self.send(now, to, RETRY, ended, 0, transmit);
         }
         self.finished.add(to, false);
     }

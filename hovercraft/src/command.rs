@@ -132,6 +132,7 @@ impl AnswerTo {
     }
 
     /// The request's id, as the tables know it.
+    #[inline]
     #[must_use]
     pub fn id(&self) -> RequestId {
         RequestId::new(self.client, self.session, self.number)

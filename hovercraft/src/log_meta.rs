@@ -108,6 +108,7 @@ impl LogMeta {
     }
 
     /// The entry's, unless it is applied or not there.
+    #[inline(always)]
     #[must_use]
     pub(crate) fn get(&self, index: LogIndex) -> Option<&EntryMeta> {
         self.entries.get(self.place(index)?)
@@ -159,17 +160,6 @@ impl LogMeta {
         self.entries.iter().filter_map(|meta| meta.body)
     }
 
-    /// Those from `index` on, as far as they stand in one piece.
-    #[inline]
-    pub(crate) fn run_from(&self, index: LogIndex) -> &[EntryMeta] {
-        let ((older, newer), place) =
-            (self.entries.as_slices(), self.place(index).unwrap_or(usize::MAX));
-        match place.checked_sub(older.len()) {
-            None => &older[place..],
-            Some(place) => newer.get(place..).unwrap_or_default(),
-        }
-    }
-
     /// As [`Self::pop_applied`] until it has no more; `each` gets their bodies.
     #[inline(always)]
     pub(crate) fn drain_applied(
@@ -199,6 +189,7 @@ impl LogMeta {
     }
 
     fn place(&self, index: LogIndex) -> Option<usize> {
-        usize::try_from(index.since(self.applied).checked_sub(1)?).ok()
+        // An applied index wraps to a place beyond the end.
+        usize::try_from(index.to_wire().wrapping_sub(self.applied.to_wire()).wrapping_sub(1)).ok()
     }
 }

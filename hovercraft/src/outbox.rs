@@ -60,7 +60,10 @@ pub struct Outbox {
     /// The arena's limit. A clone starts with an unallocated buffer but has the same limit.
     bytes_max: usize,
     items: VecDeque<Item>,
-    commands: VecDeque<Command>,
+    /// The newest commands. Unlike a deque, a vector lets them be built in place.
+    commands: Vec<Command>,
+    /// Older ones, for a driver that takes them one by one.
+    polled: VecDeque<Command>,
     /// The nodes that long packets were queued for (HC27d).
     long_destinations: NodeSet,
     /// `None` unless some path drops long packets.
@@ -84,7 +87,8 @@ impl Outbox {
             used: 0,
             bytes_max: bytes,
             items: VecDeque::with_capacity(items),
-            commands: VecDeque::with_capacity(items),
+            commands: Vec::with_capacity(items),
+            polled: VecDeque::with_capacity(items),
             long_destinations: NodeSet::EMPTY,
             splitter: None,
             split: 0,
@@ -199,9 +203,38 @@ impl Outbox {
     pub(crate) fn push_command(&mut self, command: Command) {
         match &command {
             Command::Execute(read) if planted::is(Plant::H13) && read.read => {
-                self.commands.push_front(command);
+                self.polled.push_front(command)
             }
-            _ => self.commands.push_back(command),
+            _ => self.commands.push(command),
+        }
+    }
+
+    /// Queues an execution, whose fields the caller fills in. A command that is built elsewhere and copied here stalls
+    /// the CPU.
+    #[inline(always)]
+    pub(crate) fn push_execute(&mut self, read: bool) -> &mut Execute {
+        let empty = || {
+            Command::Execute(Execute {
+                index: LogIndex::ZERO,
+                replicated: true,
+                stamp_us: 0,
+                read,
+                body: Body::EMPTY,
+                keep: None,
+                reply_keep_max: 0,
+                reply_max: 0,
+                answer: None,
+            })
+        };
+        let mut place = self.commands.len();
+        self.commands.extend(core::iter::once_with(empty));
+        if planted::is(Plant::H13) && read {
+            self.commands.rotate_right(1);
+            place = 0;
+        }
+        match &mut self.commands[place] {
+            Command::Execute(execute) => execute,
+            _ => unreachable!("it was just put there"),
         }
     }
 
@@ -210,11 +243,10 @@ impl Outbox {
     pub fn poll(&mut self) -> Option<Output<'_>> {
         let Some(item) = self.items.pop_front() else {
             self.used = 0;
-            let command = self.commands.pop_front();
+            let command = self.poll_command();
             if command.is_none() {
                 // Restart at the front, where the memory is in the cache.
                 self.items.clear();
-                self.commands.clear();
             }
             return command.map(compat::Command::from_ring).map(Output::Command);
         };
@@ -226,42 +258,22 @@ impl Outbox {
         })
     }
 
-    /// Queues writes, whose fields the caller fills in. A command that is built elsewhere and copied here stalls the CPU.
-    #[inline(always)]
-    pub(crate) fn writes(&mut self, count: usize) -> impl Iterator<Item = &mut Execute> {
-        const EMPTY: Execute = Execute {
-            index: LogIndex::ZERO,
-            replicated: true,
-            stamp_us: 0,
-            read: false,
-            body: Body::EMPTY,
-            keep: None,
-            reply_keep_max: 0,
-            reply_max: 0,
-            answer: None,
-        };
-        let first = self.commands.len();
-        self.commands.extend((0..count).map(|_| const { Command::Execute(EMPTY) }));
-        self.commands.range_mut(first..).map(|command| match command {
-            Command::Execute(execute) => execute,
-            _ => unreachable!("it was just put there"),
-        })
-    }
-
+    #[inline]
     pub(crate) fn poll_command(&mut self) -> Option<Command> {
-        self.commands.pop_front()
+        if !self.commands.is_empty() {
+            append(&mut self.polled, &mut self.commands);
+        }
+        self.polled.pop_front()
     }
 
     /// Puts all commands behind those of `to`.
     #[inline]
     pub(crate) fn move_commands(&mut self, to: &mut VecDeque<Command>) {
-        if self.commands.is_empty() {
-            return;
+        if !self.polled.is_empty() {
+            to.append(&mut self.polled);
         }
-        if to.is_empty() {
-            core::mem::swap(to, &mut self.commands)
-        } else {
-            to.append(&mut self.commands)
+        if !self.commands.is_empty() {
+            append(to, &mut self.commands);
         }
     }
 
@@ -320,6 +332,17 @@ impl Outbox {
             None => self.dropped += 1,
         }
         self.signer = signer;
+    }
+}
+
+/// Moves all commands. If `to` is empty, the two only exchange their buffers.
+#[inline]
+fn append(to: &mut VecDeque<Command>, commands: &mut Vec<Command>) {
+    if to.is_empty() {
+        let spare = Vec::from(core::mem::take(to));
+        *to = core::mem::replace(commands, spare).into();
+    } else {
+        to.extend(commands.drain(..));
     }
 }
 

@@ -238,17 +238,20 @@ impl Repliers {
         held: (LogIndex, LogIndex),
         work: impl Fn(LogIndex) -> Work,
     ) {
-        self.report_assigned(member, applied, held, |index| Assigned(work(index), None));
+        self.report_assigned(member, applied, held, |before, last| {
+            (before.to_wire()..last.to_wire())
+                .map(|it| Assigned(work(LogIndex::from_wire(it + 1)), None))
+        });
     }
 
-    /// [`Self::report`], with the repliers of writes.
+    /// [`Self::report`], with the repliers of writes. `work` lists the entries after one index, up to another.
     #[inline]
-    pub(crate) fn report_assigned(
+    pub(crate) fn report_assigned<W: Iterator<Item = Assigned>>(
         &mut self,
         Member { id: node, incarnation }: Member,
         applied: LogIndex,
         held: (LogIndex, LogIndex),
-        work: impl Fn(LogIndex) -> Assigned,
+        work: impl FnOnce(LogIndex, LogIndex) -> W,
     ) {
         let (base, last) = held;
         let applied = applied.min(last);

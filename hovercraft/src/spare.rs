@@ -23,7 +23,8 @@ impl<T: Copy> SpareBoxes<T> {
     /// Takes the value out of a place, and keeps its box.
     #[inline(always)]
     pub(crate) fn take(&mut self, place: &mut Option<Box<T>>) -> Option<T> {
-        place.take().map(|used| self.keep(used))
+        // Most places are empty, and are then only read.
+        place.take_if(|_| true).map(|used| self.keep(used))
     }
 
     #[cold]

@@ -16,9 +16,11 @@
 //!   arrives.
 //! - S4. Waiting bodies are bounded in number and bytes. All slots are allocated at startup.
 
+use core::slice::from_ref;
 use core::time::Duration;
 
 use planted::Plant;
+use prefetch_index::prefetch_index;
 use r2p2::Instant;
 use r2p2::buffer::{Body, Pool};
 use r2p2::request_id::{ClientAddress, RequestId};
@@ -26,21 +28,22 @@ use raft_core::ids::LogIndex;
 use std::collections::VecDeque;
 
 use crate::QUEUE_MIN;
-use crate::entry::EntryKind;
+use crate::entry::{EntryKind, Request};
 use crate::spare::SpareBoxes;
 use crate::totals::totals;
 
-mod fast_path;
 mod kept;
 mod origin;
 mod places;
 mod protocol_state;
 mod retries;
+mod waiting;
 
 pub use origin::{BodyKey, Origin};
 use places::Places;
 pub(crate) use protocol_state::BodyState;
 use retries::UNCHECKED;
+use waiting::WaitingList;
 
 /// A handle to a body. It is valid while the body is pinned, or right after a lookup.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -75,10 +78,14 @@ pub struct StoreFull;
 
 const NONE: u32 = u32::MAX;
 
+/// An insertion prefetches the slot of the one that comes so much later.
+const AHEAD: usize = 3;
+
 #[derive(Clone, Debug)]
 struct Slot {
     key: BodyKey,
     body: Body,
+    len: u32,
     origin: Origin,
     /// Entries of the log, not yet applied here, that name it.
     pins: u32,
@@ -100,6 +107,28 @@ struct Slot {
 }
 
 impl Slot {
+    /// Fills a free slot, which has no pins. `burst` is set if the body comes from its client.
+    #[inline(always)]
+    fn occupy(&mut self, key: BodyKey, origin: Origin, len: u32, burst: Option<u64>) {
+        debug_assert!(self.pins == 0 && self.again.is_none(), "S1: a free slot is in no entry");
+        self.key = key;
+        self.origin = origin;
+        self.len = len;
+        self.from_client = burst.is_some();
+        self.kept_at = LogIndex::ZERO;
+        self.used = true;
+        self.burst = burst.unwrap_or(0);
+    }
+
+    /// A free slot was last used thousands of requests ago, and spans three cache lines.
+    #[inline(always)]
+    fn prefetch(&self) {
+        prefetch_index(from_ref(&self.key), 0);
+        prefetch_index(from_ref(&self.origin), 0);
+        prefetch_index(from_ref(&self.body), 0);
+        prefetch_index(from_ref(&self.used), 0);
+    }
+
     /// Whether it is kept for laggards since the entry at `index`.
     fn is_kept_at(&self, index: LogIndex) -> bool {
         self.used && self.pins == 0 && !self.waiting && self.kept_at == index
@@ -113,10 +142,7 @@ pub struct Store {
     slots: Vec<Slot>,
     free: Vec<u32>,
     places: Places,
-    oldest: u32,
-    youngest: u32,
-    waiting: u32,
-    waiting_bytes: usize,
+    waiting: WaitingList,
     kept: VecDeque<(LogIndex, u32)>,
     burst: u64,
     spare: SpareBoxes<Origin>,
@@ -134,6 +160,7 @@ impl Store {
         let empty = Slot {
             key: BodyKey { id: RequestId::default(), hash: 0 },
             body: Body::default(),
+            len: 0,
             origin: Origin {
                 client: ClientAddress::default(),
                 plain: false,
@@ -159,10 +186,7 @@ impl Store {
             slots: vec![empty; slots],
             free: (0..settings.bodies_max).rev().collect(),
             places: Places::new(slots),
-            oldest: NONE,
-            youngest: NONE,
-            waiting: 0,
-            waiting_bytes: 0,
+            waiting: WaitingList::EMPTY,
             kept: VecDeque::with_capacity(QUEUE_MIN.min(2 * slots)),
             burst: 1,
             retries_expired: 0,
@@ -219,26 +243,45 @@ impl Store {
             pool.give_back(body);
             return Err(StoreFull);
         };
-        self.slots[at as usize].body = body;
-        self.occupy(at, key, origin, from_client);
+        debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
+        self.places.insert(&key, at);
+        let slot = &mut self.slots[at as usize];
+        slot.occupy(key, origin, body.size(), from_client.then_some(self.burst));
+        slot.body = body;
+        self.waiting.push_back(&mut self.slots, at);
         Ok(BodyRef(at))
     }
 
-    /// A free slot that has its body begins to wait.
+    /// Inserts a copy of a body that is not stored. Returns false, and changes nothing, if anything is full.
     #[inline(always)]
-    fn occupy(&mut self, at: u32, key: BodyKey, origin: Origin, from_client: bool) {
-        debug_assert!(self.find(&key).is_none(), "S2: a body stands here once");
-        self.places.insert(&key, at);
-        let slot = &mut self.slots[at as usize];
-        slot.key = key;
-        slot.origin = origin;
-        slot.pins = 0;
-        slot.from_client = from_client;
-        slot.again = None;
-        slot.kept_at = LogIndex::ZERO;
-        slot.used = true;
-        slot.burst = if from_client { self.burst } else { 0 };
-        self.enqueue(at);
+    pub(crate) fn insert_new(
+        &mut self,
+        key: BodyKey,
+        origin: Origin,
+        bytes: &[u8],
+        from_client: bool,
+        pool: &mut Pool,
+    ) -> bool {
+        let Ok(len) = u32::try_from(bytes.len()) else { return false };
+        if !self.has_room(bytes.len()) {
+            return false;
+        }
+        debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
+        let Some(at) = self.free.pop() else { return false };
+        let slots = &mut self.slots[..];
+        if let Some(&later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
+            slots[later as usize].prefetch();
+        }
+        let slot = &mut slots[at as usize];
+        slot.occupy(key, origin, len, from_client.then_some(self.burst));
+        if !pool.copy_into(&mut slot.body, bytes) {
+            slot.used = false;
+            self.free.push(at);
+            return false;
+        }
+        self.places.insert(&slot.key, at);
+        self.waiting.push_back(slots, at);
+        true
     }
 
     /// Ends the burst. Bodies that have arrived so far are no longer fresh.
@@ -250,19 +293,6 @@ impl Store {
     #[must_use]
     pub fn is_fresh(&self, at: BodyRef) -> bool {
         self.slots[at.0 as usize].burst == self.burst
-    }
-
-    /// Whether one more request of `len` bytes may wait.
-    #[must_use]
-    pub fn has_room(&self, len: usize) -> bool {
-        self.waiting < self.settings.unordered_max
-            && self.waiting_bytes + len <= self.settings.unordered_bytes
-    }
-
-    /// Whether the waiting requests take half of their count or bytes.
-    pub(crate) fn is_half_full(&self) -> bool {
-        self.waiting >= self.settings.unordered_max / 2
-            || self.waiting_bytes >= self.settings.unordered_bytes / 2
     }
 
     /// Records the client's copy of a body that is already stored. A recovered body may now be ordered (S3). With
@@ -297,21 +327,22 @@ impl Store {
         let again = self.spare.take(&mut self.slots[at as usize].again);
         let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
         self.slots[at as usize].origin = origin;
-        self.enqueue(at);
+        self.waiting.push_back(&mut self.slots, at);
         true
     }
 
     /// The entry at `index` of the log now names this body (S1, S2).
     #[inline(always)]
     pub fn pin(&mut self, at: BodyRef, index: LogIndex) {
-        if self.slots[at.0 as usize].waiting {
-            self.unlink(at.0);
-        }
-        let slot = &mut self.slots[at.0 as usize];
+        let slots = &mut self.slots[..];
+        let slot = &mut slots[at.0 as usize];
         assert!(slot.used, "S1: only a body that is here can be pinned");
         slot.pins += 1;
         slot.logged_at = index;
         self.spare.take(&mut slot.again);
+        if slot.waiting {
+            self.waiting.unlink(slots, at.0);
+        }
     }
 
     /// Unpins the body of a truncated entry. Call it for the newest entry first. The body waits again with its original
@@ -325,7 +356,7 @@ impl Store {
             slot.origin.age_log_us += 3_600_000_000;
         }
         if slot.pins == 0 {
-            self.enqueue_before_all(at.0);
+            self.waiting.link(&mut self.slots, at.0, NONE, self.waiting.oldest);
         } else {
             slot.again = Some(Box::new(slot.origin));
         }
@@ -348,8 +379,8 @@ impl Store {
     /// Drops waiting bodies whose age has reached `expiry`, oldest arrivals first.
     #[inline]
     pub fn expire(&mut self, now: Instant, passed_us: u64, expiry: Duration, pool: &mut Pool) {
-        while self.oldest != NONE {
-            let at = self.oldest;
+        while self.waiting.oldest != NONE {
+            let at = self.waiting.oldest;
             if self.slots[at as usize].origin.age(now, passed_us) < expiry {
                 return;
             }
@@ -370,7 +401,8 @@ impl Store {
     /// Removes a body from the waiting set. If an applied entry referred to it, it is retained for lagging nodes
     /// (HC1d).
     pub fn drop_waiting(&mut self, at: BodyRef, pool: &mut Pool) {
-        self.unlink(at.0);
+        self.waiting.unlink(&mut self.slots, at.0);
+        self.spare.take(&mut self.slots[at.0 as usize].again);
         let applied_at = self.slots[at.0 as usize].kept_at;
         if applied_at == LogIndex::ZERO {
             self.let_go(at.0, pool);
@@ -379,11 +411,11 @@ impl Store {
         }
     }
 
-    /// The waiting body that came first, or the one after `after`.
-    #[must_use]
-    pub fn next_waiting(&self, after: Option<BodyRef>) -> Option<BodyRef> {
-        let next = after.map_or(self.oldest, |at| self.slots[at.0 as usize].younger);
-        (next != NONE).then_some(BodyRef(next))
+    /// Whether this is the body that an entry names.
+    #[inline(always)]
+    pub(crate) fn is_of(&self, at: BodyRef, request: &Request) -> bool {
+        let key = &self.slots[at.0 as usize].key;
+        key.hash == request.hash && key.id == request.id
     }
 
     /// The bytes.
@@ -429,63 +461,6 @@ impl Store {
     pub fn is_orderable(&self, at: BodyRef) -> bool {
         let slot = &self.slots[at.0 as usize];
         slot.waiting && slot.from_client && slot.burst != UNCHECKED
-    }
-
-    /// Bodies waiting.
-    #[must_use]
-    pub fn unordered(&self) -> u32 {
-        self.waiting
-    }
-
-    /// When the oldest waiting body expires by own time; `None` when none waits.
-    #[must_use]
-    pub fn expires_at(&self, expiry: Duration) -> Option<Instant> {
-        (self.oldest != NONE).then(|| self.slots[self.oldest as usize].origin.age_from + expiry)
-    }
-
-    #[inline(always)]
-    fn enqueue(&mut self, at: u32) {
-        self.link(at, self.youngest, NONE);
-    }
-
-    fn enqueue_before_all(&mut self, at: u32) {
-        self.link(at, NONE, self.oldest);
-    }
-
-    /// Waiting from now on, between these two.
-    #[inline(always)]
-    fn link(&mut self, at: u32, older: u32, younger: u32) {
-        let slot = &mut self.slots[at as usize];
-        (slot.waiting, slot.older, slot.younger) = (true, older, younger);
-        self.waiting += 1;
-        self.waiting_bytes += slot.body.size() as usize;
-        match older {
-            NONE => self.oldest = at,
-            older => self.slots[older as usize].younger = at,
-        }
-        match younger {
-            NONE => self.youngest = at,
-            younger => self.slots[younger as usize].older = at,
-        }
-    }
-
-    #[inline(always)]
-    fn unlink(&mut self, at: u32) {
-        let slot = &mut self.slots[at as usize];
-        let (older, younger) = (slot.older, slot.younger);
-        slot.waiting = false;
-        self.waiting -= 1;
-        self.waiting_bytes -= slot.body.size() as usize;
-        if older == NONE {
-            self.oldest = younger;
-        } else {
-            self.slots[older as usize].younger = younger;
-        }
-        if younger == NONE {
-            self.youngest = older;
-        } else {
-            self.slots[younger as usize].older = older;
-        }
     }
 
     #[inline(always)]

@@ -40,6 +40,7 @@ mod decision;
 mod expiry;
 mod free_slots;
 pub mod image;
+mod in_session;
 mod index;
 #[cfg(test)]
 mod model;
@@ -47,6 +48,7 @@ mod order;
 mod ordered;
 mod plain;
 mod plain_ring;
+mod session;
 mod sessions;
 mod slots;
 #[cfg(test)]
@@ -133,25 +135,52 @@ impl Table {
         limits: &Limits,
         cluster_id: u64,
     ) -> Decision {
+        self.follow_limits(limits);
+        self.decide_next(index, request, limits, cluster_id)
+    }
+
+    /// [`Self::decide`] for a caller that has passed these limits to [`Self::follow_limits`].
+    #[inline(always)]
+    pub(crate) fn decide_next(
+        &mut self,
+        index: LogIndex,
+        request: &Request,
+        limits: &Limits,
+        cluster_id: u64,
+    ) -> Decision {
         self.expire(request.stamp_us, limits);
+        if request.id.session == 0 || request.kind == EntryKind::Open {
+            return self.without_session(index, request, limits, cluster_id);
+        }
+        self.in_session(index, request, limits)
+    }
+
+    #[cold]
+    fn without_session(
+        &mut self,
+        index: LogIndex,
+        request: &Request,
+        limits: &Limits,
+        cluster_id: u64,
+    ) -> Decision {
         let asked = Asked::from(request);
-        match (request.kind, request.id.session) {
-            (EntryKind::Open, _) if request.client == CLUSTER => {
+        match request.kind {
+            EntryKind::Open if request.client == CLUSTER => {
                 self.raise_level(request.upgrade_level().unwrap_or(0));
                 if Verdict::of(request).is_some_and(|verdict| verdict.renews) {
                     self.renew_sessions(request.stamp_us);
                 }
                 Decision::Dropped
             }
-            (EntryKind::Open, _) => {
+            EntryKind::Open => {
                 self.open(index, &asked, limits, cluster_id ^ request.client.session_mask())
             }
-            (EntryKind::Write, 0) => self.write_plain(index, &asked, limits),
-            (EntryKind::Read, 0) if planted::is(Plant::Hc5Table) => {
+            EntryKind::Write => self.write_plain(index, &asked, limits),
+            EntryKind::Read if planted::is(Plant::Hc5Table) => {
                 self.write_plain(index, &asked, limits)
             }
-            (EntryKind::Read, 0) => Decision::ExecuteRead,
-            _ => self.in_session(index, &asked, limits),
+            EntryKind::Read => Decision::ExecuteRead,
+            EntryKind::Close => Decision::Refused(Reason::UnknownSession),
         }
     }
 
@@ -283,41 +312,30 @@ impl Table {
     }
 
     /// T1.
-    #[inline]
+    #[inline(always)]
     fn expire(&mut self, stamp_us: u64, limits: &Limits) {
         self.log_time_us = self.log_time_us.max(stamp_us);
-        if self.log_time_us > self.quiet.until_us || !self.goes_by(limits) {
+        if self.log_time_us > self.quiet.until_us {
             self.expire_now(limits);
         }
     }
 
-    /// The fast path of [`Self::decide`], for a session's write that is to be executed. It returns `None` for any other
-    /// such entry, after doing only what `decide` would do first.
-    #[inline(always)]
-    pub(crate) fn decide_fast(
-        &mut self,
-        index: LogIndex,
-        request: &Request,
-        limits: &Limits,
-    ) -> Option<Slot> {
-        if request.stamp_us > self.log_time_us {
-            self.expire(request.stamp_us, limits);
-        }
-        let session = self.sessions.touched(request.id.session, self.log_time_us)?;
-        session.raise_floor(request.floor(), &mut self.slots);
-        session.keep_new(request.id.number, limits.session_window, || {
-            self.slots.take(index, fingerprint(request.hash))
-        })
-    }
-
-    /// Whether [`Self::decide_fast`] may be asked: the last entry was decided by these limits.
+    /// Makes the next entry check the expiries again if `limits` differ from those of the last one.
     #[inline]
-    pub(crate) fn goes_by(&self, limits: &Limits) -> bool {
-        self.quiet.plain_window == limits.plain_window
-            && self.quiet.session_expiry == limits.session_expiry
+    pub(crate) fn follow_limits(&mut self, limits: &Limits) {
+        let Quiet { plain_window, session_expiry, .. } = self.quiet;
+        if plain_window != limits.plain_window || session_expiry != limits.session_expiry {
+            self.quiet.until_us = 0;
+        }
     }
 
-    #[inline(never)]
+    /// Whether an entry with this timestamp may expire anything, under the limits that the table follows.
+    #[inline(always)]
+    pub(crate) fn may_expire(&self, stamp_us: u64) -> bool {
+        self.log_time_us.max(stamp_us) > self.quiet.until_us
+    }
+
+    #[cold]
     fn expire_now(&mut self, limits: &Limits) {
         let shorter = if planted::is(Plant::Hc7cWindow) { 1_000 } else { 1 };
         let window_us = micros(limits.plain_window) / shorter;
@@ -396,64 +414,6 @@ impl Table {
         }
         let reach = Reach::from_wire(asked.above_floor);
         if reach.covers(last.stamp_us, stamp_us) { Compared::Copy } else { Compared::Another }
-    }
-
-    fn in_session(&mut self, index: LogIndex, asked: &Asked, limits: &Limits) -> Decision {
-        let unknown = self.sessions.touch(asked.id.session, self.log_time_us);
-        let opened = || self.sessions.open(asked.id.session, self.log_time_us);
-        let unknown = unknown.or_else(|| planted::is(Plant::Hc7bUnknown).then(opened));
-        let Some(place) = unknown else {
-            return Decision::Refused(Reason::UnknownSession);
-        };
-        let session = self.sessions.at(place);
-        session.raise_floor(asked.floor(), &mut self.slots);
-        let number = asked.id.number;
-        if number < session.floor() {
-            return Decision::Dropped;
-        }
-        let is_write = asked.kind == EntryKind::Write || planted::is(Plant::Hc5Table);
-        if is_write && let Some(slot) = session.slot_of(number) {
-            let index = self.slots.index(slot);
-            return Decision::Repetition(Kept { slot, index, opened: None });
-        }
-        if number - session.floor() >= limits.session_window.into() {
-            return Decision::Refused(Reason::AboveWindow);
-        }
-        if !session.accept_in_order(number, asked.kind) {
-            return Decision::Dropped;
-        }
-        match asked.kind {
-            EntryKind::Read if !planted::is(Plant::Hc5Table) => Decision::ExecuteRead,
-            EntryKind::Close => {
-                self.sessions.close(place, &mut self.slots);
-                Decision::Closed
-            }
-            EntryKind::Write | EntryKind::Open | EntryKind::Read => {
-                let slot = self.slots.take(index, fingerprint(asked.hash));
-                session.keep(number, slot);
-                Decision::Execute { slot }
-            }
-        }
-    }
-
-    fn lookup_in_session(&self, asked: &Asked, now: u64, limits: &Limits) -> Known {
-        let expiry_us = micros(limits.session_expiry);
-        let Some(session) = self.sessions.find(asked.id.session, now, expiry_us) else {
-            return Known::UnknownSession;
-        };
-        let number = asked.id.number;
-        let floor = session.floor().max(asked.floor());
-        if number < floor {
-            return Known::BelowFloor;
-        }
-        if asked.kind == EntryKind::Write
-            && let Some(slot) = session.slot_of(number)
-        {
-            let index = self.slots.index(slot);
-            return Known::Applied(Kept { slot, index, opened: None });
-        }
-        let above = number - floor >= limits.session_window.into();
-        if above { Known::AboveWindow } else { Known::New }
     }
 }
 

@@ -11,6 +11,7 @@
 //! - T2. The trace is not protocol state. No decision reads it, and a clone of a replica has tracing disabled.
 
 use core::fmt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prefetch_index::prefetch_index;
@@ -23,16 +24,16 @@ use crate::sync::{AtomicU64, Ordering, fence};
 
 /// The writer prefetches the place of the event that comes so much later. The ring is larger than the first-level cache,
 /// and a store that misses it holds up all later stores.
-const AHEAD: u64 = 32;
+const AHEAD: usize = 32;
 
 /// Beside the phase: the event continues in [`Ring::rest`]. Otherwise that place is left as it was.
 const LONG: u8 = 0x80;
 
-/// Beside the phase: the request was complete at once, which counts as a second event.
+/// Beside the phase: the record stands for two events, because the request was complete at once.
 const WHOLE: u8 = 0x40;
 
-/// Instead of a phase: the place of that second event.
-const SECOND: u8 = 0x3f;
+/// Beside the phase: the record stands for a run of entries. It has their count and last index instead of an ID.
+const RUN: u8 = 0x20;
 
 /// The last word of an event has the phase, the replier, and so many bits of the index.
 const INDEX_BITS: u32 = 48;
@@ -97,7 +98,8 @@ pub struct TraceEvent {
 #[repr(align(32))]
 struct Slot([AtomicU64; 4]);
 
-/// The event with the sequence number `n` is at `n` modulo the length, which is a power of two.
+/// The event with the sequence number `n` is at `n` modulo the length, which is a power of two. A record of several
+/// events is at the place of the last one, and the other places stay as they were.
 struct Ring {
     /// The sequence number of the newest event that may have been written in part (T1).
     begun: AtomicU64,
@@ -207,31 +209,47 @@ impl Trace {
         replier: NodeId,
         detail: u16,
     ) {
-        let Some(ring) = &self.ring else { return };
-        let index = index.to_wire();
-        let last = index << (64 - INDEX_BITS) | u64::from(replier.number()) << 8 | phase as u64;
-        let has_address = id.session == 0 && id.client != ClientAddress::default();
+        let Some(ring) = self.ring.as_deref() else { return };
         let sequence = ring.begin(1);
-        let is_long = has_address || detail != 0 || index >> INDEX_BITS != 0;
-        if is_long {
-            ring.put_rest(sequence, index, has_address.then_some(id.client), detail);
+        let last = ring.last_word(sequence, phase, index.to_wire(), id, replier, detail);
+        ring.finish(sequence, [self.now_ns, id.session, id.number, last]);
+    }
+
+    /// Keeps an event for each of the entries after `before`, with its request and its replier.
+    #[inline(always)]
+    pub(crate) fn record_entries<'a>(
+        &mut self,
+        phase: Phase,
+        before: LogIndex,
+        entries: impl ExactSizeIterator<Item = (&'a RequestId, NodeId)>,
+    ) {
+        let Some(ring) = self.ring.as_deref() else { return };
+        let (events, now_ns, count) = (&*ring.events, self.now_ns, entries.len() as u64);
+        let (mut sequence, mut index) = (ring.begin(count).wrapping_sub(count), before.to_wire());
+        for (id, replier) in entries {
+            (sequence, index) = (sequence.wrapping_add(1), index.wrapping_add(1));
+            let last = ring.last_word(sequence, phase, index, id, replier, 0);
+            put(events, sequence, [now_ns, id.session, id.number, last]);
         }
-        let last = last | u64::from(if is_long { LONG } else { 0 });
-        ring.put(sequence, [self.now_ns, id.session, id.number, last]);
         ring.written.store(sequence, Ordering::Release);
+    }
+
+    /// Keeps one record for the entries after `before`, up to `last`. A reader takes their requests from the events of
+    /// their appending, if the ring still has those.
+    #[inline]
+    pub(crate) fn record_run(&mut self, phase: Phase, before: LogIndex, last: LogIndex) {
+        if let (Some(ring), count @ 1..) = (&self.ring, last.since(before)) {
+            let step = phase as u8 | RUN;
+            ring.finish(ring.begin(count), [self.now_ns, count, last.to_wire(), step.into()]);
+        }
     }
 
     /// Keeps [`Phase::Received`] and [`Phase::Complete`] for a request of a session.
     #[inline(always)]
     pub(crate) fn record_whole(&mut self, session: u64, number: u64) {
-        let Some(ring) = &self.ring else { return };
-        let sequence = ring.begin(2);
-        let first = [self.now_ns, session, number, (Phase::Received as u8 | WHOLE).into()];
-        ring.put(sequence.wrapping_sub(1), first);
-        if let Some(Slot([.., last])) = ring.events.get(ring.place_of(sequence)) {
-            last.store(SECOND.into(), Ordering::Relaxed);
-        }
-        ring.written.store(sequence, Ordering::Release);
+        let Some(ring) = self.ring.as_deref() else { return };
+        let step = Phase::Complete as u8 | WHOLE;
+        ring.finish(ring.begin(2), [self.now_ns, session, number, step.into()]);
     }
 
     #[inline]
@@ -240,71 +258,104 @@ impl Trace {
     }
 }
 
-impl Ring {
-    #[inline(always)]
-    fn place_of(&self, sequence: u64) -> usize {
-        #[expect(clippy::cast_possible_truncation, reason = "the mask keeps fewer bits")]
-        let place = sequence as usize;
-        place & self.events.len().wrapping_sub(1)
-    }
+#[inline(always)]
+fn place_of(slots: &[Slot], sequence: u64) -> usize {
+    #[expect(clippy::cast_possible_truncation, reason = "the mask keeps fewer bits")]
+    let place = sequence as usize;
+    place & slots.len().wrapping_sub(1)
+}
 
+#[inline(always)]
+fn put(slots: &[Slot], sequence: u64, words: [u64; 4]) {
+    let place = place_of(slots, sequence);
+    if let Some(slot) = slots.get(place) {
+        prefetch_index(slots, place.wrapping_add(AHEAD));
+        slot.store(words);
+    }
+}
+
+impl Ring {
     /// Gives up the oldest `count` events (T1). Returns the sequence number of the last new one.
     #[inline(always)]
     fn begin(&self, count: u64) -> u64 {
         let sequence = self.begun.load(Ordering::Relaxed).wrapping_add(count);
         self.begun.store(sequence, Ordering::Relaxed);
         fence(Ordering::Release);
-        prefetch_index(&self.events, self.place_of(sequence.wrapping_add(AHEAD)));
         sequence
     }
 
+    /// Writes the newest record, and publishes it.
     #[inline(always)]
-    fn put(&self, sequence: u64, words: [u64; 4]) {
-        if let Some(slot) = self.events.get(self.place_of(sequence)) {
-            slot.store(words);
-        }
+    fn finish(&self, sequence: u64, words: [u64; 4]) {
+        put(&self.events, sequence, words);
+        self.written.store(sequence, Ordering::Release);
     }
 
-    #[inline(never)]
+    /// The last word of an event. What does not fit is written to [`Self::rest`].
+    #[inline(always)]
+    fn last_word(
+        &self,
+        sequence: u64,
+        phase: Phase,
+        index: u64,
+        id: &RequestId,
+        replier: NodeId,
+        detail: u16,
+    ) -> u64 {
+        let last = index << (64 - INDEX_BITS) | u64::from(replier.number()) << 8 | phase as u64;
+        let has_address = id.session == 0 && id.client != ClientAddress::default();
+        if has_address || detail != 0 || index >> INDEX_BITS != 0 {
+            self.put_rest(sequence, index, has_address.then_some(id.client), detail);
+            return last | u64::from(LONG);
+        }
+        last
+    }
+
+    #[cold]
     fn put_rest(&self, sequence: u64, index: u64, client: Option<ClientAddress>, detail: u16) {
         let ClientAddress { ip, port } = client.unwrap_or_default();
         let [low, high] = halves(ip);
-        prefetch_index(&self.rest, self.place_of(sequence.wrapping_add(AHEAD)));
-        let last = u64::from(detail) << 16 | u64::from(port);
-        self.rest[self.place_of(sequence)].store([low, high, index, last]);
+        put(&self.rest, sequence, [low, high, index, u64::from(detail) << 16 | u64::from(port)]);
     }
 
-    /// The events at the place of `sequence`. The caller must check afterwards that they were not overwritten.
-    fn events_at(&self, sequence: u64) -> impl Iterator<Item = TraceEvent> {
-        let [at_ns, session, number, last] = self.events[self.place_of(sequence)].load();
+    /// The record that ends at `sequence` as an event, and its flags. `None` if it has been overwritten (T1).
+    fn record_at(&self, sequence: u64) -> Option<(TraceEvent, u8)> {
+        let place = place_of(&self.events, sequence);
+        let [at_ns, session, number, last] = self.events[place].load();
         let [step, replier, ..] = last.to_le_bytes();
         let [low, high, index, last] = match step & LONG {
             0 => [0, 0, last >> (64 - INDEX_BITS), 0],
-            _ => self.rest[self.place_of(sequence)].load(),
+            _ => self.rest[place].load(),
         };
+        fence(Ordering::Acquire);
+        if self.begun.load(Ordering::Relaxed) >= sequence + self.events.len() as u64 {
+            return None;
+        }
         let [p0, p1, d0, d1, ..] = last.to_le_bytes();
         let ip = (u128::from(high) << 64 | u128::from(low)).to_le_bytes();
         let client = ClientAddress { ip, port: u16::from_le_bytes([p0, p1]) };
-        let first = Phase::ALL.get(usize::from(step & !(LONG | WHOLE))).copied();
-        let phases = first.into_iter().chain((step & WHOLE != 0).then_some(Phase::Complete));
-        phases.zip(sequence..).map(move |(phase, sequence)| TraceEvent {
+        let event = TraceEvent {
             sequence,
             at_ns,
             index,
             id: RequestId { session, number, client },
-            phase,
+            phase: *Phase::ALL.get(usize::from(step & !(LONG | WHOLE | RUN)))?,
             node: self.node,
             thread: self.thread,
             replier,
             detail: u16::from_le_bytes([d0, d1]),
-        })
+        };
+        Some((event, step & (WHOLE | RUN)))
     }
 }
 
 impl Slot {
     #[inline(always)]
     fn store(&self, words: [u64; 4]) {
-        self.0.iter().zip(words).for_each(|(word, value)| word.store(value, Ordering::Relaxed));
+        self.0[0].store(words[0], Ordering::Relaxed);
+        self.0[1].store(words[1], Ordering::Relaxed);
+        self.0[2].store(words[2], Ordering::Relaxed);
+        self.0[3].store(words[3], Ordering::Relaxed);
     }
 
     fn load(&self) -> [u64; 4] {
@@ -337,21 +388,49 @@ impl TraceReader {
     #[must_use]
     pub fn read(&self) -> Vec<TraceEvent> {
         let (ring, mut events) = (&*self.0, Vec::with_capacity(self.0.events.len()));
-        let len = ring.events.len() as u64;
         let written = ring.written.load(Ordering::Acquire);
         // Newest first, because the writer overwrites the oldest first.
-        for sequence in (written.saturating_sub(len) + 1..=written).rev() {
-            let before = events.len();
-            events.extend(ring.events_at(sequence));
-            fence(Ordering::Acquire);
-            if ring.begun.load(Ordering::Relaxed) >= sequence + len {
-                events.truncate(before);
-                break;
+        while events.len() < ring.events.len()
+            && let sequence @ 1.. = written - events.len() as u64
+            && let Some((last, flags)) = ring.record_at(sequence)
+        {
+            match flags {
+                WHOLE => {
+                    let first =
+                        TraceEvent { sequence: sequence - 1, phase: Phase::Received, ..last };
+                    events.extend([last, first]);
+                }
+                RUN => {
+                    let RequestId { session: count, number: last_index, .. } = last.id;
+                    events.extend((0..count).map(|back| TraceEvent {
+                        sequence: sequence - back,
+                        index: last_index - back,
+                        id: RequestId::default(),
+                        ..last
+                    }));
+                }
+                _ => events.push(last),
             }
-            events[before..].reverse();
         }
+        events.truncate(ring.events.len());
         events.reverse();
+        name_requests(&mut events);
         events
+    }
+}
+
+/// Gives the events of runs the request and the replier that were last appended at their index.
+fn name_requests(events: &mut [TraceEvent]) {
+    let mut appended = BTreeMap::new();
+    for event in events {
+        if matches!(event.phase, Phase::Ordered | Phase::Appended) {
+            appended.insert(event.index, (event.id, event.replier));
+        } else if event.phase == Phase::HandedOver
+            && event.id == RequestId::default()
+            && let Some(entry) = appended.remove(&event.index)
+        {
+            (event.id, event.replier) = entry;
+        }
     }
 }
 

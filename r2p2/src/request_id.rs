@@ -43,11 +43,12 @@ impl ClientAddress {
 impl From<SocketAddr> for ClientAddress {
     #[inline]
     fn from(address: SocketAddr) -> Self {
+        // A number stays in two registers, whereas the compiler would split an array into many pieces.
         let ip = match address.ip() {
-            IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
-            IpAddr::V6(ip) => ip.octets(),
+            IpAddr::V4(ip) => u128::from(u32::from_le_bytes(ip.octets())) << 96 | 0xFFFF << 80,
+            IpAddr::V6(ip) => u128::from_le_bytes(ip.octets()),
         };
-        Self { ip, port: address.port() }
+        Self { ip: ip.to_le_bytes(), port: address.port() }
     }
 }
 

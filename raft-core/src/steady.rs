@@ -94,7 +94,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     #[inline(always)]
     pub fn steady_send(&mut self) -> Option<(NodeSet, Append)> {
         let (next, last) = (self.disk.written().next(), self.log.last());
-        if next > last || !self.leading.due || !self.leads_steadily() {
+        let is_one_append = last.since(next) < self.config.append_entries_max.into();
+        if next > last || !is_one_append || !self.leading.due || !self.leads_steadily() {
             return None;
         }
         let append = self.append_from(next);

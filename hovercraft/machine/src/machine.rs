@@ -25,7 +25,7 @@ pub trait Machine {
     const VERSIONS: RangeInclusive<u16> = 1..=1;
 
     /// The first version that gets [`Env::caller`] and session events. With `None` the machine gets neither, and its
-    /// requests take the node's fast path.
+    /// requests cost less.
     const TRACKS_CLIENTS_FROM: Option<u16> = Some(1);
 
     /// The first version in which [`Caller::may_operate`] can be true. It needs [`Self::TRACKS_CLIENTS_FROM`] at or below

@@ -3,6 +3,7 @@
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::answer::{self, AnswerForm};
+use r2p2::fragment::Form;
 use r2p2::opening::OpeningReply;
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::service::{Outcome, Service};
@@ -31,6 +32,9 @@ pub(super) enum Done {
     },
 }
 
+/// In place of an entry's timestamp: log time does not limit the reply to a retry or a query (A2).
+pub(super) const RETRY: u64 = u64::MAX;
+
 /// Of such replies a link of 10 Gbit/s carries two million a second.
 const SHORT_MAX: usize = 512;
 
@@ -53,44 +57,32 @@ impl<S: Service + 'static> Application<S> {
         if self.replies_are_short() { 0 } else { self.long_reply_bytes }
     }
 
-    /// Sends the replier's reply for the last entry (A2). Returns whether there is one.
-    #[inline]
-    pub(super) fn answer_unasked(
-        &mut self,
-        now: Instant,
-        to: Option<&AnswerTo>,
-        stamp_us: u64,
-        transmit: &mut Transmit<'_>,
-    ) -> bool {
-        let Some(to) = to.filter(|to| self.is_in_time(now, to, stamp_us)) else { return false };
-        self.answer_done(now, to, self.until_unasked(to, stamp_us), transmit);
-        true
-    }
-
     /// Answers the entry that was done last.
     pub(super) fn answer_done(
         &mut self,
         now: Instant,
         to: &AnswerTo,
-        until: Until,
+        stamp_us: u64,
         transmit: &mut Transmit<'_>,
     ) {
         match self.done {
             Done::Nothing => {}
-            Done::Ran { ended, executed } => self.send(now, to, until, ended, executed, transmit),
+            Done::Ran { ended, executed } => {
+                self.send(now, to, stamp_us, ended, executed, transmit)
+            }
             Done::Told { index, what } => match what {
                 Told::Opened { keep, .. } => {
-                    self.answer_kept(now, keep, index, to, until, transmit);
+                    self.answer_kept(now, keep, index, to, stamp_us, transmit);
                 }
                 Told::Repetition { slot, first } => {
-                    self.answer_kept(now, slot, first, to, until, transmit);
+                    self.answer_kept(now, slot, first, to, stamp_us, transmit);
                 }
                 Told::Closed => {
                     self.reply.set(&[]);
                     self.send(
                         now,
                         to,
-                        until,
+                        stamp_us,
                         Ended::Reply(Outcome::Done),
                         index.to_wire(),
                         transmit,
@@ -108,7 +100,7 @@ impl<S: Service + 'static> Application<S> {
         slot: Slot,
         index: LogIndex,
         to: &AnswerTo,
-        until: Until,
+        stamp_us: u64,
         transmit: &mut Transmit<'_>,
     ) {
         let Some(kept) = self.kept.get(slot).filter(|kept| kept.index == index) else {
@@ -128,14 +120,14 @@ impl<S: Service + 'static> Application<S> {
             KeptResult::Reply(outcome) => {
                 self.reply.set(&kept.bytes);
                 self.counters.reply_bytes_copied += kept.bytes.len() as u64;
-                self.send(now, to, until, Ended::Reply(outcome), executed, transmit);
+                self.send(now, to, stamp_us, Ended::Reply(outcome), executed, transmit);
             }
             KeptResult::Failed => self.send_refusal(to, Reason::Failed, transmit),
             KeptResult::TooLong => self.send_refusal(to, Reason::ReplyTooLong, transmit),
             KeptResult::NotKept => match self.long_replies.get(slot, index) {
                 Some(long) => {
                     self.reply.set_shared(long.bytes.clone());
-                    self.send(now, to, until, Ended::Reply(long.outcome), executed, transmit);
+                    self.send(now, to, stamp_us, Ended::Reply(long.outcome), executed, transmit);
                 }
                 // The plain protocol cannot say that a reply is lost (HC7d).
                 None if to.plain => {}
@@ -148,7 +140,7 @@ impl<S: Service + 'static> Application<S> {
         &mut self,
         now: Instant,
         to: &AnswerTo,
-        until: Until,
+        stamp_us: u64,
         ended: Ended,
         executed: u64,
         transmit: &mut Transmit<'_>,
@@ -172,12 +164,25 @@ impl<S: Service + 'static> Application<S> {
         if reply.len() <= form.payload_max() - signed::trailer_to(address) {
             return transmit(address, &form.single(), reply);
         }
+        self.send_in_packets(now, to, stamp_us, form, transmit);
+    }
+
+    #[inline(never)]
+    fn send_in_packets(
+        &mut self,
+        now: Instant,
+        to: &AnswerTo,
+        stamp_us: u64,
+        form: Form,
+        transmit: &mut Transmit<'_>,
+    ) {
+        let address = to.client.socket();
         let body = self.reply.share(&mut self.pool, &mut self.counters.reply_bytes_copied);
         let sent = body.is_some_and(|body| self.long.push(now, address, form, body, 0).is_ok());
         if !sent {
             self.counters.long_answers_dropped += 1;
         } else if to.plain {
-            self.leaving.add(form, address, until);
+            self.leaving.add(form, address, self.until(to, stamp_us));
         }
         self.send_long(now, transmit);
     }
@@ -200,25 +205,23 @@ impl<S: Service + 'static> Application<S> {
         transmit(to.client.socket(), &packet, &[]);
     }
 
-    /// A2: the deadline for a first reply.
-    fn until_unasked(&self, to: &AnswerTo, stamp_us: u64) -> Until {
+    /// A2: the deadline for a reply to the entry with this timestamp, or to a [`RETRY`].
+    fn until(&self, to: &AnswerTo, stamp_us: u64) -> Until {
         let ttl = self.settings.answer_ttl;
         Until { own: to.asked + ttl, log_us: stamp_us.saturating_add(micros(ttl)) }
     }
 
-    /// A2: the deadline for the reply to a retry.
-    pub(super) fn until(&self, to: &AnswerTo) -> Until {
-        Until { own: to.asked + self.settings.answer_ttl, log_us: u64::MAX }
-    }
-
     /// A2, for a first reply.
-    fn is_in_time(&mut self, now: Instant, to: &AnswerTo, stamp_us: u64) -> bool {
+    #[inline(always)]
+    pub(super) fn is_in_time(&mut self, now: Instant, to: &AnswerTo, stamp_us: u64) -> bool {
         let ttl = self.settings.answer_ttl;
         let in_time = !to.plain
             || planted::is(Plant::Hc3cLate)
             || (now.saturating_sub(to.asked) <= ttl
                 && self.heard_us.saturating_sub(stamp_us) <= micros(ttl));
-        self.counters.too_late += u64::from(!in_time);
+        if !in_time {
+            self.counters.too_late += 1;
+        }
         in_time
     }
 

@@ -44,6 +44,7 @@ totals! {
 
 impl ApplicationCounters {
     /// How a request ended that the service came back from.
+    #[inline]
     pub(super) fn ended(&mut self, reply: &Reply<'_>, outcome: Outcome) -> Ended {
         if !reply.overflowed() {
             return Ended::Reply(outcome);

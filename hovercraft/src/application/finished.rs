@@ -65,7 +65,12 @@ impl Finished {
     }
 
     /// Sends new and retransmitted feedback. Returns the number of packets.
+    #[inline]
     pub(super) fn tell(&mut self, now: Instant, transmit: &mut Transmit<'_>) -> u64 {
+        if self.boxes.is_empty() { 0 } else { self.tell_boxes(now, transmit) }
+    }
+
+    fn tell_boxes(&mut self, now: Instant, transmit: &mut Transmit<'_>) -> u64 {
         let mut sent = 0;
         let mut say = |packet: &[u8]| {
             self.boxes.iter().for_each(|&to| transmit(to, packet, &[]));

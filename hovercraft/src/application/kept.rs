@@ -111,13 +111,19 @@ impl KeptReplies {
     }
 
     /// The slot, to write into.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn at(&mut self, slot: Slot) -> &mut Kept {
-        let place = slot.place();
-        while self.0.len() <= place {
+        if self.0.len() <= slot.place() {
+            self.grow_to(slot);
+        }
+        self.0.at(slot.place())
+    }
+
+    #[cold]
+    fn grow_to(&mut self, slot: Slot) {
+        while self.0.len() <= slot.place() {
             self.0.push(Kept::default());
         }
-        self.0.at(place)
     }
 
     /// All of them as they are now, for another thread.

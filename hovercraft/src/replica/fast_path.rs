@@ -1,10 +1,7 @@
 //! The fast path: fewer steps for the common case, over the same data as the general path.
 //!
-//! Intake, ordering, replication and dispatch each have a `fast_path.rs`. The common request is a new, single-packet
-//! request of a session. The general path parses the packet, reassembles a request, and looks it up in the tables at a
-//! timestamp. The fast path shows with one check per table that none of this is needed. The request ends up in the body
-//! store with the same counters and the same trace. Ordering and dispatch then work on runs of requests, and check only
-//! once what is the same for a whole burst.
+//! Intake stores a new request without building a message (`intake/admission.rs`). Replication handles its common
+//! messages without the general parser (`replication/fast_path.rs`).
 //!
 //! Invariants:
 //! - U1. If the fast path declines an input, the general path can process it from the start with the same result.

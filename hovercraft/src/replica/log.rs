@@ -2,8 +2,9 @@
 
 use r2p2::Instant;
 use r2p2::buffer::Pool;
+use r2p2::request_id::RequestId;
 use raft_core::entry::{Entry, Payload};
-use raft_core::ids::{LogIndex, Term};
+use raft_core::ids::{LogIndex, NodeId, Term};
 
 use super::{Mode, Replica};
 use crate::entry::Request;
@@ -47,6 +48,19 @@ impl Replica {
         }
     }
 
+    /// Traces the entries after `before`, which are all requests.
+    #[inline(never)]
+    pub(super) fn trace_entries(&mut self, phase: Phase, before: LogIndex) {
+        if self.trace.is_on() {
+            let (older, newer) = self.core.entries(before.next(), self.core.last_index());
+            self.trace.record_entries(phase, before, older.iter().map(id_and_replier));
+            if !newer.is_empty() {
+                let before = before.plus(older.len() as u64);
+                self.trace.record_entries(phase, before, newer.iter().map(id_and_replier));
+            }
+        }
+    }
+
     /// Binds a body to the entry that this leader has just appended at `index`.
     #[inline(always)]
     pub(super) fn bind_own(
@@ -61,6 +75,12 @@ impl Replica {
         self.store.pin(body, index);
         bind(&mut self.meta, &mut self.unapplied, request, body, term, (now, now));
     }
+}
+
+#[inline(always)]
+fn id_and_replier(entry: &Entry<Request>) -> (&RequestId, NodeId) {
+    let Payload::Command(request) = &entry.payload else { unreachable!("the entry is a request") };
+    (&request.id, request.replier)
 }
 
 /// Whether mode `raft` sends a body of this length inside its append.
@@ -88,8 +108,11 @@ pub(super) fn bind(
     term: Term,
     (now, arrived): (Instant, Instant),
 ) {
-    let adds = Unapplied::of(request);
-    unapplied.add(adds);
+    let mut adds = Unapplied::default();
+    if request.id.session == 0 {
+        adds = Unapplied::of(request);
+        unapplied.add(adds);
+    }
     let stamp = LastStamp { stamp_us: request.stamp_us, appended_at: now, term };
     meta.push(EntryMeta { arrived, stamp, body: Some(body), adds, ..EntryMeta::default() });
 }

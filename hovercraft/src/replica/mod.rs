@@ -182,7 +182,7 @@ impl Replica {
     #[inline]
     pub fn receive(&mut self, now: Instant, arrival: &Arrival<'_>) {
         self.trace.at(now);
-        self.counters.packets += 1;
+        self.counters.packets = self.counters.packets.wrapping_add(1);
         if self.is_silenced() {
             return;
         }

@@ -68,8 +68,8 @@ pub(super) fn in_order(voters: &[Member]) -> impl Iterator<Item = &Member> {
     rest.iter().chain(first)
 }
 
-/// Whether a bug is planted in code that only the general path of dispatch runs.
+/// Whether [`Replica::planted_misreading`] changes entries.
 #[inline]
-pub(super) fn is_on_general_path() -> bool {
-    [Plant::Hc6aFloor, Plant::Hc7aOwn, Plant::H12].into_iter().any(planted::is)
+pub(super) fn misreads() -> bool {
+    planted::is(Plant::Hc6aFloor) || planted::is(Plant::Hc7aOwn)
 }

@@ -71,7 +71,7 @@ impl Store {
 
     fn waiting_slots(&self) -> impl Iterator<Item = &Slot> {
         let slot = |at: u32| self.slots.get(at as usize);
-        core::iter::successors(slot(self.oldest), move |older| slot(older.younger))
+        core::iter::successors(slot(self.waiting.oldest), move |older| slot(older.younger))
     }
 }
 

@@ -18,8 +18,8 @@ impl Store {
     /// Each retry renews the age of a waiting body. In its old place it would keep later bodies from expiring.
     #[cold]
     pub(super) fn move_to_end(&mut self, at: BodyRef) {
-        self.unlink(at.0);
-        self.enqueue(at.0);
+        self.waiting.unlink(&mut self.slots, at.0);
+        self.waiting.push_back(&mut self.slots, at.0);
     }
 
     /// The index of the last entry that named a stored body, applied or not. It is zero if none did.

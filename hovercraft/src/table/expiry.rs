@@ -16,6 +16,7 @@ impl Table {
 
     /// Expires what an entry with this timestamp would.
     pub(crate) fn expire_by(&mut self, stamp_us: u64, limits: &Limits) {
+        self.follow_limits(limits);
         self.expire(stamp_us, limits);
     }
 

@@ -16,6 +16,8 @@ pub(super) struct FreeSlots {
     lowest: usize,
     /// That word, which is zero in the levels.
     at_hand: u64,
+    /// No slot below this one is free.
+    bound: usize,
 }
 
 impl FreeSlots {
@@ -53,6 +55,7 @@ impl FreeSlots {
     #[inline]
     pub(super) fn put(&mut self, slot: Slot) {
         let (word, bit) = (slot.place() / BITS, 1 << (slot.place() % BITS));
+        self.bound = self.bound.min(slot.place());
         if word == self.lowest {
             self.at_hand |= bit;
         } else {
@@ -76,6 +79,12 @@ impl FreeSlots {
         }
     }
 
+    /// True only if no slot below this one is free.
+    #[inline(always)]
+    pub(super) fn has_none_below(&self, slot: Slot) -> bool {
+        slot.place() <= self.bound
+    }
+
     /// The lowest.
     #[inline]
     pub(super) fn take(&mut self) -> Option<Slot> {
@@ -84,6 +93,9 @@ impl FreeSlots {
         }
         let slot = (self.lowest * BITS) | self.at_hand.trailing_zeros() as usize;
         self.at_hand &= self.at_hand.wrapping_sub(1);
+        let is_empty = self.at_hand == 0 && self.levels.last().is_some_and(|top| top[0] == 0);
+        let next = self.lowest * BITS + self.at_hand.trailing_zeros() as usize;
+        self.bound = if is_empty { usize::MAX } else { next };
         u32::try_from(slot).ok().map(Slot::from_u32)
     }
 

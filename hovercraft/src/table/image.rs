@@ -198,7 +198,8 @@ impl Reader<'_> {
                 return None;
             }
             // Nothing is kept yet: raising the floor gives no slot back.
-            sessions.at(place).raise_floor(floor, &mut Slots::default());
+            let released = sessions.at(place).raise_floor(floor, &mut Slots::default());
+            assert!(released.is_none(), "T4: a new session has no slots");
             let expected = if level == 0 { 0 } else { self.word()? };
             if expected >= floor {
                 sessions.set_ordered(place, expected);

@@ -54,6 +54,28 @@ impl Slots {
         self.add(index, fingerprint)
     }
 
+    /// Gives back `released`, and takes a slot. That is often the same one.
+    #[inline(always)]
+    pub(super) fn exchange(
+        &mut self,
+        released: Option<Slot>,
+        index: LogIndex,
+        fingerprint: u64,
+    ) -> Slot {
+        match released {
+            Some(slot) if self.free.has_none_below(slot) => {
+                let held = self.indexes.at(slot.place());
+                assert!(held.0 != LogIndex::ZERO, "T4: the slot was free");
+                assert!(index != LogIndex::ZERO, "an entry has an index");
+                *held = (index, fingerprint);
+                return slot;
+            }
+            Some(slot) => self.give_back(slot),
+            None => {}
+        }
+        self.take(index, fingerprint)
+    }
+
     #[cold]
     fn add(&mut self, index: LogIndex, fingerprint: u64) -> Slot {
         let number = u32::try_from(self.indexes.len());

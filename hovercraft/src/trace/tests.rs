@@ -95,7 +95,8 @@ fn no_event_or_address_of_an_earlier_lap_is_read() {
     let events = trace.reader().unwrap().read();
     let read = Vec::from_iter(events.iter().map(|it| (it.sequence, it.phase, it.id)));
     let last = (11, Phase::Committed, RequestId::default());
-    assert_eq!(read, [(9, Phase::Received, of(3)), (10, Phase::Complete, of(3)), last]);
+    let first = (8, Phase::Complete, of(2));
+    assert_eq!(read, [first, (9, Phase::Received, of(3)), (10, Phase::Complete, of(3)), last]);
 }
 
 #[test]
@@ -109,4 +110,32 @@ fn an_index_and_a_detail_beyond_the_short_form_are_kept() {
     let events = trace.reader().unwrap().read();
     assert_eq!(Vec::from_iter(events.iter().map(|it| (it.index, it.detail))), written);
     assert!(events.iter().all(|it| it.id == id));
+}
+
+#[test]
+fn a_run_is_read_as_one_event_for_each_entry_with_its_last_request() {
+    let mut trace = Trace::new(8, NodeId::default(), 0);
+    let (ids, replier) = ([1, 2, 3, 4].map(id), NodeId::new(2).unwrap());
+    trace.record_entries(Phase::Appended, index(10), ids[..3].iter().map(|id| (id, replier)));
+    // A new leader replaces the entry 13.
+    trace.record_entries(Phase::Appended, index(12), [(&ids[3], replier)].into_iter());
+    trace.record_run(Phase::HandedOver, index(9), index(13));
+    trace.record_run(Phase::HandedOver, index(13), index(13));
+    let events = trace.reader().unwrap().read();
+    assert!(events.iter().map(|it| it.sequence).eq(1..=8));
+    let run = Vec::from_iter(events[4..].iter().map(|it| (it.index, it.id, it.replier)));
+    assert_eq!(
+        run,
+        [(10, RequestId::default(), 0), (11, id(1), 2), (12, id(2), 2), (13, id(4), 2)]
+    );
+}
+
+#[test]
+fn of_more_entries_than_the_ring_holds_the_last_are_read() {
+    let mut trace = Trace::new(4, NodeId::default(), 0);
+    let (reader, one) = (trace.reader().unwrap(), id(1));
+    trace.record_entries(Phase::Ordered, index(0), [(&one, NodeId::default()); 9].into_iter());
+    assert!(reader.read().iter().map(|it| it.index).eq(6..=9));
+    trace.record_run(Phase::HandedOver, index(0), index(9));
+    assert!(reader.read().iter().map(|it| (it.sequence, it.index)).eq((15..).zip(6..=9)));
 }

@@ -87,6 +87,7 @@ impl Body {
 impl core::ops::Deref for Body {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         self.as_slice()
     }

@@ -1,84 +1,168 @@
-//! Turns committed entries into commands for the application half, and handles completions (design HC3, HC5, HC7).
+//! Turns committed entries into commands for the application half (design HC3, HC5, HC7).
 //!
 //! The tables decide each entry here, in log order, and the application half executes the decision. Both halves see the
 //! same order. The decision is therefore part of the replicated state, although the network thread makes it.
-
-use std::collections::VecDeque;
 
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::refusal::Reason;
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, Term};
+use raft_core::ids::{LogIndex, NodeId, Term};
 
+use super::Dispatch;
 use crate::access::CLUSTER;
 use crate::audit::{AuditEntry, Decided};
-use crate::command::{AnswerTo, Completion, Execute, Tell, Told};
+use crate::command::{AnswerTo, Tell, Told};
 use crate::entry::Request;
 use crate::limits::Limits;
 use crate::log_meta::EntryMeta;
 use crate::log_time::micros;
-use crate::replica::{Core, Replica, Stage, is_leader, planted_bugs};
+use crate::outbox::Outbox;
+use crate::replica::{Core, Counters, Replica, is_leader, planted_bugs};
 use crate::ring::Command;
 use crate::spans::Span;
+use crate::store::{BodyRef, Store};
 use crate::table::{Decision, Slot, Table};
 use crate::trace::Phase;
+
+/// The entry that is being decided.
+#[derive(Clone, Copy)]
+struct Current {
+    index: LogIndex,
+    body: BodyRef,
+    arrived: Instant,
+    /// Whether this node sends the first reply.
+    answers: bool,
+}
 
 impl Replica {
     /// Dispatches committed entries while the ring to the application half has two free slots: one for the entry, and
     /// one for the reply to a retry.
     #[inline(always)]
     pub(in crate::replica) fn dispatch_committed(&mut self) {
-        if self.dispatch.dispatched < self.core.commit() && !self.awaits_repair() {
-            self.dispatch_fast();
-            if self.dispatch.dispatched < self.core.commit() {
-                self.dispatch_general();
-            }
+        // A stopped service applies nothing more, so nothing more is decided.
+        if self.dispatch.dispatched < self.core.commit()
+            && !self.awaits_repair()
+            && !self.dispatch.stopped
+        {
+            self.dispatch_entries();
         }
     }
 
     #[inline(never)]
-    fn dispatch_general(&mut self) {
+    fn dispatch_entries(&mut self) {
         let slots = 2 + self.machine.commands_per_entry();
-        // A stopped service applies nothing more, so nothing more is decided.
-        while !self.dispatch.stopped
-            && self.dispatch.outstanding + slots <= self.settings.commands_max
-        {
-            let core = &self.core;
-            let index = self.dispatch.dispatched.next();
-            if index > core.commit() {
-                return;
-            }
-            let entry = core.entry(index).expect("HC1a: a committed entry is in the log");
-            let term = entry.term;
-            match entry.payload {
-                Payload::NoOp => self.record(index, None, Decided::Executed),
-                Payload::Configuration => {
-                    // HC7a: each entry is decided under the limits in force at its index.
-                    self.adopt_limits(core.configuration_at(index).data.limits);
-                    self.record(index, None, Decided::Executed);
-                }
-                Payload::Command(request) => {
-                    let answers = index > self.storage.resumed_to()
-                        && answers_here(core, index, &request)
-                        && !self.is_late(term, &request);
-                    let expires = self.machine.tracks_clients()
-                        && self.report_expiries(index, request.stamp_us);
-                    self.decide(index, &request, answers);
-                    // A read is dispatched only on the node that replies to it.
-                    if self.dispatch.pending.back() == Some(&index) {
-                        let (id, replier) = (&request.id, request.replier);
-                        self.trace.record_more(Phase::HandedOver, index, id, replier, 0);
-                    } else if expires {
-                        self.complete_expiries(index, request.stamp_us);
-                    }
-                }
-            }
+        let Some(outstanding_max) = self.settings.commands_max.checked_sub(slots) else { return };
+        let (mut index, commit) = (self.dispatch.dispatched, self.core.commit());
+        assert!(self.dispatch.applied <= index, "an entry is decided before it is applied");
+        let (mut traced, mut applied) = (index, LogIndex::ZERO);
+        let mut me = own_name(&self.core, index.next());
+        self.dispatch.table.follow_limits(&self.dispatch.limits);
+        while index < commit && self.dispatch.outstanding <= outstanding_max {
+            index = index.next();
+            let is_handed_over = self.decide(index, &mut me);
             self.dispatch.dispatched = index;
-            if self.dispatch.pending.is_empty() {
-                self.set_applied(index);
+            if !is_handed_over {
+                self.trace.record_run(Phase::HandedOver, traced, index.prev());
+                traced = index;
+                if self.dispatch.pending.is_empty() {
+                    applied = index;
+                }
             }
         }
+        self.trace.record_run(Phase::HandedOver, traced, index);
+        if applied > LogIndex::ZERO {
+            self.set_applied(applied);
+        }
+    }
+
+    /// Decides one entry. Returns whether it has a command for the application half. A read has one only on the node
+    /// that replies to it. `me` is the [`own_name`] at this index.
+    #[inline(always)]
+    fn decide(&mut self, index: LogIndex, me: &mut Option<NodeId>) -> bool {
+        let entry = self.core.entry(index).expect("HC1a: a committed entry is in the log");
+        let Payload::Command(request) = &entry.payload else {
+            self.decide_without_request(index);
+            *me = own_name(&self.core, index);
+            return false;
+        };
+        let meta = self.meta.get(index).expect("an unapplied entry has its meta");
+        let EntryMeta { body, arrived, .. } = *meta;
+        let answers = (*me == Some(request.replier) || answers_for_others(&self.core, index))
+            && index > self.storage.resumed_to()
+            && !self.is_late(entry.term, request);
+        let current = || Current { index, body: body.expect("HC1a"), arrived, answers };
+        self.spans.took(Span::Committed, arrived, self.trace.now_ns());
+        let has_side_effects = request.id.session == 0
+            || (meta.asked_again.is_some() && !planted::is(Plant::Hc7dRun))
+            || self.is_cancellation(request, body)
+            || self.dispatch.table.may_expire(request.stamp_us)
+            || planted_bugs::misreads();
+        if has_side_effects {
+            return self.decide_with_side_effects(current(), *request);
+        }
+        let cluster_id = self.membership.cluster_id();
+        let decision =
+            self.dispatch.table.decide_next(index, request, &self.dispatch.limits, cluster_id);
+        let keep = match decision {
+            Decision::Execute { slot } => Some(slot),
+            Decision::ExecuteRead => None,
+            other => return self.carry_out(current(), *request, other, None),
+        };
+        if self.settings.audit_max > 0 {
+            let max = self.settings.audit_max;
+            self.counters.audit_lost +=
+                self.dispatch.record(max, index, Some(request), Decided::Executed);
+        }
+        if keep.is_none() && !answers {
+            return false;
+        }
+        if self.machine.tracks_clients() {
+            let caller = self.caller_event(index, request);
+            self.dispatch.outstanding += 1;
+            self.outbox.push_command(caller);
+        }
+        let Self { dispatch, store, outbox, counters, .. } = self;
+        let keep_max = dispatch.keep_max(keep, counters);
+        dispatch.queue_execution(outbox, store, current(), request, keep, keep_max);
+        true
+    }
+
+    /// Decides a no-op or a configuration.
+    #[cold]
+    fn decide_without_request(&mut self, index: LogIndex) {
+        if self.core.entry(index).is_some_and(|entry| entry.payload == Payload::Configuration) {
+            // HC7a: each entry is decided under the limits in force at its index.
+            self.adopt_limits(self.core.configuration_at(index).data.limits);
+            self.dispatch.table.follow_limits(&self.dispatch.limits);
+        }
+        self.record(index, None, Decided::Executed);
+    }
+
+    /// Decides an entry that also ends a reservation in the tables, answers a retry, cancels a request or expires
+    /// sessions.
+    #[cold]
+    fn decide_with_side_effects(&mut self, current: Current, request: Request) -> bool {
+        let Current { index, body, .. } = current;
+        let stamp_us = request.stamp_us;
+        let expires = self.machine.tracks_clients() && self.report_expiries(index, stamp_us);
+        let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
+        let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
+        self.unapplied.subtract(meta.adds);
+        let request = self.planted_misreading(&request, Some(body)).unwrap_or(request);
+        if self.is_cancellation(&request, Some(body))
+            && let Some(to) = current.answer(&self.store, &request).or(asked_again)
+        {
+            self.confirm_cancellation(&request, &to);
+        }
+        let cluster_id = self.membership.cluster_id();
+        let decision =
+            self.dispatch.table.decide(index, &request, &self.dispatch.limits, cluster_id);
+        let is_handed_over = self.carry_out(current, request, decision, asked_again);
+        if expires && !is_handed_over {
+            self.complete_expiries(index, stamp_us);
+        }
+        is_handed_over
     }
 
     /// Whether it is too late to reply to a standard R2P2 client (HC3c).
@@ -86,6 +170,7 @@ impl Replica {
     /// An entry of the current term is judged by the log time of that term's leader. An entry of an earlier term is
     /// judged by the highest log time from any node. The application half measures any further delay by its own clock
     /// and by the leader of that moment, whose log time may start behind this one.
+    #[inline(always)]
     fn is_late(&self, term: Term, request: &Request) -> bool {
         if !request.plain {
             return false;
@@ -96,69 +181,67 @@ impl Replica {
         age_us > micros(self.dispatch.limits.answer_ttl)
     }
 
-    /// Decides one entry, and queues its command for the application half, if it has one.
-    fn decide(&mut self, index: LogIndex, request: &Request, answers: bool) {
-        let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
-        let EntryMeta { body, arrived, adds, .. } = *meta;
-        let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
-        let answer = answers.then(|| AnswerTo {
-            // HC3e: behind some NATs, each node sees a different client address.
-            client: body
-                .and_then(|body| self.store.sender(body))
-                .unwrap_or_else(|| request.client.unmarked()),
-            plain: request.plain,
-            session: request.id.session,
-            number: request.id.number,
-            asked: arrived,
-        });
-        self.record_span(Span::Committed, arrived);
-        self.unapplied.subtract(adds);
-        let misread = self.planted_misreading(request, body);
-        let request = misread.as_ref().unwrap_or(request);
-        let cancels = self.is_cancellation(request, body);
-        if let Some(to) = answer.or(asked_again).filter(|_| cancels) {
-            self.confirm_cancellation(request, &to);
-        }
-        let decision = self.dispatch.table.decide(
-            index,
-            request,
-            &self.dispatch.limits,
-            self.membership.cluster_id(),
-        );
-        let decision = planted_bugs::decision(decision, request, body);
+    /// Queues the commands for any decision. Returns whether the entry has one of its own.
+    #[cold]
+    fn carry_out(
+        &mut self,
+        current: Current,
+        request: Request,
+        decision: Decision,
+        asked_again: Option<AnswerTo>,
+    ) -> bool {
+        let (Current { index, body, answers, .. }, request) = (current, &request);
+        let decision = planted_bugs::decision(decision, request, Some(body));
         self.record(index, Some(request), decided(&decision));
-        let runs_read = !cancels && (answer.is_some() || asked_again.is_some());
+        let cancels = self.is_cancellation(request, Some(body));
+        let runs_read = !cancels && (answers || asked_again.is_some());
         if self.machine.tracks_clients() {
             self.report_client((index, request), &decision, runs_read);
         }
-        let (keep, read) = match decision {
-            Decision::Execute { slot } => (Some(slot), false),
-            Decision::ExecuteRead if runs_read => (None, true),
-            Decision::Dropped if request.client == CLUSTER => {
-                let body = body.map(|body| self.store.body(body).clone());
-                return self.apply_own(index, request, body.as_deref());
+        match decision {
+            Decision::Execute { slot } => {
+                self.execute_for(current, request, Some(slot), asked_again)
             }
-            Decision::Dropped if request.plain => return self.intake.count_network_duplicate(),
-            Decision::Dropped if !cancels => return self.count_if_early(request),
-            Decision::ExecuteRead | Decision::Dropped => return,
+            Decision::ExecuteRead if runs_read => {
+                self.execute_for(current, request, None, asked_again)
+            }
+            Decision::Dropped if request.client == CLUSTER => {
+                let body = self.store.body(body).clone();
+                self.apply_own(index, request, Some(&body));
+            }
+            Decision::Dropped if request.plain => self.intake.count_network_duplicate(),
+            Decision::Dropped if !cancels => self.count_if_early(request),
+            Decision::ExecuteRead | Decision::Dropped => {}
             decision => {
                 let what = self.tell_of(decision, request);
+                let answer = current.answer(&self.store, request);
                 let tell = Tell { index, stamp_us: request.stamp_us, what, answer };
-                return self.give(index, Command::Tell(tell), asked_again);
+                self.give(index, Command::Tell(tell), asked_again);
             }
-        };
-        let execute = Execute {
-            index,
-            replicated: true,
-            stamp_us: request.stamp_us,
-            read,
-            body: self.store.body(body.expect("HC1a")).clone(),
+        }
+        self.dispatch.pending.back() == Some(&index)
+    }
+
+    /// Queues an execution, and the reply to a retry that has arrived meanwhile (HC7d).
+    fn execute_for(
+        &mut self,
+        current: Current,
+        request: &Request,
+        keep: Option<Slot>,
+        asked_again: Option<AnswerTo>,
+    ) {
+        let keep_max = self.dispatch.keep_max(keep, &mut self.counters);
+        self.dispatch.queue_execution(
+            &mut self.outbox,
+            &self.store,
+            current,
+            request,
             keep,
-            reply_keep_max: self.keep_max(keep),
-            reply_max: self.dispatch.limits.reply_max,
-            answer,
-        };
-        self.give(index, Command::Execute(execute), asked_again);
+            keep_max,
+        );
+        if let Some(to) = asked_again {
+            self.command(Command::Also(to));
+        }
     }
 
     /// Applies an entry that the leader made. The tables have already applied an upgrade entry.
@@ -219,109 +302,10 @@ impl Replica {
         }
     }
 
-    /// The longest reply that is kept in `slot`. Beyond the capacity for replies, every node keeps only empty ones
-    /// (HC12).
-    pub(super) fn keep_max(&mut self, slot: Option<Slot>) -> u32 {
-        if slot.is_none_or(|slot| Table::keeps_reply(slot, &self.dispatch.limits)) {
-            return self.dispatch.limits.reply_keep_max;
-        }
-        self.counters.replies_without_room += 1;
-        0
-    }
-
-    /// Queues the command of an entry, and the reply to a retry that has arrived meanwhile (HC7d).
-    #[inline]
-    pub(in crate::replica) fn give(
-        &mut self,
-        index: LogIndex,
-        command: Command,
-        asked_again: Option<AnswerTo>,
-    ) {
-        self.dispatch.pending.push_back(index);
-        self.command(command);
-        if let Some(to) = asked_again {
-            self.command(Command::Also(to));
-        }
-    }
-
-    /// Queues a command for the application half.
-    #[inline]
-    pub(in crate::replica) fn command(&mut self, command: Command) {
-        self.dispatch.outstanding += 1;
-        self.outbox.push_command(command);
-    }
-
-    /// Appends all queued commands to `to` at once. [`Self::poll_output`] then returns only packets.
-    #[inline]
-    pub fn move_commands(&mut self, to: &mut VecDeque<Command>) {
-        self.outbox.move_commands(to);
-    }
-
-    /// Takes the oldest queued command.
-    pub fn poll_command(&mut self) -> Option<Command> {
-        self.outbox.poll_command()
-    }
-
-    /// Reports that the application half has consumed commands and applied entries.
-    pub fn completed(&mut self, now: Instant, completion: Completion) {
-        self.trace.at(now);
-        self.dispatch.outstanding = self.dispatch.outstanding.saturating_sub(completion.commands);
-        self.dispatch.consumed += u64::from(completion.commands);
-        self.dispatch.stopped |= completion.stopped;
-        if self.dispatch.pending.back().is_some_and(|&last| last <= completion.applied) {
-            self.dispatch.pending.clear();
-        }
-        while self.dispatch.pending.front().is_some_and(|&index| index <= completion.applied) {
-            self.dispatch.pending.pop_front();
-        }
-        let applied =
-            self.dispatch.pending.front().map_or(self.dispatch.dispatched, |index| index.prev());
-        self.set_applied(applied);
-        self.dispatch_committed();
-        self.hear_own(now);
-        self.spans.flush();
-    }
-
-    /// Notes that this node has applied every entry up to `index`.
-    fn set_applied(&mut self, index: LogIndex) {
-        if index <= self.dispatch.applied {
-            return;
-        }
-        self.tap_applied(index);
-        self.meta.drain_applied(index, |body, at| self.store.applied(body, at));
-        self.dispatch.applied = index;
-        if planted::is(Plant::Hc1dEvicted) {
-            self.store.release(index, &mut self.pool);
-        }
-        if self.membership.stage() == Stage::Unreplicated {
-            return;
-        }
-        self.core.release(index);
-        self.check_caught_up();
-    }
-
-    /// Notes that this node has applied all that a leader reported as committed. After a replay, the report comes last.
-    #[inline]
-    pub(in crate::replica) fn check_caught_up(&mut self) {
-        // The local commit index would not do, because it cannot pass the end of this log (HC2b).
-        if !self.dispatch.caught_up
-            && self.core.leader_commit().is_some_and(|commit| self.dispatch.applied >= commit)
-        {
-            self.dispatch.caught_up = true;
-        }
-    }
-
     /// Records a decision for the history check, if the audit is enabled.
     fn record(&mut self, index: LogIndex, request: Option<&Request>, decided: Decided) {
-        if self.settings.audit_max > 0 {
-            let entry = AuditEntry {
-                index,
-                log_time_us: self.dispatch.table.log_time_us(),
-                request: request.copied(),
-                decided,
-            };
-            self.counters.audit_lost +=
-                keep_audit(&mut self.dispatch.audit, self.settings.audit_max, entry);
+        if let max @ 1.. = self.settings.audit_max {
+            self.counters.audit_lost += self.dispatch.record(max, index, request, decided);
         }
     }
 
@@ -342,12 +326,72 @@ impl Replica {
     }
 }
 
-/// Appends `entry` to the audit. Returns the number of older entries that were dropped for it.
-#[inline(never)]
-pub(super) fn keep_audit(audit: &mut VecDeque<AuditEntry>, max: u32, entry: AuditEntry) -> u64 {
-    let lost = audit.len() >= max as usize && audit.pop_front().is_some();
-    audit.push_back(entry);
-    lost.into()
+impl Dispatch {
+    /// The longest reply that is kept in `slot`. Beyond the capacity for replies, every node keeps only empty ones
+    /// (HC12).
+    #[inline(always)]
+    pub(super) fn keep_max(&self, slot: Option<Slot>, counters: &mut Counters) -> u32 {
+        if slot.is_none_or(|slot| Table::keeps_reply(slot, &self.limits)) {
+            return self.limits.reply_keep_max;
+        }
+        counters.replies_without_room += 1;
+        0
+    }
+
+    /// Queues a write that keeps its reply in `keep`, or else a read.
+    #[inline(always)]
+    fn queue_execution(
+        &mut self,
+        outbox: &mut Outbox,
+        store: &Store,
+        current: Current,
+        request: &Request,
+        keep: Option<Slot>,
+        reply_keep_max: u32,
+    ) {
+        self.pending.push_back(current.index);
+        self.outstanding += 1;
+        let execute = outbox.push_execute(keep.is_none());
+        execute.index = current.index;
+        execute.stamp_us = request.stamp_us;
+        execute.keep = keep;
+        execute.reply_keep_max = reply_keep_max;
+        execute.reply_max = self.limits.reply_max;
+        execute.body.share(store.get(current.body).body());
+        if current.answers {
+            execute.answer = current.answer(store, request);
+        }
+    }
+
+    /// Appends a decision to the audit, which holds `max`. Returns the number of older ones that were dropped for it.
+    #[inline(never)]
+    fn record(
+        &mut self,
+        max: u32,
+        index: LogIndex,
+        request: Option<&Request>,
+        decided: Decided,
+    ) -> u64 {
+        let lost = self.audit.len() >= max as usize && self.audit.pop_front().is_some();
+        let log_time_us = self.table.log_time_us();
+        self.audit.push_back(AuditEntry { index, log_time_us, request: request.copied(), decided });
+        lost.into()
+    }
+}
+
+impl Current {
+    /// Where this node sends the first reply, if it does.
+    #[inline(always)]
+    fn answer(self, store: &Store, request: &Request) -> Option<AnswerTo> {
+        self.answers.then(|| AnswerTo {
+            // HC3e: behind some NATs, each node sees a different client address.
+            client: store.sender(self.body).unwrap_or_else(|| request.client.unmarked()),
+            plain: request.plain,
+            session: request.id.session,
+            number: request.id.number,
+            asked: self.arrived,
+        })
+    }
 }
 
 fn decided(decision: &Decision) -> Decided {
@@ -360,17 +404,22 @@ fn decided(decision: &Decision) -> Decided {
     }
 }
 
-/// Whether this node is the entry's replier. The configuration at the entry's index names the incarnation (HC3a).
-fn answers_here(core: &Core, index: LogIndex, request: &Request) -> bool {
-    let found = core.first_of_term().is_some_and(|first| index < first);
-    if planted::is(Plant::H12) && is_leader(core) && found {
-        return true;
-    }
-    let (configuration, newest) = (core.configuration_at(index), core.configuration());
-    let alone = !configuration.is_joint() && configuration.learners.is_empty();
-    if alone && configuration.epoch == newest.epoch {
+/// This node's ID, if the configuration at `index` gives it to this incarnation. Only then is the node the replier of
+/// the entries that name it (HC3a).
+#[inline]
+fn own_name(core: &Core, index: LogIndex) -> Option<NodeId> {
+    let (me, newest) = (core.me(), core.configuration());
+    let is_named = if newest.epoch <= index && !newest.is_joint() && newest.learners.is_empty() {
         // This gives the same result without a search of the voters.
-        return request.replier == core.me().id && core.is_voter();
-    }
-    configuration.incarnation_of(request.replier) == Some(core.me())
+        core.is_voter()
+    } else {
+        core.configuration_at(index).incarnation_of(me.id) == Some(me)
+    };
+    is_named.then_some(me.id)
+}
+
+/// A planted bug: a new leader replies to all entries of earlier terms.
+#[inline(always)]
+fn answers_for_others(core: &Core, index: LogIndex) -> bool {
+    planted::is(Plant::H12) && is_leader(core) && core.first_of_term().is_some_and(|it| index < it)
 }

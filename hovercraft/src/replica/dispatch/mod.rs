@@ -2,8 +2,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `decide.rs` | the general path, and completions from the application half (HC3a, HC5, HC7a to HC7c) |
-//! | `fast_path.rs` | runs of session writes |
+//! | `decide.rs` | the loop over committed entries (HC3a, HC5, HC7a to HC7c) |
+//! | `commands.rs` | the commands in flight to the application half, and their completions |
 //! | `snapshots.rs` | commands that take or install a snapshot |
 //! | `stall.rs` | an application that lags or stalls (HC12) |
 //! | `unreplicated.rs` | mode `unreplicated`, which dispatches without a log |
@@ -18,10 +18,10 @@ use crate::audit::AuditEntry;
 use crate::command::AnswerTo;
 use crate::limits::Limits;
 use crate::spare::SpareBoxes;
-use crate::table::{Slot, Table};
+use crate::table::Table;
 
+mod commands;
 mod decide;
-mod fast_path;
 mod snapshots;
 mod stall;
 #[cfg(test)]
@@ -43,8 +43,6 @@ pub(super) struct Dispatch {
     outstanding: u32,
     /// The commands that the application half has consumed. Total.
     consumed: u64,
-    /// The reply slots of the entries that the fast path is dispatching.
-    slots: Box<[Slot]>,
     caught_up: bool,
     stopped: bool,
     spare_askers: SpareBoxes<AnswerTo>,
@@ -64,7 +62,6 @@ impl Dispatch {
             pending: VecDeque::with_capacity(settings.commands_max as usize),
             outstanding: 0,
             consumed: 0,
-            slots: vec![Slot::from_u32(0); settings.commands_max as usize].into(),
             caught_up: settings.mode == Mode::Unreplicated,
             stopped: false,
             spare_askers: SpareBoxes::new(AnswerTo::default()),

@@ -140,7 +140,7 @@ impl Replica {
             read: entry.kind == EntryKind::Read,
             body,
             keep,
-            reply_keep_max: self.keep_max(keep),
+            reply_keep_max: self.dispatch.keep_max(keep, &mut self.counters),
             reply_max: self.dispatch.limits.reply_max,
             answer: Some(asker),
         };

@@ -22,7 +22,7 @@ use crate::access::{AccessList, Right};
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
 use crate::replica::{Replica, Settings};
-use crate::store::{BodyRef, Origin};
+use crate::store::BodyRef;
 use crate::totals::totals;
 use crate::wire::{ClusterKeys, FAST_HASHES, KeyCheck};
 
@@ -88,13 +88,6 @@ impl super::Intake {
     /// The counters of refused and unencrypted packets.
     pub(in crate::replica) fn access_counters(&mut self) -> &mut AccessCounters {
         &mut self.access.counters
-    }
-
-    /// Whether the access list lets a request of a session be ordered as it is.
-    #[inline(never)]
-    pub(in crate::replica) fn permits(&self, origin: &Origin) -> bool {
-        let right = self.access.list.right_of(origin.client);
-        right.is_some_and(|right| right != Right::Read || origin.kind != EntryKind::Write)
     }
 }
 
@@ -228,9 +221,9 @@ impl Replica {
 
     /// The kind of entry that a waiting request may become, or `None` if it was dropped (G2). A write from a read-only
     /// client becomes a read, which the service refuses if it would change state. So does a write that needs an operator.
-    #[inline(never)]
+    #[inline]
     pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
-        let origin = self.store.origin(at);
+        let origin = self.store.get(at).origin();
         let opens = origin.kind == EntryKind::Open && origin.client.key().is_some();
         let right = self.intake.access.list.right_of(origin.client);
         match right.filter(|_| !opens || self.is_fresh(now, self.store.body(at))) {

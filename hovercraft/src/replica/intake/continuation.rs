@@ -28,17 +28,8 @@ impl Replica {
         let taken =
             self.intake.reassembly.take_expected(now, client, arrival.bytes, &mut self.pool);
         let Some(progress) = taken else { return false };
-        if arrival.group {
-            self.multicast_watch.hear();
-        }
-        self.counters.request_packets += 1;
+        let group = self.count_request_packet(now, arrival, flags.copies);
         self.counters.body_bytes_copied += (arrival.bytes.len() - EXTENDED_LEN) as u64;
-        self.multicast_watch.came(arrival.group, flags.copies);
-        let group = arrival.group || flags.copies;
-        if group {
-            self.intake.deaf_leader.group_heard =
-                if self.leads() { now } else { arrival.not_before.min(now) };
-        }
         if let Progress::Whole(request) = progress {
             self.record_span(Span::Complete, request.age_from);
             self.on_request(now, request, if group { Source::Group } else { Source::Client });

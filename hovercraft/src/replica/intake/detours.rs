@@ -309,8 +309,7 @@ impl Detours {
 impl Replica {
     /// Whether this follower should forward a request that its client has sent to all nodes. Counts a retry.
     pub(super) fn needs_relay(&mut self, now: Instant, request: &Incoming) -> bool {
-        let host = self.intake.detours.host(request.client);
-        if host.is_some_and(|host| host.relayed_in == Some(self.core.term())) {
+        if self.is_relayed(request.client) {
             return !request.plain;
         }
         let interval = self.sample_interval();
@@ -377,7 +376,7 @@ impl Replica {
                 host.avoided = if eligible.without(avoided).is_empty() { failed } else { avoided };
             });
         }
-        // A first retry is common under packet loss, and keeps the fast path.
+        // A first retry is common under packet loss, and must not slow ordering down.
         detours.awaits_entry |= is_repeated || via.is_some() || request.flags.opens;
         let is_deaf = !is_heard && !is_overloaded && self.settings.mode == Mode::Hovercraft;
         if let Some(via) = via.filter(|_| is_deaf) {
@@ -413,11 +412,11 @@ impl Replica {
 
     /// Forgets a client's attempts to open a session when it uses one, so that its next opening is no retry (D5).
     #[inline]
-    pub(super) fn note_session_used(&mut self, request: &Incoming) {
+    pub(super) fn note_session_used(&mut self, client: ClientAddress, session: u64) {
         let detours = &mut self.intake.detours;
         if detours.active > 0
-            && request.id.session != 0
-            && let Some(opening) = detours.find(key_of(request.client))
+            && session != 0
+            && let Some(opening) = detours.find(key_of(client))
         {
             *opening = Retried::default();
         }
@@ -433,6 +432,12 @@ impl Replica {
     fn dependable_repliers(&mut self) -> NodeSet {
         let all = self.detour_repliers();
         self.able_of(all).or(self.ordering.repliers().with_room(all))
+    }
+
+    /// Whether this follower forwards all requests of the client's host.
+    #[inline]
+    pub(super) fn is_relayed(&self, client: ClientAddress) -> bool {
+        self.intake.detours.host(client).is_some_and(|it| it.relayed_in == Some(self.core.term()))
     }
 
     /// The nodes whose replies do not reach this client.

@@ -3,8 +3,8 @@
 //! | file | job |
 //! |---|---|
 //! | `access.rs` | client authentication and access lists (HC16) |
-//! | `fast_path.rs` | new single-packet session requests |
-//! | `packets.rs` | the general path: parsing, reassembly, queries and refusals (HC6d, HC10) |
+//! | `admission.rs` | the checks of all request packets, and requests of one packet |
+//! | `packets.rs` | other packets: parsing, reassembly, queries and refusals (HC6d, HC10) |
 //! | `duplicates.rs` | early detection of retries and network duplicates (HC7c, HC7d) |
 //! | `forwarding.rs` | requests that reached only a follower |
 //! | `detours.rs` | clients that the leader or a replier cannot exchange packets with (HC27c) |
@@ -27,13 +27,13 @@ use crate::totals::Refusals;
 
 mod access;
 mod access_lists;
+mod admission;
 mod announce;
 mod continuation;
 mod deaf_leader;
 mod detours;
 mod discovery;
 mod duplicates;
-mod fast_path;
 mod forwarding;
 mod middleboxes;
 mod overload;
@@ -117,7 +117,7 @@ impl Intake {
         self.detours.active
     }
 
-    /// Whether a detour or a retry needs the general path of ordering.
+    /// Whether a detour or a retry may affect the choice of a replier.
     #[inline]
     pub(super) fn affects_ordering(&self) -> bool {
         self.detours.affect_ordering()

@@ -135,6 +135,18 @@ impl Replica {
         (applied.to_wire(), self.waiting_behind(applied))
     }
 
+    /// Whether admission control is limiting the queue, and the queue is at that limit.
+    #[inline(always)]
+    pub(super) fn is_at_delay_limit(&self) -> bool {
+        self.intake.overload.limit.is_some_and(|limit| self.scaled_load() >= limit)
+    }
+
+    /// On congested links, refusals and their retries would take the place of replies.
+    #[inline(never)]
+    fn scaled_load(&self) -> u64 {
+        self.load().1 / if self.are_links_congested() { TOLERATED } else { 1 }
+    }
+
     /// Refuses a new request if the queue is at its limit (HC20a). Cancellations and requests to open or close a
     /// session are exempt, because they cost the service nothing.
     pub(in crate::replica) fn refuses_for_delay(
@@ -143,12 +155,8 @@ impl Replica {
         asker: &AnswerTo,
         body: &[u8],
     ) -> bool {
-        // On congested links, refusals and their retries would take the place of replies.
-        let scale = || if self.are_links_congested() { TOLERATED } else { 1 };
-        let is_full =
-            self.intake.overload.limit.is_some_and(|limit| self.load().1 / scale() >= limit);
         let is_spared = || now < self.intake.overload.since + self.delay_target() * PLAIN_GRACE;
-        if !is_full || body == cancel::BODY || (asker.plain && is_spared()) {
+        if !self.is_at_delay_limit() || body == cancel::BODY || (asker.plain && is_spared()) {
             return false;
         }
         self.intake.overload.refused_at = now;
@@ -165,6 +173,7 @@ impl Replica {
     }
 
     /// Whether this entry is a cancellation, which the service does not see.
+    #[inline(always)]
     pub(in crate::replica) fn is_cancellation(
         &self,
         request: &Request,

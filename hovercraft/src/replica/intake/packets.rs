@@ -1,4 +1,4 @@
-//! The general path for client packets: parsing, admission, reassembly, queries and refusals (design HC6d, HC10).
+//! Client packets: parsing, admission, reassembly, queries and refusals (design HC6d, HC10).
 
 use core::net::SocketAddr;
 
@@ -19,7 +19,7 @@ use crate::entry::EntryKind;
 use crate::replica::{Mode, Replica, Stage};
 use crate::ring::Command;
 use crate::spans::Span;
-use crate::strangers::{self, Verdict};
+use crate::strangers;
 use crate::trace::Phase;
 
 /// A received packet, as the back end delivers it.
@@ -47,8 +47,16 @@ pub(super) enum Source {
 }
 
 impl Replica {
-    #[inline(never)]
+    /// Handles any client packet but a whole request of a session.
+    #[inline(always)]
     pub(super) fn receive_client(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        if !self.receive_continuation(now, arrival) {
+            self.parse_packet(now, arrival);
+        }
+    }
+
+    #[inline(never)]
+    fn parse_packet(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let packet = match Packet::parse(arrival.bytes) {
             Ok(packet) => packet,
             Err(error) => {
@@ -76,26 +84,24 @@ impl Replica {
     }
 
     fn on_request_packet(&mut self, now: Instant, arrival: &Arrival<'_>, packet: &Packet<'_>) {
-        self.counters.request_packets += 1;
-        let leads = self.leads();
-        // A unicast copy for each server counts as multicast.
         let copies = packet.extension.is_some_and(|extension| extension.flags.copies);
-        self.multicast_watch.came(arrival.group, copies);
-        let arrival = &Arrival { group: arrival.group || copies, ..*arrival };
-        if arrival.group {
-            self.intake.deaf_leader.group_heard =
-                if leads { now } else { arrival.not_before.min(now) };
-        }
+        let group = self.count_request_packet(now, arrival, copies);
         if !self.takes_requests() {
             self.counters.not_standing += 1;
             return;
         }
-        if let Some(extension) = &packet.extension
-            && !self.is_for_us(arrival, extension)
-        {
-            return;
+        if let Some(Extension { session: session @ 1.., number, flags, .. }) = packet.extension {
+            let asked = strangers::Asked { session, group, repeats: flags.repeats };
+            if !self.is_for_us(arrival, asked, number) {
+                return;
+            }
         }
-        let client = ClientAddress::from(arrival.from);
+        self.reassemble(now, &Arrival { group, ..*arrival }, packet);
+    }
+
+    /// Adds a packet to its request, and handles the request once it is complete.
+    pub(super) fn reassemble(&mut self, now: Instant, arrival: &Arrival<'_>, packet: &Packet<'_>) {
+        let (client, leads) = (ClientAddress::from(arrival.from), self.leads());
         let first = matches!(packet.header.place, Place::First { .. });
         let long_plain = first && !packet.header.place.is_single() && packet.extension.is_none();
         // HC6d: only the leader handles a long standard R2P2 request that was multicast. Followers recover the body.
@@ -138,38 +144,6 @@ impl Replica {
             }
             Progress::Dropped(_) => self.evict_for_space(),
         }
-    }
-
-    /// Whether this cluster may have opened the request's session (HC7b). A request for another cluster on the same
-    /// multicast address is ignored. It is refused instead if no other cluster can answer its client.
-    fn is_for_us(&mut self, arrival: &Arrival<'_>, extension: &Extension) -> bool {
-        if self.membership.stage() == Stage::Unreplicated {
-            return true;
-        }
-        let core = &self.core;
-        let heard =
-            core.leader_commit().map_or(core.last_index(), |commit| commit.max(core.last_index()));
-        let Extension { session, number, flags, .. } = *extension;
-        let asked = strangers::Asked { session, group: arrival.group, repeats: flags.repeats };
-        let verdict = strangers::judge(
-            asked,
-            self.membership.cluster_id() ^ ClientAddress::from(arrival.from).session_mask(),
-            heard,
-        );
-        if verdict == Verdict::Take {
-            return true;
-        }
-        self.counters.strangers += 1;
-        self.intake.foreign_client =
-            Some(ClientAddress::from(arrival.from).without_key_near(self.own_ipv6()).socket());
-        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was
-        // not executed.
-        let misleads = !flags.repeats && ClientAddress::from(arrival.from).key().is_some();
-        if verdict == Verdict::Refuse && !misleads && (!arrival.group || self.leads()) {
-            let form = AnswerForm::Extended { session, number };
-            self.refuse(form, arrival.from, Reason::UnknownSession);
-        }
-        false
     }
 
     /// The last client that used a session of another cluster, for example one with the same multicast address.
@@ -228,7 +202,7 @@ impl Replica {
             }
             self.execute_unreplicated(now, request, asker);
         } else if ordered {
-            self.note_session_used(&request);
+            self.note_session_used(request.client, request.id.session);
             if request.flags.repeats || request.flags.opens {
                 if self.leads() {
                     self.note_lost_reply(now, &request, source);
@@ -286,7 +260,7 @@ impl Replica {
         self.refuse(form, asker.client.socket(), reason);
     }
 
-    fn refuse(&mut self, form: AnswerForm, to: SocketAddr, reason: Reason) {
+    pub(super) fn refuse(&mut self, form: AnswerForm, to: SocketAddr, reason: Reason) {
         self.send_refusal(form, to, Refusal::new(reason));
     }
 

@@ -35,6 +35,12 @@ impl Replica {
         self.give(index, Command::Tell(tell), None);
     }
 
+    /// The command that names the caller of an entry.
+    #[inline(always)]
+    pub(in crate::replica) fn caller_event(&self, index: LogIndex, entry: &Request) -> Command {
+        self.events(index, entry.stamp_us, EventKind::Caller(self.caller_of(entry)))
+    }
+
     /// Reports the caller of a request that this node will execute, or the opening or closing of a session.
     #[inline(never)]
     pub(in crate::replica) fn report_client(

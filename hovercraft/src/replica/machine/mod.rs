@@ -102,7 +102,7 @@ impl Machine {
         self.support.is_some()
     }
 
-    /// Whether the service needs callers and session events, which the fast path of dispatch does not provide.
+    /// Whether the service needs callers and session events.
     #[inline]
     pub(super) fn tracks_clients(&self) -> bool {
         self.tracks_clients

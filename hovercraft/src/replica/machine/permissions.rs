@@ -30,20 +30,19 @@ impl Replica {
         }
     }
 
-    /// The client's address for a new entry (M2).
+    /// Whether the client's address in a new entry gets the mark of an operator (M2).
     #[inline]
-    pub(in crate::replica) fn client_for_entry(
+    pub(in crate::replica) fn marks_operator(
         &self,
         session: u64,
-        client: ClientAddress,
+        client: &ClientAddress,
         kind: EntryKind,
-    ) -> ClientAddress {
+    ) -> bool {
         // Without a session, the address is part of the request's ID.
-        let is_marked = self.machine.asks_for_permissions()
+        self.machine.asks_for_permissions()
             && session != 0
             && matches!(kind, EntryKind::Write | EntryKind::Read)
-            && self.has_operator_key(client);
-        if is_marked { client.marked_as_operator() } else { client }
+            && self.has_operator_key(*client)
     }
 
     /// The caller of the entry that is being dispatched (M1).

@@ -2,8 +2,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `append.rs` | the general path: which waiting requests are appended (HC4, HC6a) |
-//! | `fast_path.rs` | runs of session requests |
+//! | `append.rs` | which waiting requests are appended (HC4, HC6a) |
 //! | `ordered_sessions.rs` | requests that must wait for a predecessor (HC22b) |
 //! | `sequencer.rs` | the queues that hold them |
 //! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
@@ -19,7 +18,6 @@ use crate::entry::Request;
 use crate::replier::{Repliers, Work};
 
 mod append;
-mod fast_path;
 mod light_load;
 mod log_time;
 mod ordered_sessions;

@@ -61,9 +61,9 @@ impl Replica {
         let core = &self.core;
         if is_leader(core) {
             let held = (core.first_index().prev(), core.last_index());
-            self.ordering
-                .repliers
-                .report_assigned(member, applied, held, |index| work_at(core, index));
+            self.ordering.repliers.report_assigned(member, applied, held, |before, last| {
+                work_between(core, before, last)
+            });
         }
     }
 
@@ -78,12 +78,14 @@ impl Replica {
     }
 }
 
-/// The work that the entry at `index` causes.
-fn work_at(core: &Core, index: LogIndex) -> Assigned {
-    match core.entry(index).map(|entry| &entry.payload) {
-        Some(Payload::Command(request)) => work_of(request),
+/// The work of the entries after `before`, up to `last`.
+#[inline(always)]
+fn work_between(core: &Core, before: LogIndex, last: LogIndex) -> impl Iterator<Item = Assigned> {
+    let (older, newer) = core.entries(before.next(), last);
+    older.iter().chain(newer).map(|entry| match &entry.payload {
+        Payload::Command(request) => work_of(request),
         _ => Assigned(Work::Nothing, None),
-    }
+    })
 }
 
 /// The cluster's own entries get no reply, so they name no replier that counts.

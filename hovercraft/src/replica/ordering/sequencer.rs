@@ -104,13 +104,6 @@ impl Sequencer {
         lane.expected
     }
 
-    /// Whether this number is expected, and appending it would release no other request.
-    #[inline]
-    pub(super) fn is_next_and_alone(&self, session: u64, number: u64, decided: u64) -> bool {
-        let is_it = |lane: &Lane| lane.expected == number && lane.held.is_empty();
-        number >= decided && self.lanes.get(&session).is_some_and(is_it)
-    }
-
     /// Holds a request, in place of an earlier copy whose floor may be lower. Half of the unordered set's capacity
     /// applies (Q3). Returns the missing numbers that the client has not been told about.
     pub(super) fn hold(

@@ -63,11 +63,18 @@ impl Replica {
         origin: Origin,
         body: Body,
     ) {
-        let wanted = self.replication.recovery.is_wanted(&key);
-        if wanted {
+        if self.store.insert(key, origin, body, true, &mut self.pool).is_ok() {
+            self.end_recovery_of(&key);
+        } else if self.replication.recovery.is_wanted(&key) {
             self.replication.recovery.forget(&key, &mut self.pool);
         }
-        if self.store.insert(key, origin, body, true, &mut self.pool).is_ok() && wanted {
+    }
+
+    /// Stops asking other nodes for a body that has now come from its client, and resumes the appends that lack it.
+    #[inline(never)]
+    pub(in crate::replica) fn end_recovery_of(&mut self, key: &BodyKey) {
+        if self.replication.recovery.is_wanted(key) {
+            self.replication.recovery.forget(key, &mut self.pool);
             self.replication.unpark_due = true;
         }
     }

@@ -150,10 +150,10 @@ impl Replica {
         for (entry, &(index, body)) in entries.iter().zip(&self.replication.found) {
             let Payload::Command(request) = &entry.payload else { unreachable!("it has a body") };
             self.heard.hear(request.stamp_us);
-            self.trace.record_more(Phase::Appended, index, &request.id, request.replier, 0);
             self.store.pin(body, index);
             bind(&mut self.meta, &mut self.unapplied, request, body, term, (now, arrived));
         }
+        self.trace_entries(Phase::Appended, append.previous_index);
         self.drain_core(now, arrived);
         Some(())
     }

@@ -85,11 +85,8 @@ proptest! {
             last = if is_next { number } else { last };
 
             other.table = Table::restore(&other.table.image(), &other.limits, 2).unwrap();
-            let index = LogIndex::from_wire(replica.last);
-            let fast = (kind == EntryKind::Write).then(|| other.table.decide_fast(index, &entry, &other.limits)).flatten();
             other.last = replica.last - 1;
-            let same = fast.map_or_else(|| other.apply(entry), |slot| Decision::Execute { slot });
-            prop_assert_eq!(same, decision);
+            prop_assert_eq!(other.apply(entry), decision);
             prop_assert_eq!(&other.table, &replica.table);
         }
     }

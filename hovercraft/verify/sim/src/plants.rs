@@ -14,6 +14,9 @@ use crate::checks::{Found, Violation};
 use crate::coverage::APPLIED_TWICE;
 use crate::scenarios;
 
+/// A row keeps so many characters of a violation, which may contain the whole state of a node.
+const TEXT_MAX: usize = 300;
+
 /// The seeds by which an earlier run, whose table is in this file, found each bug. What a seed means changes with every new knob: it is
 /// a place to look first, and no more.
 ///
@@ -71,7 +74,9 @@ impl Planted {
             seed: None,
             seeds: 0,
             by: violation.map(|violation| violation.rule),
-            text: violation.map(|violation| violation.text.lines().next().unwrap_or("").to_owned()),
+            text: violation.map(|violation| {
+                violation.text.chars().take_while(|&it| it != '\n').take(TEXT_MAX).collect()
+            }),
             took: began.elapsed(),
         }
     }

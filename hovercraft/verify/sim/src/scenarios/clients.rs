@@ -3,24 +3,26 @@
 use hovercraft::replica::Mode;
 use hovercraft::replier::ReplierPolicy;
 use planted::Plant;
+use raft_core::entry::Payload;
 
 use super::PLAIN;
-use super::{ASSERTION, Scenario, ms};
+use super::{Scenario, ms};
 use crate::checks::{Found, holds};
 use crate::client::Habits;
 use crate::cluster::{Cluster, group};
 use crate::knobs::Knobs;
 
 pub(super) const ALL: &[Scenario] = &[
+    Scenario { script: packet_loss, configure: |_| {}, finds: &[(Plant::Hc7aFirst, "")] },
     Scenario {
-        script: packet_loss,
+        script: two_writes_in_flight,
         configure: |_| {},
-        finds: &[(Plant::Hc7aFirst, ""), (Plant::Hc6aShort, ASSERTION)],
+        finds: &[(Plant::Hc6aShort, "HC6a")],
     },
     Scenario {
         script: retry_before_the_commit,
         configure: |_| {},
-        finds: &[(Plant::Hc7dEarly, "HC7d"), (Plant::Hc7dRun, ASSERTION)],
+        finds: &[(Plant::Hc7dEarly, "HC7d"), (Plant::Hc7dRun, "HC7d")],
     },
     Scenario {
         script: duplicates_below_the_floor,
@@ -81,6 +83,29 @@ pub(super) fn packet_loss(cluster: &mut Cluster) -> Found {
     cluster.wait_for("replies", |it| it.clients[0].answered() >= 200)
 }
 
+/// The entry of a second write must keep the session's floor at the first one.
+fn two_writes_in_flight(cluster: &mut Cluster) -> Found {
+    let [leader] = cluster.roles()?;
+    cluster.add_scripted_client(Habits::USUAL)?;
+    cluster.start_write(0, b"first");
+    cluster.start_write(0, b"second");
+    cluster.wait_for_entries(leader, 2)?;
+    let core = cluster.node(leader).replica.core();
+    let last = cluster.status(leader).last;
+    let floors = [last.prev(), last].map(|index| match core?.entry(index)?.payload {
+        Payload::Command(request) => Some(request.floor()),
+        _ => None,
+    });
+    let is_kept = floors[0].is_some() && floors[0] == floors[1];
+    holds("HC6a", is_kept, || format!("two writes in flight have the floors {floors:?}"))
+}
+
+/// The replies of all nodes that did not come from the reply cache.
+fn replies_at_execution(cluster: &Cluster) -> u64 {
+    let counters = cluster.nodes.iter().map(|node| node.application.counters);
+    counters.map(|it| it.answers - it.repetitions_answered).sum()
+}
+
 /// A retry arrives while its request is in the log and not committed.
 fn retry_before_the_commit(cluster: &mut Cluster) -> Found {
     let [leader] = cluster.roles()?;
@@ -90,8 +115,12 @@ fn retry_before_the_commit(cluster: &mut Cluster) -> Found {
     let link = (cluster.clients[0].endpoint, leader);
     let request = cluster.record(link, |it| it.wait_for_entries(leader, 1))?;
     cluster.duplicate(leader, &request)?;
+    let before = replies_at_execution(cluster);
     cluster.network.heal();
     cluster.wait_for_client(0)?;
+    cluster.wait_for_agreement()?;
+    let replies = replies_at_execution(cluster) - before;
+    holds("HC7d", replies == 2, || format!("a write and its retry got {replies} replies"))?;
     holds("HC7d", cluster.clients[0].answered() == 2, || "a retried write got no reply".into())
 }
 

@@ -1,0 +1,179 @@
+//! The checks that every request packet passes, and the admission of a request that fits in one packet.
+//!
+//! A new request of a session is copied from its packet into the store. Only a request that needs more than that is
+//! built as a message first: a retry, a duplicate, or one that is forwarded or refused. That never affects other requests.
+
+use planted::Plant;
+use r2p2::Instant;
+use r2p2::answer::AnswerForm;
+use r2p2::packet::Packet;
+use r2p2::refusal::Reason;
+use r2p2::request_id::{ClientAddress, RequestId};
+use r2p2::usual::UsualRequest;
+
+use super::packets::Arrival;
+use crate::entry::EntryKind;
+use crate::replica::{Replica, Stage};
+use crate::store::{BodyKey, Origin};
+use crate::strangers::{self, Verdict};
+
+impl Replica {
+    /// Handles a client packet that has passed access control.
+    #[inline(never)]
+    pub(in crate::replica) fn receive_admitted(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        if r2p2::read_index::has_flag(arrival.bytes) && self.receive_read(now, arrival) {
+            return;
+        }
+        match UsualRequest::parse(arrival.bytes) {
+            Some(request) => self.on_single_packet(now, arrival, request),
+            None => self.receive_client(now, arrival),
+        }
+    }
+
+    /// Handles a session's request that consists of one packet.
+    #[inline(always)]
+    fn on_single_packet(&mut self, now: Instant, arrival: &Arrival<'_>, request: UsualRequest<'_>) {
+        let UsualRequest { session, number, repeats, copies, .. } = request;
+        let group = self.count_request_packet(now, arrival, copies);
+        let asked = strangers::Asked { session, group, repeats };
+        if !self.takes_requests() {
+            self.counters.not_standing += 1;
+        } else if self.is_for_us(arrival, asked, number) {
+            let is_stored = !repeats
+                && self.only_stores(arrival, group, request.body.len())
+                && self.store_if_new(arrival, &request);
+            if !is_stored {
+                self.on_unusual_request(now, arrival, group);
+            }
+        }
+    }
+
+    /// Counts a packet of a request. Returns whether all nodes get it, by multicast or as `copies`.
+    #[inline(always)]
+    pub(super) fn count_request_packet(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        copies: bool,
+    ) -> bool {
+        self.counters.request_packets = self.counters.request_packets.wrapping_add(1);
+        let group = arrival.group || copies;
+        if group {
+            self.multicast_watch.hear();
+            self.multicast_watch.came(arrival.group, copies);
+            self.intake.deaf_leader.group_heard =
+                if self.leads() { now } else { arrival.not_before.min(now) };
+        }
+        group
+    }
+
+    /// Whether this cluster may have opened the request's session (HC7b).
+    #[inline(always)]
+    pub(super) fn is_for_us(
+        &mut self,
+        arrival: &Arrival<'_>,
+        asked: strangers::Asked,
+        number: u64,
+    ) -> bool {
+        // Only an address in the form of IPv6 can carry a key.
+        let mask = if arrival.from.is_ipv4() {
+            0
+        } else {
+            ClientAddress::from(arrival.from).session_mask()
+        };
+        let cluster_id = self.membership.cluster_id() ^ mask;
+        let strangers::Asked { session, group, repeats } = asked;
+        strangers::is_ours(session, cluster_id, self.core.last_index())
+            || self.judge_stranger(arrival, strangers::Asked { session, group, repeats }, number)
+    }
+
+    /// Judges a session that is far beyond this node's log. A request for another cluster on the same multicast address
+    /// is ignored. It is refused instead if no other cluster can answer its client.
+    #[cold]
+    fn judge_stranger(
+        &mut self,
+        arrival: &Arrival<'_>,
+        asked: strangers::Asked,
+        number: u64,
+    ) -> bool {
+        if self.membership.stage() == Stage::Unreplicated {
+            return true;
+        }
+        let (client, last) = (ClientAddress::from(arrival.from), self.core.last_index());
+        let heard = self.core.leader_commit().map_or(last, |commit| commit.max(last));
+        let cluster_id = self.membership.cluster_id() ^ client.session_mask();
+        let verdict = strangers::judge(asked, cluster_id, heard);
+        if verdict == Verdict::Take {
+            return true;
+        }
+        self.counters.strangers += 1;
+        self.intake.foreign_client = Some(client.without_key_near(self.own_ipv6()).socket());
+        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was
+        // not executed.
+        let misleads = !asked.repeats && client.key().is_some();
+        if verdict == Verdict::Refuse && !misleads && (!asked.group || self.leads()) {
+            let form = AnswerForm::Extended { session: asked.session, number };
+            self.refuse(form, arrival.from, Reason::UnknownSession);
+        }
+        false
+    }
+
+    /// Whether a new request of this client is neither refused, forwarded nor executed at once.
+    #[inline(always)]
+    fn only_stores(&self, arrival: &Arrival<'_>, group: bool, len: usize) -> bool {
+        self.fast_path
+            && self.membership.stage() == Stage::Member
+            && len <= self.dispatch.limits().request_max as usize
+            && if self.leads() {
+                !self.is_overloaded() && !self.is_at_delay_limit()
+            } else {
+                let is_relayed =
+                    self.intake.detours.active > 0 && self.is_relayed(arrival.from.into());
+                !self.has_alone(group) && !is_relayed
+            }
+    }
+
+    /// Returns false, and changes nothing, if the store or the tables know the request or the store is full.
+    #[inline(always)]
+    fn store_if_new(&mut self, arrival: &Arrival<'_>, request: &UsualRequest<'_>) -> bool {
+        let UsualRequest { session, number, above_floor, reads, body, .. } = *request;
+        let hash = self.hash_body(session, body);
+        let key = || BodyKey {
+            id: RequestId { session, number, client: ClientAddress::default() },
+            hash,
+        };
+        let is_new = reads || self.dispatch.table().is_new(session, number);
+        if !(is_new || planted::is(Plant::Hc7dShort)) || self.store.find(&key()).is_some() {
+            return false;
+        }
+        let origin = Origin {
+            client: arrival.from.into(),
+            plain: false,
+            kind: if reads { EntryKind::Read } else { EntryKind::Write },
+            above_floor,
+            age_from: arrival.not_before,
+            age_log_us: self.heard.passed_by(arrival.not_before),
+        };
+        if !self.store.insert_new(key(), origin, body, true, &mut self.pool) {
+            return false;
+        }
+        if self.replication.recovery().len() > 0 {
+            self.end_recovery_of(&key());
+        }
+        if self.intake.detours.active > 0 {
+            self.note_session_used(arrival.from.into(), session);
+        }
+        self.trace.record_whole(session, number);
+        self.counters.body_bytes_copied =
+            self.counters.body_bytes_copied.wrapping_add(body.len() as u64);
+        true
+    }
+
+    #[cold]
+    fn on_unusual_request(&mut self, now: Instant, arrival: &Arrival<'_>, group: bool) {
+        match Packet::parse(arrival.bytes) {
+            Ok(packet) => self.reassemble(now, &Arrival { group, ..*arrival }, &packet),
+            Err(_) => self.counters.bad_packets += 1,
+        }
+    }
+}
