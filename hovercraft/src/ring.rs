@@ -110,6 +110,13 @@ pub(crate) enum EventKind {
 }
 
 impl Events {
+    /// Whether this only names the client of the next command.
+    #[inline]
+    #[must_use]
+    pub fn is_caller(&self) -> bool {
+        matches!(self.kind, EventKind::Caller(_))
+    }
+
     pub(crate) fn context(&self) -> Context {
         Context { index: self.index.to_wire(), log_time_us: self.stamp_us }
     }

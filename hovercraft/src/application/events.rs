@@ -8,7 +8,7 @@ use raft_core::ids::LogIndex;
 
 use super::timing::Begun;
 use super::{Application, Done};
-use crate::ring::{EventKind, Events};
+use crate::ring::Events;
 
 impl<S: Service + 'static> Application<S> {
     /// The status of a state machine, or `None` for an ordinary service. Pass it to
@@ -35,6 +35,13 @@ impl<S: Service + 'static> Application<S> {
         self.started.max(self.applied)
     }
 
+    /// [`Self::handle_command`] for events, which it reads in place. An execution must follow.
+    #[inline]
+    pub fn handle_caller(&mut self, events: &Events) {
+        self.commands += 1;
+        self.handle_events(events);
+    }
+
     #[inline(never)]
     pub(super) fn handle_events(&mut self, events: &Events) {
         self.done = Done::Nothing;
@@ -46,7 +53,7 @@ impl<S: Service + 'static> Application<S> {
         // A machine that survives a panic in a callback does not pass it on.
         self.stopped = catch_unwind(AssertUnwindSafe(handle)).is_err();
         self.counters.panics += u64::from(self.stopped);
-        if matches!(events.kind, EventKind::Caller(..)) && !self.stopped {
+        if events.is_caller() && !self.stopped {
             return;
         }
         (self.started, self.begun) = (events.index, Begun::Execution);

@@ -56,8 +56,9 @@ impl<S: Service + 'static> Application<S> {
         matches!(next, Command::Execute(next) if self.runs_on_execute(next))
     }
 
+    /// [`Self::runs_on_to`] for an execution.
     #[inline]
-    pub(crate) fn runs_on_execute(&mut self, next: &Execute) -> bool {
+    pub fn runs_on_execute(&mut self, next: &Execute) -> bool {
         let run = &mut self.run;
         if next.answer.as_ref().is_some_and(|to| to.plain)
             || run.quick < QUICK_FOR

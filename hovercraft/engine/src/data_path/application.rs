@@ -35,12 +35,14 @@ use crate::service::machine::{ServiceView, SharedStatus};
 use crate::service::snapshot_faults::caught;
 
 mod at_index;
+mod execution;
 mod gathering;
 mod output_hashes;
 #[cfg(test)]
 mod tests;
 
 use at_index::AtIndex;
+use execution::Execution;
 use gathering::Gathering;
 use output_hashes::OutputHashes;
 
@@ -324,33 +326,41 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     fn handle_next(&mut self, now: Instant, most: usize) -> usize {
         let waiting = self.commands.slots().min(most);
         let Ok(chunk) = self.commands.read_chunk(waiting) else { return 0 };
-        let [Command::Execute(first), later @ ..] = chunk.as_slices().0 else {
+        let commands = chunk.as_slices().0;
+        let Some(mut current) = Execution::at_front(commands) else {
             self.handle_other(now);
             return 1;
         };
         // The commands were seen, so the log time that was published before them is visible too.
         let heard_us = self.shared.heard_us();
-        let began = if later.is_empty() { None } else { cycles() };
-        let (mut execute, mut count) = (first, 0);
-        loop {
+        let began = if current.later.is_empty() { None } else { cycles() };
+        for executed in 1.. {
+            if let Some(caller) = current.caller {
+                self.application.handle_caller(caller);
+            }
             let (queue, flushing) = (&mut self.queue, &mut self.flushing);
-            self.application.handle_execute(now, heard_us, execute, &mut transmit(queue, flushing));
+            self.application.handle_execute(
+                now,
+                heard_us,
+                current.execute,
+                &mut transmit(queue, flushing),
+            );
             self.output_hashes.follow(&mut self.application);
             self.gateway.publish(&self.application);
-            count += 1;
-            match later.get(count - 1) {
-                Some(command @ Command::Execute(next))
+            match Execution::at_front(current.later) {
+                Some(next)
                     if !self.flushing.is_due()
                         && is_recent(began, self.run_cycles)
-                        && self.application.runs_on_to(command) =>
+                        && self.application.runs_on_execute(next.execute) =>
                 {
-                    self.shared.set_place_in_run(count);
-                    execute = next;
+                    self.shared.set_place_in_run(executed);
+                    current = next;
                 }
                 _ => break,
             }
         }
         self.shared.set_place_in_run(0);
+        let count = commands.len() - current.later.len();
         chunk.commit(count);
         count
     }
