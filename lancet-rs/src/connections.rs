@@ -158,7 +158,11 @@ impl Connections {
         let watch = epoll::create(CreateFlags::CLOEXEC)?;
         let mut clients = Vec::new();
         for place in 0..count {
-            match connect(&watch, place, &builder_at(builder, (seed, thread), place), stop) {
+            let builder = builder_at(builder, (seed, thread), place);
+            // Each client would wait for an unreplicated server that is down.
+            let is_lazy = sessions::are_unavailable(&clients);
+            let builder = if is_lazy { builder.lazy() } else { builder };
+            match connect(&watch, place, &builder, stop) {
                 Ok(client) => clients.push(client),
                 Err(error) => {
                     Self::of(clients, Watch::Sockets(watch), tick).close(CLOSE_TIMEOUT);
@@ -401,6 +405,7 @@ impl Connections {
     /// Closes all sessions, waiting at most `timeout` for each. If one fails to close, the cluster is not responding,
     /// and the rest are left to expire.
     pub fn close(self, timeout: Duration) {
+        sessions::report_fallback(&self.clients);
         match &self.watch {
             Watch::Shared(hub) => sessions::close(self.clients, hub, timeout),
             _ => _ = self.clients.into_iter().all(|client| client.close(timeout)),

@@ -300,7 +300,7 @@ fn synthetic_requests_of_all_sizes_are_answered_in_full() {
 
 #[test]
 fn without_sessions_the_address_tells_operations_apart() {
-    for (mode, arguments) in [(Mode::Unreplicated, ""), (Mode::Raft, "--plain")] {
+    for (mode, arguments) in [(Mode::Unreplicated, "--plain"), (Mode::Raft, "--plain")] {
         let server = kv_server(mode);
         // Standard R2P2 does not retry, so all requests must fit into the socket buffer of a stalled server.
         let run =
@@ -336,8 +336,9 @@ fn clients_that_share_a_queue_close_their_sessions_if_the_cluster_has_too_few() 
 
 #[test]
 fn clients_that_share_a_queue_get_their_own_replies_with_and_without_sessions() {
-    for mode in [Mode::Raft, Mode::Unreplicated] {
+    for (mode, sessions_max) in [(Mode::Raft, 0), (Mode::Unreplicated, 40)] {
         let server = kv_server(mode);
+        server.faults().sessions_max.store(sessions_max, Relaxed);
         server.faults().refuse_every.store(25, Relaxed);
         let arguments = "--open 32 --duration 60s --sessions 100 --timeout 10s";
         let stop = Stop::new();
@@ -350,6 +351,9 @@ fn clients_that_share_a_queue_get_their_own_replies_with_and_without_sessions() 
         assert!(counts.answered >= 1_000 && counts.nacks > 0, "{counts:?}");
         let clients: BTreeSet<u64> = run.history.iter().map(|o| o.client).collect();
         assert_eq!(clients, (0..100).collect());
+        assert!(run.history.iter().any(|o| o.session != 0));
+        assert_eq!(run.history.iter().any(|o| o.session == 0), mode == Mode::Unreplicated);
+        assert!(run.history.iter().all(|o| (o.session == 0) == o.address.is_some()));
         let faults = server.faults();
         wait_until("all sessions are closed", || {
             faults.closed.load(Relaxed) == faults.opened.load(Relaxed)

@@ -13,7 +13,7 @@
 //!   then does the session's floor move past it (HC7b).
 //! - C3. A refusal for overload is not a reply. The request backs off and is retried (HC10) or cancelled (HC20c),
 //!   except as C5 says, or after [`Client::set_retry_refused`].
-//! - C4. A request is only ever sent in the session in which it was numbered.
+//! - C4. A request is only ever sent in the session in which it was numbered, unless sessions are optional.
 //! - C5. A standard R2P2 request is sent once, unless `tries_max` allows more. The reference server does not detect
 //!   duplicates, and ours also treats a duplicate as a new request. Without a session, no request is retried later than
 //!   `plain_window - packet_life` after its first attempt (HC7c), and no 16-bit ID is reused while it is live.
@@ -47,6 +47,7 @@ mod link;
 mod loss;
 mod middleboxes;
 mod numbers;
+mod optional;
 mod order;
 mod pause;
 mod read_index;
@@ -114,6 +115,8 @@ pub struct Client {
     read_index: Option<Box<read_index::ReadIndex>>,
     /// Set if sessions are ordered.
     order: Option<Box<Order>>,
+    /// Whether requests may also be sent in a later session, or in none.
+    is_session_optional: bool,
     /// Whether packets may share a datagram.
     batches: bool,
     /// Whether a request is retried after a refusal for overload or for lack of a leader.
@@ -177,6 +180,7 @@ impl Client {
             stale: StaleReads::default(),
             read_index: None,
             order: None,
+            is_session_optional: false,
             batches: true,
             retries_refused: true,
             heard_at: Instant::ZERO,
@@ -334,10 +338,13 @@ impl Client {
         self.link.session()
     }
 
-    /// The ID of the cluster in which the session is open, if it is.
+    /// The ID of the cluster in which the session is open, if it is. An optional session belongs to no cluster.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
-        if let Link::Open(session) = &self.link { Some(session.cluster) } else { None }
+        match &self.link {
+            Link::Open(session) if !self.is_session_optional => Some(session.cluster),
+            _ => None,
+        }
     }
 
     /// Number of requests that have no outcome yet.
@@ -399,7 +406,9 @@ impl Client {
     }
 
     fn open_session(&mut self) {
-        self.numbers.restart();
+        if !self.is_session_optional {
+            self.numbers.restart();
+        }
         (self.congestion, self.reply_window) = (None, None);
         self.order.iter_mut().for_each(|order| order.restart());
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));

@@ -137,6 +137,7 @@ impl Conversation {
                 }
             }
             "wait" => return self.wait(self.now + duration(words[1])),
+            "stall" => self.now += duration(words[1]),
             "close" => self.client.as_mut().unwrap().close(self.now),
             "drops" => {
                 for (name, count) in self.client().drops().iter().filter(|(_, count)| *count > 0) {
@@ -181,6 +182,9 @@ impl Conversation {
         self.client().set_retry_refused(!words.contains(&"no-retry-refused"));
         if words.contains(&"ordered") {
             self.client().set_ordered();
+        }
+        if words.contains(&"optional") {
+            self.client().set_session_optional();
         }
         if words.contains(&"deferred") {
             self.client().defer_session();

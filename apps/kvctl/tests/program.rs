@@ -95,7 +95,7 @@ fn a_conversation_in_every_mode() {
         ] {
             assert_eq!(store.says(arguments), wanted, "{mode:?}: {arguments}");
         }
-        let sessions = u64::from(mode != Mode::Unreplicated) * 16;
+        let sessions = 16;
         // The program sends its closing, but waits only 200 ms for the server to take it.
         let (closed, deadline) = (&store.server.faults().closed, Instant::now() + PATIENCE);
         while closed.load(Relaxed) < sessions && Instant::now() < deadline {

@@ -150,7 +150,7 @@ impl ClientBuilder {
     ///   No later request is executed.
     /// - The client needs room for one request of its own, so [`Self::open_max`] must be at least 2.
     ///
-    /// In mode `unreplicated` only an ordered client has a session. For any other client there, this has no effect.
+    /// In mode `unreplicated` this needs [`Self::ordered`]. Without that, the client has no session at all.
     pub fn keep_alive(self) -> Self {
         Self { keep_alive: true, ..self }
     }

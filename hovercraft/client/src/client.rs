@@ -17,7 +17,9 @@ use r2p2::header::Policy;
 use crate::builder::{ClientBuilder, Retry, TIME_MAX};
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::ffi::Process;
-use crate::setup::{check_prefix, check_session, endpoint_config, own_key, seen_from};
+use crate::setup::{
+    check_prefix, check_session, endpoint_config, has_optional_session, own_key, seen_from,
+};
 
 mod closing;
 mod cluster_id;
@@ -82,7 +84,7 @@ pub struct Client<Q = Udp> {
 }
 
 impl<Q: Queue> Client<Q> {
-    /// Creates a client that has not sent anything yet, and whose session is deferred.
+    /// Creates a client that has not sent anything yet, and whose session is deferred unless it is optional.
     fn new(queue: Q, address: SocketAddr, builder: &ClientBuilder) -> Result<Self, ConnectError> {
         let group = &seen_from(address.ip(), builder)?;
         check_session(group, builder)?;
@@ -94,7 +96,11 @@ impl<Q: Queue> Client<Q> {
             (builder.keep_alive && config.mode == Numbering::Session).then(Box::default);
         let seed = system_seed() ^ builder.seed;
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
-        endpoint.defer_session();
+        if has_optional_session(group, builder) {
+            endpoint.set_session_optional();
+        } else {
+            endpoint.defer_session();
+        }
         if builder.retry == Retry::Adaptive {
             endpoint.enable_loss_detection();
         }
@@ -209,7 +215,7 @@ impl<Q: Queue> Client<Q> {
         if self.keep_alive.is_some() {
             return self.submit_kept_alive(now, policy, body, tag);
         }
-        if self.endpoint.session().is_none() {
+        if self.awaits_session() {
             self.endpoint.start_session(now);
             return Err(SubmitError::Full);
         }
@@ -300,7 +306,7 @@ impl<Q: Queue> Client<Q> {
         self.follow_fork();
         let until = self.queue.now().saturating_add(timeout);
         let end = self.session_end();
-        let awaits_session = self.endpoint.session().is_none() && self.open() == 0;
+        let awaits_session = self.awaits_session() && self.open() == 0;
         self.turn();
         while self.ready.is_empty() && self.session_end() == end {
             let left = until.saturating_sub(self.queue.now());
@@ -442,6 +448,7 @@ impl<Q: Queue> Client<Q> {
                 self.session = session;
                 return;
             }
+            Event::SessionLost { session: 0 } => return self.session = 0,
             Event::SessionLost { .. } => return,
             Event::Closed => {
                 self.closed = true;

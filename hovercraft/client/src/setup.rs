@@ -80,8 +80,9 @@ pub(crate) fn open_socket(group: &Group, builder: &ClientBuilder) -> Result<Udp,
         ..UdpConfig::new(SocketAddr::new(from, 0))
     };
     // Without a session, nodes identify a request by its source address, and would execute a retry from another again.
-    let has_session = !builder.plain && group.mode != Mode::Unreplicated;
-    let seen = group.in_family(Family::of(from)).filter(|_| has_session && builder.from.is_none());
+    let needs_session = !builder.plain && group.mode != Mode::Unreplicated;
+    let seen =
+        group.in_family(Family::of(from)).filter(|_| needs_session && builder.from.is_none());
     let mut members = seen.iter().flat_map(|seen| &seen.members).map(|member| member.data);
     let socket = match members.find(|&to| stable_source_towards(to).is_ok_and(|own| own == from)) {
         Some(towards) => Udp::open_roaming(config, towards)?,
@@ -164,9 +165,19 @@ fn invalid(
     BackendError { address: first_member(group), operation, cause, remedy }.into()
 }
 
+/// Whether the client asks an unreplicated server for a session that it can do without (HC7g). Several servers share no
+/// sessions, and a middlebox may have more servers than this client knows. An optional session is replaced silently,
+/// which a kept-alive client must never do.
+pub(crate) fn has_optional_session(group: &Group, builder: &ClientBuilder) -> bool {
+    let is_one_server = group.members.len() == 1 && group.middleboxes().is_empty();
+    let is_ordinary = !builder.plain && !builder.ordered && !builder.keep_alive;
+    group.mode == Mode::Unreplicated && is_one_server && is_ordinary
+}
+
 pub(crate) fn endpoint_config(group: &Group, builder: &ClientBuilder) -> ClientConfig {
     let replicated = group.mode != Mode::Unreplicated;
-    let mode = match (builder.plain, replicated || builder.ordered) {
+    let opens_session = replicated || builder.ordered || has_optional_session(group, builder);
+    let mode = match (builder.plain, opens_session) {
         (true, _) => Numbering::Plain,
         (false, true) => Numbering::Session,
         (false, false) => Numbering::Sessionless,

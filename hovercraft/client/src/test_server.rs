@@ -332,7 +332,7 @@ impl Serving {
         if request.flags.opens {
             self.open(request);
         } else if session != 0 && !self.sessions.contains_key(&session) {
-            self.server.refuse(to, form, Refusal::UNKNOWN_SESSION_IN_LOG);
+            self.server.refuse(to, form, self.refusal_of_unknown(session));
         } else if request.flags.closes {
             self.end_session(session, Event::Closed { session });
             self.faults.closed.fetch_add(1, Relaxed);
@@ -344,6 +344,16 @@ impl Serving {
         } else {
             self.serve(now, request, form);
         }
+    }
+
+    /// The refusal of a session that has ended. Without the proof, a client moves its requests to another (HC7g).
+    fn refusal_of_unknown(&self, session: u64) -> Refusal {
+        let opening = self.openings.values().find(|(index, _)| index ^ CLUSTER == session);
+        let was_ordered = opening.is_some_and(|&(_, reply)| ordered::granted(reply).is_some());
+        if self.mode == Mode::Unreplicated && !was_ordered {
+            return Refusal::new(Reason::UnknownSession);
+        }
+        Refusal::UNKNOWN_SESSION_IN_LOG
     }
 
     /// Serves a request if it is the next one, and then those that waited for it.

@@ -13,6 +13,8 @@ mod measuring;
 mod ordered;
 #[path = "loopback/read_index.rs"]
 mod read_index;
+#[path = "loopback/unreplicated.rs"]
+mod unreplicated;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -112,7 +114,8 @@ fn calls_are_answered_in_every_mode() {
         let has_log = mode != Mode::Unreplicated;
         assert_eq!((read.index > done.index, read.index != 0), (has_log, has_log));
         assert_eq!(read.from, server.address());
-        assert_eq!(client.session() != 0, has_log);
+        assert_ne!(client.session(), 0);
+        assert_eq!(client.cluster_id().is_some(), has_log);
     }
 }
 
@@ -313,7 +316,8 @@ fn closing_ends_the_session() {
     assert_eq!(server.faults().closed.load(Relaxed), 1);
     // Without a session there is nothing to close, and that is done at once.
     let server = kv_server(Mode::Unreplicated);
-    assert!(connect(&server).close(SOON));
+    let plain = Client::connect(&server.cluster(&[]), &Options { plain: true, ..options() });
+    assert!(plain.unwrap().close(SOON));
 }
 
 /// Grants a one-second lease unless it is already held.

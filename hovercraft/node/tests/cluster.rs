@@ -23,7 +23,7 @@ fn serves(mode: &str, form: &str, idle: &str) {
     let (nodes, mut client) = (threads(&cluster, Kv::default), cluster.client());
     assert_eq!(increment(&mut client, b"n", 500), (1..=500).collect(), "{mode}, {form}, {idle}");
     assert_value(&mut client, b"n", b"500");
-    assert!(client.close(Duration::from_secs(5)) || mode == "unreplicated");
+    assert!(client.close(Duration::from_secs(5)));
     let applied = equal_states_of(&cluster, ids);
     assert!(applied >= 500);
     if mode != "unreplicated" {
@@ -49,6 +49,20 @@ fn serves(mode: &str, form: &str, idle: &str) {
 /// Each thread form with each idle policy.
 fn thread_forms() -> impl Iterator<Item = (&'static str, &'static str)> {
     ["spin", "yield", "sleep"].into_iter().flat_map(|idle| [("split", idle), ("inline", idle)])
+}
+
+#[test]
+fn hc7g_a_client_survives_the_restart_of_an_unreplicated_server() {
+    let cluster = unreplicated().start();
+    let mut client = cluster.client();
+    assert_eq!(increment(&mut client, b"n", 100), (1..=100).collect());
+    let first = client.session();
+    cluster.restart(1);
+    // This session has the same index as the first one.
+    let mut other = cluster.client();
+    increment_once(&mut other, b"m");
+    assert_eq!(increment(&mut client, b"n", 100), (1..=100).collect());
+    assert!(![0, first, other.session()].contains(&client.session()));
 }
 
 #[test]

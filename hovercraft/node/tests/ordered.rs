@@ -69,9 +69,7 @@ fn no_cancellation_overtakes_its_order_in_any_replicated_mode() {
 
 #[test]
 fn an_unreplicated_server_keeps_the_order_only_for_an_ordered_session() {
-    // A client without a session retries only within `plain_window`, and a busy machine can stall for seconds.
-    let limits = "limits: (answer_ttl: \"20s\", plain_window: \"30s\", session_expiry: \"5min\")";
-    let cluster = nodes(1).mode("unreplicated").config(limits).start();
+    let cluster = nodes(1).mode("unreplicated").start();
     assert_eq!(inversions(&mut connect(patient(&cluster.config()).ordered()), || ()), 0);
     assert!(inversions(&mut connect(patient(&cluster.config())), || ()) > 0);
 }

@@ -5,6 +5,7 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
+use std::sync::Once;
 
 use dataplane::backend::Queue;
 use hovercraft_client::{ConnectError, Kind};
@@ -59,27 +60,31 @@ impl Connections {
         let (Opening { plan, thread, stop, .. }, common) = (opening, opening.builder());
         let timeout = common.get_connect_timeout();
         let (count, stopped) = (plan.sessions_per_thread, || stop.asked().is_some());
-        let has_sessions = !plan.plain && plan.mode() != Mode::Unreplicated;
+        let needs_sessions = !plan.plain && plan.mode() != Mode::Unreplicated;
         let failed = |place, source| ConnectionsError::Connect { place, source };
         for place in 0..count {
             let builder = builder_at(&common, (plan.seed, thread), place);
-            let is_lazy = has_sessions && !ends_batch(place, count);
+            let is_lazy = !ends_batch(place, count) || are_unavailable(&self.clients);
             let builder = if is_lazy { builder.lazy() } else { builder };
             let lane = Box::new(hub.add_lane(opening.clock()));
             let client = builder.connect_on_unless(lane as _, address, &stopped);
             let mut client = client.map_err(|source| failed(place, source))?;
             client.set_batching(false); // H2
-            if is_lazy {
+            if is_lazy && needs_sessions {
                 assert!(
                     client.submit(Kind::Write, &[], 0).is_err(),
                     "this only starts the session"
                 );
+            }
+            if is_lazy {
                 client.turn();
             }
             self.add(client);
-            if has_sessions && !is_lazy {
+            if ends_batch(place, count) {
                 // This also runs the timers of earlier clients, which would otherwise all be due when the load starts.
                 self.turn(Duration::ZERO, |_, _| {});
+            }
+            if needs_sessions && !is_lazy {
                 for place in place - place % BATCH..=place {
                     self.await_session(place, timeout, stop)
                         .map_err(|source| failed(place, source))?;
@@ -111,6 +116,24 @@ impl Connections {
             self.turn(self.tick, |_, _| {});
         }
         Ok(())
+    }
+}
+
+/// Whether the whole first batch has connected without a session.
+pub(super) fn are_unavailable(clients: &[AnyClient]) -> bool {
+    clients.get(..BATCH as usize).is_some_and(|batch| batch.iter().all(|it| it.session() == 0))
+}
+
+/// Says once that an unreplicated server was measured on its slower path.
+pub(super) fn report_fallback(clients: &[AnyClient]) {
+    static SAID: Once = Once::new();
+    if clients.iter().any(|it| it.has_given_up_session() && it.counters().answered > 0) {
+        SAID.call_once(|| {
+            stdio::eprintln!(
+                "lancet: note: some clients got no session, so their requests cost the server more. It may run an \
+                 earlier release, have answered late, or need a higher limits.sessions_max"
+            );
+        });
     }
 }
 

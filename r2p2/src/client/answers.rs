@@ -122,6 +122,10 @@ impl Client {
         extension: &Extension,
         payload: &[u8],
     ) -> Result<(), DropReason> {
+        if self.declines_session(from, extension) {
+            self.continue_without_session();
+            return Ok(());
+        }
         let (has_fast_mac, reply) = self.split_signing_grant(OpeningReply::parse(payload)?);
         let granted = ordered::granted(reply).filter(|_| self.order.is_some());
         let reply = granted.unwrap_or(reply);
@@ -160,6 +164,9 @@ impl Client {
             expiry: session.expiry,
         });
         self.link = Link::Open(Session { has_fast_mac, ..session });
+        if self.is_session_optional {
+            self.resend_moved_requests();
+        }
         self.close_if_done();
         Ok(())
     }
@@ -171,7 +178,7 @@ impl Client {
         let now = self.now;
         // A request that was answered outside the log does not keep the session alive.
         if let Link::Open(session) = &mut self.link
-            && response.executed != 0
+            && (response.executed != 0 || self.is_session_optional)
         {
             session.used_at = now;
         }
@@ -348,6 +355,9 @@ impl Client {
         if self.order.is_some() && refusal.reason == Reason::UnknownSession {
             return self.deny_order(None);
         }
+        if self.is_session_optional && refusal.reason != Reason::Overload {
+            return self.continue_without_session();
+        }
         self.counters.backed_off += 1;
         self.opening_refusal = Some(refusal);
         // The value in such a refusal is no delay.
@@ -377,6 +387,10 @@ impl Client {
     /// outcome, because the session may have ended between the attempts. So does one that was refused without proof,
     /// because the refusal may come from another cluster.
     fn lose_session(&mut self, refused: Place, is_proven: bool) {
+        // With a proof, the session may still exist and have two clients (HC7f).
+        if self.is_session_optional && !is_proven {
+            return self.replace_lost_session();
+        }
         let reason = Reason::UnknownSession;
         let once = is_proven && self.requests.get(refused).tries == 1;
         self.end_only(refused, |tag, number| match once {
@@ -420,6 +434,10 @@ impl Client {
         }
         match self.config.mode {
             Mode::Session if self.closing => self.closed(),
+            Mode::Session if self.is_session_optional => {
+                self.numbers = Numbers::across_sessions(self.random.next());
+                self.open_session();
+            }
             Mode::Session => self.open_session(),
             mode => self.numbers = Numbers::new(mode, self.random.next()),
         }

@@ -23,7 +23,7 @@ pub const EVERY_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPEC
 pub enum Mode {
     /// Standard R2P2: 16-bit IDs, and no retries by default.
     Plain,
-    /// 64-bit request numbers without a session. Use it for mode `unreplicated`, which has no sessions.
+    /// 64-bit request numbers without a session. Use it for several unreplicated servers, which share none.
     Sessionless,
     /// The client opens a session automatically. A write is executed at most once (HC7b).
     Session,
@@ -130,7 +130,7 @@ pub enum Event {
     },
     /// The cluster does not know the session, or no longer does. The client is opening another one.
     SessionLost {
-        /// The ID of the lost session.
+        /// The ID of the lost session. It is 0 if the client gives up an optional session, and opens no other.
         session: u64,
     },
     /// A request was executed.

@@ -89,7 +89,7 @@ impl Client {
         let is_free = self.fast_path && !self.closing && self.reassembly.is_empty();
         if !is_free
             || session != link.session
-            || executed == 0
+            || (executed == 0 && !self.is_session_optional)
             || body.len() > self.config.reassembly.body_max
         {
             return None;

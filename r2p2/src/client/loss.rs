@@ -55,7 +55,7 @@ pub(super) struct Loss {
     /// Whether timers follow the round trips.
     is_adaptive: bool,
     /// Whether requests are retried early. That needs a session's floor.
-    retries_early: bool,
+    pub(super) retries_early: bool,
     pub(super) rtt: Rtt,
     /// How much later than usual an answer may come, in nanoseconds.
     margin: u64,
@@ -158,7 +158,7 @@ impl Client {
     /// R2P2 requests are not affected.
     pub fn enable_loss_detection(&mut self) {
         self.loss.is_adaptive = self.config.mode != Mode::Plain;
-        self.loss.retries_early = self.config.mode == Mode::Session;
+        self.loss.retries_early = self.config.mode == Mode::Session && !self.is_session_optional;
         self.long.enable_feedback();
     }
 

@@ -60,6 +60,18 @@ impl Numbers {
         }
     }
 
+    /// Session numbers that start like those without a session, so that they are valid in both cases.
+    pub(super) fn across_sessions(start: u64) -> Self {
+        let first = Self::new(Mode::Sessionless, start).first;
+        Self { first, next: first, floor: first, ..Self::new(Mode::Session, 0) }
+    }
+
+    /// Continues the numbers without a session.
+    pub(super) fn leave_sessions(&mut self) {
+        self.mode = Mode::Sessionless;
+        self.ended.clear();
+    }
+
     /// Begins a session's numbers anew.
     pub(super) fn restart(&mut self) {
         (self.next, self.floor) = (self.first, self.first);

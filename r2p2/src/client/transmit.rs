@@ -3,6 +3,7 @@
 
 use core::net::SocketAddr;
 
+use crate::Instant;
 use crate::answer;
 use crate::extension::{FLAG_REPEATS, FLAGS_AT, Flags};
 use crate::fragment::{Form, low_16};
@@ -144,6 +145,11 @@ impl Client {
         }
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (tries, sent_to, sent_at) = (opening.tries, opening.sent_to, opening.sent_at);
+        let fallback_time = self.fallback_time().filter(|_| self.is_session_optional);
+        if tries > 0 && fallback_time.is_some_and(|at| at <= self.now) {
+            self.continue_without_session();
+            return None;
+        }
         if opening.first_sent.is_some_and(|at| at + repeat_within < self.now) {
             // HC7c: the nonce may be forgotten by now. A session that it opened is left to expire.
             self.link = Link::Opening(Opening {
@@ -167,6 +173,14 @@ impl Client {
         opening.first_sent = opening.first_sent.or(Some(now));
         opening.tries += 1;
         (opening.sent_to, opening.sent_at, opening.due) = (server, now, now + pause);
+        if self.is_session_optional {
+            // Without a waiting request, the next attempt is deferred.
+            opening.due = match fallback_time {
+                Some(at) if at > now => opening.due.min(at),
+                Some(_) => opening.due,
+                None => Instant::MAX,
+            };
+        }
         Some(to)
     }
 

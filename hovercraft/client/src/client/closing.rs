@@ -37,7 +37,8 @@ impl Drop for ClosingEndpoint {
     fn drop(&mut self) {
         let Some((process, config)) = self.socket.take().map(|it| *it) else { return };
         let endpoint = &mut self.endpoint;
-        if process.has_forked() || endpoint.cluster_id().is_none() || endpoint.open() > 0 {
+        let has_session = endpoint.session().is_some_and(|session| session != 0);
+        if process.has_forked() || !has_session || endpoint.open() > 0 {
             return;
         }
         let Ok(mut socket) = Udp::open(config) else { return };

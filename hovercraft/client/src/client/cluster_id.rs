@@ -40,6 +40,7 @@ impl<Q: Queue> Client<Q> {
     }
 
     /// The ID of the session's cluster, or `None` without a session. A restore or an empty restart changes it.
+    /// In mode `unreplicated`, only an ordered client has one.
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         self.endpoint.cluster_id()

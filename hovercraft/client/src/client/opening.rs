@@ -7,18 +7,19 @@ use dataplane::backend::Queue;
 use dataplane::udp::Udp;
 use hovercraft_config::{Group, Mode};
 
-use super::Client;
 use super::fork::Reopen;
+use super::{Client, WAIT_MAX};
 use crate::builder::ClientBuilder;
 use crate::error::ConnectError;
 use crate::setup::{first_member, group, open_socket, seen_from};
 
 impl ClientBuilder {
-    /// Binds a socket and, in the replicated modes, opens a session.
+    /// Binds a socket and opens a session.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
+    /// [`ConnectError`]. With standard R2P2, or in mode `unreplicated` without [`Self::ordered`], success does not
+    /// prove that a server is reachable.
     pub fn connect(&self) -> Result<Client, ConnectError> {
         let open = |group: &Group, builder: &Self| {
             open_socket(group, builder).map(|socket| (socket.own(), socket))
@@ -73,6 +74,34 @@ impl ClientBuilder {
 }
 
 impl<Q: Queue> Client<Q> {
+    /// Whether this client has asked an unreplicated server for a session in vain, and continues without one. Its
+    /// requests then cost the server more.
+    #[must_use]
+    pub fn has_given_up_session(&self) -> bool {
+        self.endpoint.is_session_optional() && self.endpoint.session() == Some(0)
+    }
+
+    /// Whether no request is accepted until a session is open.
+    #[inline(always)]
+    pub(super) fn awaits_session(&self) -> bool {
+        self.endpoint.session().is_none() && !self.endpoint.is_session_optional()
+    }
+
+    /// Waits briefly, so that the first request can leave at once. The server need not run yet.
+    fn await_optional_session(&mut self, timeout: Duration) {
+        let until = self.now() + timeout.min(WAIT_MAX);
+        self.turn();
+        while let now = self.now()
+            && now < until
+            && self.endpoint.session().is_none()
+        {
+            self.turn_or_wait(until.saturating_sub(now));
+            if self.now() == now {
+                break; // The caller drives this queue's clock.
+            }
+        }
+    }
+
     /// Returns at once for a lazy client, and for one without sessions.
     fn open_session(
         &mut self,
@@ -80,6 +109,10 @@ impl<Q: Queue> Client<Q> {
         stopped: &dyn Fn() -> bool,
     ) -> Result<(), ConnectError> {
         if builder.lazy || self.endpoint.session().is_some() {
+            return Ok(());
+        }
+        if self.endpoint.is_session_optional() {
+            self.await_optional_session(builder.connect_timeout);
             return Ok(());
         }
         let (timeout, group) = (builder.connect_timeout, group(builder)?);

@@ -84,8 +84,8 @@ fn a_machine_gets_callers_session_events_and_timers() {
 #[test]
 fn a_machine_starts_with_the_highest_version_that_needs_no_settings() {
     let server = TestServer::start(Mode::Unreplicated, reporter().0, WINDOW);
-    assert_eq!(write(&mut connect(&server)), "v1 lot 1 None");
-    // Without replication, only an ordered client has a session.
+    let mut client = connect(&server);
+    assert_eq!(write(&mut client), format!("v1 lot 1 Some({})", client.session()));
     let session = hovercraft_client::SessionOptions::ORDERED;
     let mut ordered = Client::connect_with(&server.cluster(&[]), &options(), session).unwrap();
     assert_eq!(write(&mut ordered), format!("v1 lot 1 Some({})", ordered.session()));

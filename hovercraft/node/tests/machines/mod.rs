@@ -165,7 +165,7 @@ fn await_open_sessions(client: &mut Client, sessions: &[u64]) {
 }
 
 #[test]
-fn ordered_sessions_have_events_without_replication() {
+fn sessions_have_events_without_replication() {
     let site = running(release(1)).nodes(1).mode("unreplicated").config(SHORT_SESSIONS).start();
     let connect = |()| patient(&site.config()).ordered().connect();
     let [mut closing, silent] = [(); 2].map(connect).map(Result::unwrap);
@@ -173,9 +173,15 @@ fn ordered_sessions_have_events_without_replication() {
     assert_eq!(write(&mut closing, "hello"), format!("{closed} {}", closing.address()));
     assert!(closing.close(PATIENCE));
     site.wait_for_metric(1, "service_lines_total", |it| it >= 5.0);
-    let mut client = site.client();
+    let mut ordinary = site.client();
+    let (caller, session) = (write(&mut ordinary, "hello"), ordinary.session());
+    assert_eq!(caller, format!("{session} {}", ordinary.address()));
+    assert!(ordinary.close(PATIENCE));
+    // This client has no session.
+    let mut client = patient(&site.config()).keep_alive().connect().unwrap();
     let ends = [(closed, "Client".to_owned()), (expired, "Expired".to_owned())];
     assert_eq!(ends_of(&mut client, &[closed, expired]), ends);
+    assert_eq!(ends_of(&mut client, &[session]), [(session, "Client".to_owned())]);
     await_open_sessions(&mut client, &[]);
 }
 

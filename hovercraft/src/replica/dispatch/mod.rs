@@ -7,7 +7,7 @@
 //! | `snapshots.rs` | commands that take or install a snapshot |
 //! | `stall.rs` | an application that lags or stalls (HC12) |
 //! | `unreplicated.rs` | mode `unreplicated`, which dispatches without a log |
-//! | `unreplicated_sessions.rs` | ordered sessions in that mode (HC22e) |
+//! | `unreplicated_sessions.rs` | sessions in that mode (HC7g, HC22e) |
 
 use std::collections::VecDeque;
 

@@ -1,25 +1,99 @@
 //! Mode `unreplicated`: one server without a log.
 //!
-//! The same tables as in the other modes detect duplicates within `plain_window`. A local counter replaces the log
-//! index, and local time replaces log time.
+//! The same tables as in the other modes detect duplicates. A local counter replaces the log index, and local time
+//! replaces log time.
 
 use r2p2::Instant;
 use r2p2::buffer::Body;
+use r2p2::cancel;
 use r2p2::header::Policy;
 use r2p2::reassembly::Request as Incoming;
 use r2p2::refusal::Reason;
+use r2p2::request_id::{ClientAddress, RequestId};
+use r2p2::usual::UsualRequest;
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Execute};
 use crate::copies::Reach;
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
-use crate::replica::Replica;
+use crate::replica::{Arrival, Replica, Stage};
 use crate::ring::Command;
 use crate::table::{Decision, Slot};
 use crate::trace::Phase;
 
 impl Replica {
+    /// In mode `unreplicated`, turns an ordinary session's new request into its command. Returns false, and leaves the
+    /// request to reassembly, in any other case.
+    #[inline(always)]
+    pub(in crate::replica) fn execute_if_alone(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        request: &UsualRequest<'_>,
+    ) -> bool {
+        self.membership.stage() == Stage::Unreplicated
+            && self.execute_single_packet(now, arrival, *request)
+    }
+
+    #[inline(never)]
+    fn execute_single_packet(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        request: UsualRequest<'_>,
+    ) -> bool {
+        let UsualRequest { session, number, above_floor, reads, repeats, body: bytes, .. } =
+            request;
+        let (table, limits) = (&self.dispatch.table, &self.dispatch.limits);
+        let is_unusual = repeats
+            || !self.fast_path
+            || self.dispatch.stopped
+            || bytes.len() > limits.request_max as usize
+            || (reads && bytes == cancel::BODY)
+            || now >= arrival.not_before + limits.unordered_expiry
+            || (table.has_ordered_sessions() && table.expected_number(session).is_some())
+            || self.is_at_delay_limit();
+        let mut body = Body::EMPTY;
+        if is_unusual || !self.prepare_unreplicated(now) || !self.pool.copy_into(&mut body, bytes) {
+            return false;
+        }
+        self.trace.record_whole(session, number);
+        self.counters.body_bytes_copied += bytes.len() as u64;
+        let entry = Request {
+            id: RequestId { session, number, client: ClientAddress::default() },
+            client: arrival.from.into(),
+            plain: false,
+            kind: if reads { EntryKind::Read } else { EntryKind::Write },
+            hash: self.keys.hasher().fast_hash(bytes),
+            len: body.size(),
+            above_floor,
+            stamp_us: micros(now),
+            replier: self.settings.me,
+            inline: false,
+        };
+        let asker = AnswerTo {
+            client: entry.client,
+            plain: false,
+            session,
+            number,
+            asked: arrival.not_before,
+        };
+        let index = self.dispatch.dispatched.next();
+        self.dispatch.table.follow_limits(&self.dispatch.limits);
+        match self.dispatch.table.decide_next(index, &entry, &self.dispatch.limits, 0) {
+            Decision::Execute { slot } => {
+                self.dispatch_unreplicated(index, &entry, &body, Some(slot), asker)
+            }
+            Decision::ExecuteRead => self.dispatch_unreplicated(index, &entry, &body, None, asker),
+            Decision::Refused(reason @ Reason::UnknownSession) => self.refuse_asker(&asker, reason),
+            Decision::Dropped => {}
+            decision => self.tell_unreplicated(index, &entry, decision, asker),
+        }
+        self.pool.give_back(body);
+        true
+    }
+
     /// Decides and dispatches a complete request at once.
     pub(in crate::replica) fn execute_unreplicated(
         &mut self,
@@ -28,8 +102,8 @@ impl Replica {
         asker: AnswerTo,
     ) {
         let session = request.id.session != 0 || request.flags.opens || request.flags.closes;
-        let ordered_kind = if session { self.kind_in_ordered_session(&request) } else { None };
-        let is_unknown = session && ordered_kind.is_none();
+        let session_kind = if session { self.kind_in_session(now, &request) } else { None };
+        let is_unknown = session && session_kind.is_none();
         if is_unknown || self.dispatch.stopped || !self.prepare_unreplicated(now) {
             let reason = match is_unknown {
                 true => Reason::UnknownSession,
@@ -39,8 +113,8 @@ impl Replica {
             self.pool.give_back(request.body);
             return self.refuse_asker(&asker, reason);
         }
-        if let Some(kind) = ordered_kind {
-            return self.admit_in_ordered_session(now, request, kind, &asker);
+        if let Some(kind) = session_kind {
+            return self.admit_in_session(now, request, kind, &asker);
         }
         if self.refuses_for_delay(now, &asker, &request.body) {
             return self.pool.give_back(request.body);
@@ -67,15 +141,12 @@ impl Replica {
             replier: self.settings.me,
             inline: false,
         };
-        let body = request.body.clone();
-        self.pool.give_back(request.body);
+        let body = request.body;
         match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, 0) {
             Decision::Execute { slot } => {
-                self.dispatch_unreplicated(now, index, entry, body, Some(slot), asker)
+                self.dispatch_unreplicated(index, &entry, &body, Some(slot), asker)
             }
-            Decision::ExecuteRead => {
-                self.dispatch_unreplicated(now, index, entry, body, None, asker)
-            }
+            Decision::ExecuteRead => self.dispatch_unreplicated(index, &entry, &body, None, asker),
             Decision::Repetition(kept) => {
                 self.counters.repetitions_answered += 1;
                 self.command(Command::Kept { slot: kept.slot, index: kept.index, to: asker });
@@ -83,6 +154,10 @@ impl Replica {
             Decision::Refused(reason) => self.refuse_asker(&asker, reason),
             Decision::Opened { .. } | Decision::Closed | Decision::Dropped => {}
         }
+        if entry.plain && self.dispatch.dispatched == index {
+            self.intake.expect_copies_until(now + Reach::longest(&self.dispatch.limits));
+        }
+        self.pool.give_back(body);
     }
 
     /// Returns whether the ring has room for the commands of one more request. If so, a machine has been told of the
@@ -117,28 +192,25 @@ impl Replica {
         })
     }
 
+    /// Queues a write that keeps its reply in `keep`, or else a read.
+    #[inline(always)]
     pub(super) fn dispatch_unreplicated(
         &mut self,
-        now: Instant,
         index: LogIndex,
-        entry: Request,
-        body: Body,
+        entry: &Request,
+        body: &Body,
         keep: Option<Slot>,
         asker: AnswerTo,
     ) {
         self.counters.ordered += 1;
-        let replier = self.settings.me;
-        self.trace.record_more(Phase::HandedOver, index, &entry.id, replier, 0);
+        self.trace.record_more(Phase::HandedOver, index, &entry.id, entry.replier, 0);
         self.dispatch.dispatched = index;
-        if entry.plain {
-            self.intake.expect_copies_until(now + Reach::longest(&self.dispatch.limits));
-        }
         let execute = Execute {
             index,
             replicated: false,
             stamp_us: entry.stamp_us,
             read: entry.kind == EntryKind::Read,
-            body,
+            body: body.clone(),
             keep,
             reply_keep_max: self.dispatch.keep_max(keep, &mut self.counters),
             reply_max: self.dispatch.limits.reply_max,

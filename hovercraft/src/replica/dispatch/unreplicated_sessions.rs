@@ -1,10 +1,13 @@
-//! Ordered sessions in mode `unreplicated` (design HC22e). That mode has no other sessions.
+//! Sessions in mode `unreplicated` (design HC7g, HC22e).
 //!
-//! The tables and the sequencer work as in the replicated modes, but a request is decided right after its predecessor.
+//! The tables and the sequencer work as in the replicated modes, but a request is decided at once. In an ordered
+//! session, it is decided right after its predecessor.
 
 use r2p2::Instant;
 use r2p2::ordered::OPTION;
 use r2p2::reassembly::Request as Incoming;
+use r2p2::refusal::Reason;
+use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Tell};
 use crate::entry::{EntryKind, Request};
@@ -14,22 +17,27 @@ use crate::replica::intake::kind_of;
 use crate::replica::ordering::Held;
 use crate::ring::Command;
 use crate::store::{BodyKey, Origin};
-use crate::table::Decision;
+use crate::table::{Asked, Decision, Known};
 use crate::wire::{NEWEST_RULES, body_hash};
 
+/// One in so many sessions is reserved for ordered clients, because only the others can work without one.
+const RESERVED_ONE_IN: u32 = 64;
+
 impl Replica {
-    /// The kind of a request that opens an ordered session or belongs to one.
+    /// The kind of a request that opens a session or belongs to a known one.
     #[inline(never)]
-    pub(super) fn kind_in_ordered_session(&self, request: &Incoming) -> Option<EntryKind> {
-        kind_of(request).filter(|&kind| match kind {
-            EntryKind::Open => request.above_floor & OPTION != 0,
-            _ => self.dispatch.table.expected_number(request.id.session).is_some(),
+    pub(super) fn kind_in_session(&self, now: Instant, request: &Incoming) -> Option<EntryKind> {
+        let (table, session) = (&self.dispatch.table, request.id.session);
+        kind_of(request).filter(|&kind| {
+            kind == EntryKind::Open
+                || table.expected_number(session).is_some()
+                || table.is_open(session, micros(now), &self.dispatch.limits)
         })
     }
 
     /// Decides such a request, or holds it for a predecessor. The ring to the application half has a free slot.
     #[inline(never)]
-    pub(super) fn admit_in_ordered_session(
+    pub(super) fn admit_in_session(
         &mut self,
         now: Instant,
         request: Incoming,
@@ -84,34 +92,58 @@ impl Replica {
             number: key.id.number,
             asked: origin.age_from,
         };
+        if self.needs_reserved_session(&entry) {
+            self.pool.give_back(request.body);
+            return self.refuse_asker(&asker, Reason::AboveWindow);
+        }
         if cancels {
             self.confirm_cancellation(&entry, &asker);
         }
         // The server is the only member, so its rules are always in force.
         self.dispatch.table.raise_level(NEWEST_RULES);
         let (index, id) = (self.dispatch.dispatched.next(), self.process_id());
-        let body = request.body.clone();
-        self.pool.give_back(request.body);
+        let body = request.body;
         match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, id) {
             Decision::Execute { slot } => {
-                self.dispatch_unreplicated(now, index, entry, body, Some(slot), asker);
+                self.dispatch_unreplicated(index, &entry, &body, Some(slot), asker);
             }
             Decision::ExecuteRead if !cancels => {
-                self.dispatch_unreplicated(now, index, entry, body, None, asker);
+                self.dispatch_unreplicated(index, &entry, &body, None, asker);
             }
             Decision::ExecuteRead | Decision::Dropped => {}
-            decision => {
-                if self.machine.tracks_clients() {
-                    self.report_client((index, &entry), &decision, false);
-                }
-                let what = self.tell_of(decision, &entry);
-                self.dispatch.dispatched = index;
-                self.dispatch.pending.push_back(index);
-                let tell = Tell { index, stamp_us: entry.stamp_us, what, answer: Some(asker) };
-                self.command(Command::Tell(tell));
-            }
+            decision => self.tell_unreplicated(index, &entry, decision, asker),
         }
+        self.pool.give_back(body);
         self.ordering.advance_sequence(&entry);
+    }
+
+    /// Whether this request would open an ordinary session while only the reserved ones are free.
+    fn needs_reserved_session(&self, entry: &Request) -> bool {
+        let (table, limits) = (&self.dispatch.table, &self.dispatch.limits);
+        let reserved = limits.sessions_max.div_ceil(RESERVED_ONE_IN) as usize;
+        entry.kind == EntryKind::Open
+            && entry.above_floor & OPTION == 0
+            && table.are_sessions_full(entry.stamp_us, reserved, limits)
+            && matches!(table.lookup(&Asked::from(entry), entry.stamp_us, limits), Known::New)
+    }
+
+    /// Queues the command for a decision that executes nothing.
+    #[cold]
+    pub(super) fn tell_unreplicated(
+        &mut self,
+        index: LogIndex,
+        entry: &Request,
+        decision: Decision,
+        asker: AnswerTo,
+    ) {
+        if self.machine.tracks_clients() {
+            self.report_client((index, entry), &decision, false);
+        }
+        let what = self.tell_of(decision, entry);
+        self.dispatch.dispatched = index;
+        self.dispatch.pending.push_back(index);
+        let tell = Tell { index, stamp_us: entry.stamp_us, what, answer: Some(asker) };
+        self.command(Command::Tell(tell));
     }
 
     /// Takes the place of the cluster ID in session IDs, so that a restarted server knows no earlier session.

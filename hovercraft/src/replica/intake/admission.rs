@@ -38,7 +38,9 @@ impl Replica {
         let asked = strangers::Asked { session, group, repeats };
         if !self.takes_requests() {
             self.counters.not_standing += 1;
-        } else if self.is_for_us(arrival, asked, number) {
+        } else if !self.execute_if_alone(now, arrival, &request)
+            && self.is_for_us(arrival, asked, number)
+        {
             let is_stored = !repeats
                 && self.only_stores(arrival, group, request.body.len())
                 && self.store_if_new(arrival, &request);

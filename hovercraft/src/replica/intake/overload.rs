@@ -137,7 +137,7 @@ impl Replica {
 
     /// Whether admission control is limiting the queue, and the queue is at that limit.
     #[inline(always)]
-    pub(super) fn is_at_delay_limit(&self) -> bool {
+    pub(in crate::replica) fn is_at_delay_limit(&self) -> bool {
         self.intake.overload.limit.is_some_and(|limit| self.scaled_load() >= limit)
     }
 

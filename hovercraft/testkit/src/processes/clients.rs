@@ -62,7 +62,7 @@ impl Processes {
         adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<Client, ConnectError> {
         let config = lock(&self.config).clone();
-        // Without a session, `connect` does not wait for the node, and a request is retried only briefly.
+        // `connect` does not wait for an unreplicated server, and a request without a session is retried only briefly.
         if config.groups[0].mode == Mode::Unreplicated {
             wait_for("a running node", || self.report(1));
         }

@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use dataplane::backend::{Arrival, BackendCounters, Instant};
-use hovercraft_client::{CallError, Client, Kind, Options, SubmitError};
+use hovercraft_client::{CallError, Client, Kind, SubmitError};
 use kv::{Kv, Request};
 
 use super::*;
@@ -142,10 +142,12 @@ fn serve(client: &mut Client, count: u64, has_session: bool) {
 fn allocates_nothing(mode: &str, threads: &str) {
     let (cluster, _nodes, counts) = start(mode, threads);
     let wait = Duration::from_secs(60);
-    let has_session = mode != "unreplicated";
+    let has_session = mode != "unreplicated" || threads == "split";
     let request_timeout = if has_session { wait } else { Duration::from_secs(1) };
-    let options = Options { connect_timeout: wait, request_timeout, ..Options::default() };
-    let mut client = Client::connect(&cluster, &options).unwrap_or_else(|error| panic!("{error}"));
+    let builder = Client::builder(&cluster).connect_timeout(wait).request_timeout(request_timeout);
+    // A kept-alive client asks an unreplicated server for no session.
+    let builder = if has_session { builder } else { builder.keep_alive() };
+    let mut client = builder.connect().unwrap_or_else(|error| panic!("{error}"));
     let begin = std::time::Instant::now();
     while begin.elapsed() < 10 * cluster.groups[0].limits.plain_window {
         serve(&mut client, REQUESTS, has_session);
