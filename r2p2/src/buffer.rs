@@ -104,11 +104,7 @@ impl Pool {
         if let Some(held) = Held::room(len) {
             return Some(BodyMut(held));
         }
-        let mut block = self.take_block(len)?;
-        if block.len() < block.capacity() {
-            fill_up(&mut block);
-        }
-        Some(BodyMut(Held::block(block, len)))
+        Some(BodyMut(Held::block(self.take_initialized(len)?, len)))
     }
 
     /// Makes a body of `bytes` without copying them, and leaves an empty vector of the same capacity in their place.
@@ -128,16 +124,33 @@ impl Pool {
 
     #[inline(always)]
     fn take_block(&mut self, len: usize) -> Option<Arc<Vec<u8>>> {
-        let class = CLASSES.iter().position(|&size| len <= size)?;
-        if self.free[class].is_empty() {
-            self.reclaim(LOOKED_AT, LATE_LOOKED_AT);
-        }
+        let class = class_of(len)?;
+        self.take_free(class).or_else(|| self.reclaim_or_allocate(class))
+    }
+
+    /// Like [`Self::take_block`], with at least `len` initialized bytes.
+    #[inline(always)]
+    fn take_initialized(&mut self, len: usize) -> Option<Arc<Vec<u8>>> {
+        let block = self.take_block(len)?;
+        Some(if block.len() < len { fill_up(block) } else { block })
+    }
+
+    #[inline(always)]
+    fn take_free(&mut self, class: usize) -> Option<Arc<Vec<u8>>> {
+        let block = self.free[class].pop()?;
+        self.fewest[class] = self.fewest[class].min(self.free[class].len());
+        self.used += CLASSES[class];
+        Some(block)
+    }
+
+    /// Finds a buffer of a class that has no free one.
+    #[inline(never)]
+    fn reclaim_or_allocate(&mut self, class: usize) -> Option<Arc<Vec<u8>>> {
+        self.reclaim(LOOKED_AT, LATE_LOOKED_AT);
         if self.free[class].is_empty() && self.used + self.idle() + CLASSES[class] > self.budget {
             self.reclaim(LOOKED_AT_LAST, LOOKED_AT_LAST);
         }
-        if let Some(block) = self.free[class].pop() {
-            self.fewest[class] = self.fewest[class].min(self.free[class].len());
-            self.used += CLASSES[class];
+        if let Some(block) = self.take_free(class) {
             return Some(block);
         }
         if self.used + self.idle() + CLASSES[class] > self.budget {
@@ -191,11 +204,20 @@ impl Pool {
         }
     }
 
-    #[inline(never)]
+    #[inline(always)]
     fn copy_long(&mut self, bytes: &[u8]) -> Option<Body> {
-        let mut body = self.take(bytes.len())?;
-        body.as_mut_slice().copy_from_slice(bytes);
-        Some(body.freeze())
+        self.copy_to_block(bytes).map(|block| Body(Held::block(block, bytes.len())))
+    }
+
+    /// Returns only a pointer, so that the caller builds the body in its final place.
+    #[inline(never)]
+    fn copy_to_block(&mut self, bytes: &[u8]) -> Option<Arc<Vec<u8>>> {
+        let mut block = self.take_initialized(bytes.len())?;
+        let Some(room) = Arc::get_mut(&mut block) else {
+            unreachable!("B2: a free buffer is shared")
+        };
+        room[..bytes.len()].copy_from_slice(bytes);
+        Some(block)
     }
 
     /// Returns a body to the pool. Its buffer is reused once all clones are dropped.
@@ -360,19 +382,28 @@ impl Pool {
         }
     }
 
+    #[inline(always)]
     fn put(&mut self, block: Arc<Vec<u8>>) {
         // A body made outside (`copy_from`) has no class of ours: it was never charged.
-        let Some(class) = CLASSES.iter().position(|&size| size == block.capacity()) else { return };
-        self.used = self.used.saturating_sub(CLASSES[class]);
+        let size = block.capacity();
+        let Some(class) = class_of(size).filter(|&class| CLASSES[class] == size) else { return };
+        self.used = self.used.saturating_sub(size);
         self.free[class].push(block);
     }
 }
 
+/// The smallest class that holds `len` bytes.
+#[inline(always)]
+fn class_of(len: usize) -> Option<usize> {
+    CLASSES.iter().position(|&size| len <= size)
+}
+
 /// Initializes the rest of a buffer that came from [`Pool::exchange`].
 #[cold]
-fn fill_up(block: &mut Arc<Vec<u8>>) {
-    let bytes = Arc::make_mut(block);
+fn fill_up(mut block: Arc<Vec<u8>>) -> Arc<Vec<u8>> {
+    let bytes = Arc::make_mut(&mut block);
     bytes.resize(bytes.capacity(), 0);
+    block
 }
 
 #[cfg(test)]

@@ -160,6 +160,7 @@ impl Held {
         Some(Self::Here { len, bytes: [0; SHORT_MAX] })
     }
 
+    #[inline]
     pub(super) fn block(block: Arc<Vec<u8>>, len: usize) -> Self {
         // No message comes near.
         Self::Block { len: u32::try_from(len).unwrap_or(u32::MAX), block }
@@ -199,16 +200,25 @@ impl Clone for BodyMut {
 /// When their lengths differ.
 #[inline(always)]
 pub fn copy_short(to: &mut [u8], from: &[u8]) {
-    #[inline(always)]
-    fn both_ends<const N: usize>(to: &mut [u8], from: &[u8]) {
-        let last = from.len() - N;
-        to[last..][..N].copy_from_slice(&from[last..][..N]);
-        to[..N].copy_from_slice(&from[..N]);
-    }
     assert!(to.len() == from.len(), "a copy is as long as what is copied");
+    // The bytes are copied as numbers. The compiler would merge copies of arrays into one call of `memcpy`.
     match from.len() {
-        8..16 => both_ends::<8>(to, from),
-        16..=32 => both_ends::<16>(to, from),
+        8..16 => copy_both_ends(to, from, u64::from_ne_bytes, u64::to_ne_bytes),
+        16..=32 => copy_both_ends(to, from, u128::from_ne_bytes, u128::to_ne_bytes),
         _ => to.copy_from_slice(from),
     }
+}
+
+/// Copies the first and the last `N` bytes, which may overlap.
+#[inline(always)]
+fn copy_both_ends<T, const N: usize>(
+    to: &mut [u8],
+    from: &[u8],
+    load: impl Fn([u8; N]) -> T,
+    store: impl Fn(T) -> [u8; N],
+) {
+    let (Some(first), Some(last)) = (from.first_chunk(), from.last_chunk()) else { return };
+    let (first, last) = (load(*first), load(*last));
+    to[from.len() - N..].copy_from_slice(&store(last));
+    to[..N].copy_from_slice(&store(first));
 }
