@@ -155,6 +155,7 @@ impl<S> Env<S> {
     /// # Errors
     ///
     /// As [`Self::emit`].
+    #[inline(always)]
     pub fn emit_parts(&mut self, id: u64, key: &[u8], parts: &[&[u8]]) -> Result<u64, StreamError> {
         self.streams.emit(id, self.index(), key, parts)
     }

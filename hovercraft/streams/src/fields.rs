@@ -41,6 +41,14 @@ pub(crate) fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
 #[inline(always)]
 pub(crate) fn put_bytes(out: &mut Vec<u8>, parts: &[&[u8]]) {
     let len: usize = parts.iter().map(|part| part.len()).sum();
-    out.extend_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
-    parts.iter().for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(&length_field(len));
+    for part in parts {
+        out.extend_from_slice(part);
+    }
+}
+
+/// The length as [`Fields::bytes`] reads it.
+#[inline(always)]
+pub(crate) fn length_field(len: usize) -> [u8; 4] {
+    u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes()
 }

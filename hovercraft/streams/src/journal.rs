@@ -11,7 +11,7 @@ use planted::Bug;
 
 use crate::fields::{Fields, put_numbers};
 use crate::segments::Stored;
-use crate::streams::{StreamOptions, Streams};
+use crate::streams::{Stream, StreamOptions, Streams};
 
 /// A journal that grows beyond this many bytes is abandoned, and its reader needs a new copy.
 pub const JOURNAL_MAX: usize = 2 << 20;
@@ -25,7 +25,7 @@ const APPLIED: u8 = 4;
 pub(crate) enum Change<'a> {
     Open(StreamOptions),
     Close(u64),
-    Emit { index: u64, key: &'a [u8], body: &'a [&'a [u8]] },
+    Emit(Stored<'a>),
     Acknowledge(u64),
 }
 
@@ -48,6 +48,19 @@ impl Clone for Journal {
 
 impl Journal {
     #[inline]
+    pub(crate) fn is_recording(&mut self) -> bool {
+        self.0.get_mut().is_some()
+    }
+
+    /// Records the event that the stream has just appended.
+    #[inline(never)]
+    pub(crate) fn record_last_event(&mut self, id: u64, stream: &Stream) {
+        let Some(event) = stream.get(stream.retained.next - 1) else {
+            unreachable!("S2: a stream retains its newest event")
+        };
+        self.record(id, &Change::Emit(event));
+    }
+
     pub(crate) fn record(&mut self, id: u64, change: &Change<'_>) {
         let Some(Recorded { bytes: out, .. }) = self.0.get_mut() else { return };
         let mut put = |kind, numbers: &[u64]| {
@@ -60,9 +73,9 @@ impl Journal {
             }
             Change::Close(index) => put(CLOSE, &[id, index]),
             Change::Acknowledge(number) => put(ACKNOWLEDGE, &[id, number]),
-            Change::Emit { index, key, body } => {
+            Change::Emit(Stored { index, key, body }) => {
                 put(EMIT, &[id]);
-                Stored::write(out, index, key, body);
+                Stored::write(out, index, key, &[body]);
             }
         }
         if out.len() > JOURNAL_MAX {
@@ -70,6 +83,7 @@ impl Journal {
         }
     }
 
+    #[inline]
     pub(crate) fn commit(&mut self) {
         if let Some(recorded) = self.0.get_mut() {
             recorded.committed = recorded.bytes.len();

@@ -16,6 +16,7 @@ mod fields;
 pub mod frame;
 mod journal;
 mod listen;
+mod open;
 mod overrun;
 mod segments;
 mod skipped;

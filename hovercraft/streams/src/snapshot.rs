@@ -40,7 +40,7 @@ impl NextPiece for StreamPieces {
                 put_numbers(piece, &[id, index]);
             }
             put_numbers(piece, &[open.len() as u64]);
-            self.rest = open.sorted_by(|&(id, _)| core::cmp::Reverse(id));
+            self.rest = open.into_descending();
         }
         while piece.len() < PIECE_LEN {
             if let Some((stream, number)) = &mut self.current
@@ -90,7 +90,8 @@ impl Streams {
             let reserved = streams.totals.reserved.checked_add(stream.options.reservation());
             reader.check(reserved.is_some() && (1..=opened).contains(&stream.generation))?;
             streams.totals.reserved = reserved.unwrap_or_default();
-            reader.check(streams.open.insert(id, Arc::new(stream)).is_none())?;
+            reader.check(!streams.is_open(id))?;
+            streams.open.insert(id, stream);
         }
         Ok(streams)
     }
@@ -100,8 +101,7 @@ fn read_stream(reader: &mut SnapshotReader<'_>) -> Result<Stream, RestoreError> 
     let [generation, capacity, drops, listener, first, count, dropped_index] = numbers(reader)?;
     reader.check(drops <= 1 && (1..NUMBER_MAX).contains(&first))?;
     let options = StreamOptions { capacity, drops_oldest: drops == 1, listener };
-    let mut stream = Stream::new(options, generation);
-    stream.retained = Retained { first, next: first, bytes: 0, dropped_index };
+    let mut stream = Stream::new(options, generation, first, dropped_index);
     let (mut key, mut body, mut last_index) = (Vec::new(), Vec::new(), dropped_index);
     for _ in 0..count {
         let [index] = numbers(reader)?;

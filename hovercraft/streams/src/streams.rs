@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::cow_map::CowMap;
 use crate::journal::{Change, Journal};
+use crate::open::OpenStreams;
 use crate::overrun::Overrun;
 use crate::segments::{EVENT_MAX, EVENT_OVERHEAD, KEY_MAX, Segments, Stored};
 use crate::{Cursor, Event};
@@ -107,9 +108,15 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    pub(crate) fn new(options: StreamOptions, generation: u64) -> Self {
-        let retained = Retained { first: 1, next: 1, bytes: 0, dropped_index: 0 };
-        let (events, overrun) = (Segments::new(options.capacity), Overrun::default());
+    /// An empty stream, whose next event has the number `first`.
+    pub(crate) fn new(
+        options: StreamOptions,
+        generation: u64,
+        first: u64,
+        dropped_index: u64,
+    ) -> Self {
+        let retained = Retained { first, next: first, bytes: 0, dropped_index };
+        let (events, overrun) = (Segments::new(options.capacity, first), Overrun::default());
         Self { options, generation, retained, events, overrun }
     }
 
@@ -138,6 +145,7 @@ impl Stream {
     }
 
     /// Appends an event, and returns its number.
+    #[inline(always)]
     pub(crate) fn push(
         &mut self,
         index: u64,
@@ -149,17 +157,27 @@ impl Stream {
         let room = self.options.capacity.checked_sub(size);
         let room = room.filter(|_| len <= EVENT_MAX && key.len() <= KEY_MAX);
         let room = room.ok_or(StreamError::TooLong)?;
-        if self.retained.bytes > room && !self.options.drops_oldest {
-            return Err(StreamError::Full);
+        if self.retained.bytes > room {
+            self.shrink_to(room, index)?;
         }
-        while self.retained.bytes > room && self.drop_oldest(Some(index)) {}
         let number = self.retained.next;
-        self.events.push(number, index, key, body);
+        self.events.push(index, key, body);
         (self.retained.next, self.retained.bytes) = (number + 1, self.retained.bytes + size);
         Ok(number)
     }
 
+    /// Drops the oldest events for the entry at `index`, until at most `bytes` are retained.
+    #[inline(never)]
+    fn shrink_to(&mut self, bytes: u64, index: u64) -> Result<(), StreamError> {
+        if !self.options.drops_oldest {
+            return Err(StreamError::Full);
+        }
+        while self.retained.bytes > bytes && self.drop_oldest(Some(index)) {}
+        Ok(())
+    }
+
     /// Returns false if there is no event. Its memory stays until the commit (S4).
+    #[inline(always)]
     fn drop_oldest(&mut self, emitting: Option<u64>) -> bool {
         let Some(oldest) = self.events.get(self.retained.first) else { return false };
         let retained = &mut self.retained;
@@ -190,10 +208,27 @@ enum Undo {
     Closed(u64, Option<(u64, u64)>),
 }
 
-/// All streams of a machine. A clone takes microseconds, because it shares the events.
+/// Saves a stream's range before a change (S4).
+#[inline(always)]
+fn save_retained(undo: &mut Vec<Undo>, id: u64, stream: &Stream) {
+    if !matches!(undo.last(), Some(Undo::Retained(last, _)) if *last == id) {
+        // `push` would build the value on the stack, and stall on copying it.
+        undo.extend(core::iter::once_with(|| Undo::Retained(id, stream.retained)));
+    }
+}
+
+/// Lists a changed stream if the commit can free some of its memory.
+#[inline(always)]
+fn note_freeable(to_free: &mut Vec<u64>, id: u64, stream: &Stream) {
+    if stream.events.can_free_before(stream.retained.first) && to_free.last() != Some(&id) {
+        to_free.push(id);
+    }
+}
+
+/// All streams of a machine. A clone takes microseconds, because it shares all but the newest events.
 #[derive(Clone, Debug)]
 pub struct Streams {
-    pub(crate) open: CowMap<Arc<Stream>>,
+    pub(crate) open: OpenStreams,
     /// The ID and the log index of each slot's last closing.
     pub(crate) closed: CowMap<(u64, u64)>,
     pub(crate) totals: Totals,
@@ -255,9 +290,8 @@ impl Streams {
         let reserved = reserved.ok_or(StreamError::NoRoom)?;
         self.undo.extend([Undo::Totals(self.totals), Undo::Stream(id, None)]);
         (self.totals.opened, self.totals.reserved) = (self.totals.opened + 1, reserved);
-        let mut stream = Stream::new(options, self.totals.opened);
-        stream.retained.dropped_index = self.closed.get(id % CLOSED_SLOTS).map_or(0, |it| it.1); // S5
-        self.open.insert(id, Arc::new(stream));
+        let dropped_index = self.closed.get(id % CLOSED_SLOTS).map_or(0, |it| it.1); // S5
+        self.open.insert(id, Stream::new(options, self.totals.opened, 1, dropped_index));
         self.journal.record(id, &Change::Open(options));
         Ok(())
     }
@@ -293,6 +327,7 @@ impl Streams {
     /// # Errors
     ///
     /// [`StreamError::NotOpen`], [`StreamError::Full`] or [`StreamError::TooLong`].
+    #[inline(always)]
     pub fn emit(
         &mut self,
         id: u64,
@@ -300,18 +335,26 @@ impl Streams {
         key: &[u8],
         body: &[&[u8]],
     ) -> Result<u64, StreamError> {
-        let pushed = self.change(id, |stream| stream.push(index, key, body));
-        let number = pushed.ok_or(StreamError::NotOpen)??;
-        self.journal.record(id, &Change::Emit { index, key, body });
+        let stream = self.open.get_mut(id).ok_or(StreamError::NotOpen)?;
+        save_retained(&mut self.undo, id, stream);
+        let first = stream.retained.first;
+        let number = stream.push(index, key, body)?;
+        if stream.retained.first != first {
+            note_freeable(&mut self.to_free, id, stream);
+        }
+        if self.journal.is_recording() {
+            self.journal.record_last_event(id, stream);
+        }
         Ok(number)
     }
 
     /// Drops the events up to this number.
     pub fn acknowledge(&mut self, id: u64, number: u64) {
-        self.change(
-            id,
-            |stream| while stream.retained.first <= number && stream.drop_oldest(None) {},
-        );
+        if let Some(stream) = self.open.get_mut(id) {
+            save_retained(&mut self.undo, id, stream);
+            while stream.retained.first <= number && stream.drop_oldest(None) {}
+            note_freeable(&mut self.to_free, id, stream);
+        }
         self.journal.record(id, &Change::Acknowledge(number));
     }
 
@@ -322,32 +365,22 @@ impl Streams {
         }
     }
 
-    fn change<T>(&mut self, id: u64, change: impl FnOnce(&mut Stream) -> T) -> Option<T> {
-        let stream = Arc::make_mut(self.open.get_mut(id)?);
-        if !matches!(self.undo.last(), Some(Undo::Retained(last, _)) if *last == id) {
-            self.undo.push(Undo::Retained(id, stream.retained));
-        }
-        let result = change(stream);
-        if stream.events.can_free_before(stream.retained.first) && self.to_free.last() != Some(&id)
-        {
-            self.to_free.push(id);
-        }
-        Some(result)
-    }
-
     /// Keeps the changes of the current call.
     #[inline]
     pub fn commit(&mut self) {
         if !self.undo.is_empty() {
-            self.commit_changes();
+            self.undo.clear();
+            self.journal.commit();
+            if !self.to_free.is_empty() {
+                self.free_dropped();
+            }
         }
     }
 
-    fn commit_changes(&mut self) {
-        self.undo.clear();
-        self.journal.commit();
+    #[inline(never)]
+    fn free_dropped(&mut self) {
         while let Some(id) = self.to_free.pop() {
-            if let Some(stream) = self.open.get_mut(id).map(Arc::make_mut) {
+            if let Some(stream) = self.open.get_mut(id) {
                 stream.events.free_before(stream.retained.first);
             }
         }
@@ -358,12 +391,14 @@ impl Streams {
         while let Some(undo) = self.undo.pop() {
             match undo {
                 Undo::Retained(id, retained) => {
-                    if let Some(stream) = self.open.get_mut(id).map(Arc::make_mut) {
+                    if let Some(stream) = self.open.get_mut(id) {
                         (stream.retained, stream.overrun) = (retained, Overrun::default());
                         stream.events.truncate(retained.next);
                     }
                 }
-                Undo::Stream(id, Some(stream)) => _ = self.open.insert(id, stream),
+                Undo::Stream(id, Some(stream)) => {
+                    self.open.insert(id, Arc::unwrap_or_clone(stream))
+                }
                 Undo::Stream(id, None) => _ = self.open.remove(id),
                 Undo::Closed(slot, Some(closing)) => _ = self.closed.insert(slot, closing),
                 Undo::Closed(slot, None) => _ = self.closed.remove(slot),
