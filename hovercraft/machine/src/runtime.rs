@@ -99,6 +99,7 @@ impl<M: Machine> Runtime<M> {
 
     #[inline]
     fn take_caller(&self, context: &Context) -> Option<Caller> {
+        M::TRACKS_CLIENTS_FROM?;
         let (_, caller) = self.next_caller.get().filter(|&(index, _)| index == context.index)?;
         self.next_caller.set(None);
         Some(caller)
@@ -162,14 +163,23 @@ impl<M: Machine> Runtime<M> {
     /// Ends the sessions of an earlier cluster.
     #[inline]
     fn enter_cluster(&mut self, cluster: u64) {
-        if core::mem::replace(&mut self.env.cluster, cluster) != cluster {
+        if self.env.cluster != cluster {
+            self.env.cluster = cluster;
             for (session, _) in self.sessions.sorted_by(|&(session, _)| session) {
                 self.close(session, CloseReason::Restored);
             }
         }
     }
 
+    /// Whether [`Self::open`] would change nothing.
+    #[inline(always)]
+    fn is_open(&self, cluster: u64, caller: &Caller) -> bool {
+        self.env.cluster == cluster
+            && caller.session().is_none_or(|it| self.sessions.get(it).is_some())
+    }
+
     /// R3. A session that is older than the tracking of clients opens at its first write.
+    #[cold]
     fn open(&mut self, cluster: u64, caller: Caller) {
         self.enter_cluster(cluster);
         if let Some(session) = caller.session().filter(|&it| self.sessions.get(it).is_none()) {
@@ -277,12 +287,13 @@ impl<M: Machine> Service for Runtime<M> {
         if self.env.version < *M::VERSIONS.start() {
             self.stop_at(context, self.env.version);
         }
-        let caller = self.take_caller(context);
         self.begin(context);
-        if let Some(caller) = caller {
-            self.open(self.callers_cluster, caller);
+        if let Some(caller) = self.take_caller(context) {
+            if !self.is_open(self.callers_cluster, &caller) {
+                self.open(self.callers_cluster, caller);
+            }
+            self.env.caller.set(Some(caller));
         }
-        self.env.caller.set(caller);
         let result = self.call(|machine, env| machine.execute(env, request, reply));
         self.env.caller.set(None);
         result.unwrap_or_else(|panic| resume_unwind(panic))

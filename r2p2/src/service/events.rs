@@ -111,6 +111,7 @@ impl Caller {
 
     /// The client's session. Standard R2P2 clients and stale reads have none. In mode `unreplicated`, only ordered
     /// clients are sure to have one.
+    #[inline]
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         Some(self.session).filter(|&session| session != 0)
