@@ -13,6 +13,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use r2p2::buffer::copy_short;
+
 use crate::VALUE_MAX;
 
 /// A buffer with fewer unused bytes than this is always kept.
@@ -79,10 +81,19 @@ impl Bytes {
     }
 
     /// Replaces the contents with `value`.
+    #[inline(always)]
     pub(crate) fn set(&mut self, value: &[u8]) {
-        if let Self::Short { bytes, .. } = self {
-            bytes.fill(0);
+        match self {
+            Self::Short { len, bytes } if value.len() <= SHORT => {
+                (*len, *bytes) = (to_u8(value.len()), [0; SHORT]);
+                copy_short(&mut bytes[..value.len()], value);
+            }
+            _ => self.set_long(value),
         }
+    }
+
+    /// Like [`Self::set`], if the old contents have a buffer or the new ones need one.
+    fn set_long(&mut self, value: &[u8]) {
         match self.place() {
             Some(place) if place.len() >= value.len() && !wasteful(place.len(), value.len()) => {
                 place[..value.len()].copy_from_slice(value);

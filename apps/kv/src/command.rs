@@ -21,12 +21,15 @@ use crate::command_response::CommandFailure;
 use crate::fields::{Encoder, FieldError, Fields};
 use crate::txn::Txn;
 
+/// The lowest operation code of a command. The lower ones belong to a [`Request`](crate::Request).
+pub(crate) const FIRST_OPERATION: u8 = 8;
+
 /// The operation codes of this version's commands.
 pub(crate) fn operations(version: u16) -> Range<u8> {
     match version {
-        0 => 8..8,
-        1 => 8..16,
-        _ => 8..18,
+        0 => FIRST_OPERATION..FIRST_OPERATION,
+        1 => FIRST_OPERATION..16,
+        _ => FIRST_OPERATION..18,
     }
 }
 

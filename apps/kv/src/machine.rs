@@ -18,7 +18,7 @@ use r2p2::service::{
 };
 
 use crate::bytes::Bytes;
-use crate::command::{Command, operations};
+use crate::command::{Command, FIRST_OPERATION, operations};
 use crate::command_response::{CommandFailure, tag};
 use crate::event::{self, LEASE_STREAM, WATCH_STREAM};
 use crate::operations::{ReadKeys as _, WriteKeys as _};
@@ -260,7 +260,8 @@ impl Machine for Store {
 
 /// An earlier version must answer a later one's command as its release did, which is as an unknown request.
 fn is_command(env: &Env, request: &[u8]) -> bool {
-    request.first().is_some_and(|operation| operations(env.version()).contains(operation))
+    let is_known = |operation| operations(env.version()).contains(operation);
+    request.first().is_some_and(|operation| *operation >= FIRST_OPERATION && is_known(operation))
 }
 
 fn conclude(result: Result<(), CommandFailure>, reply: &mut Reply<'_>) -> Outcome {

@@ -157,10 +157,12 @@ impl From<RequestError> for Failure {
     }
 }
 
+#[inline(always)]
 fn fits(response: &Response<'_>, reply: &Reply<'_>) -> Result<(), Failure> {
     if response.encoded_len() > reply.room() { Err(Failure::ReplyTooLong) } else { Ok(()) }
 }
 
+#[inline(always)]
 pub(crate) fn answer(response: &Response<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     fits(response, reply)?;
     response.write(reply);

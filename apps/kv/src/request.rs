@@ -114,6 +114,7 @@ impl<'a> Request<'a> {
     /// # Errors
     ///
     /// The first [`RequestError`] found.
+    #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RequestError> {
         let mut fields = Fields::new(bytes);
         let request = Self::parse_fields(&mut fields).map_err(|error| match error {
@@ -128,6 +129,7 @@ impl<'a> Request<'a> {
         }
     }
 
+    #[inline(always)]
     fn parse_fields(fields: &mut Fields<'a>) -> Result<Self, Broken> {
         let operation = fields.u8()?;
         if !(GET..=SCAN).contains(&operation) {

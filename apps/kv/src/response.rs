@@ -135,6 +135,7 @@ impl<'a> Response<'a> {
     }
 
     /// The encoded size in bytes.
+    #[inline(always)]
     pub(crate) fn encoded_len(&self) -> usize {
         1 + match self {
             Self::Done | Self::Absent => 0,
@@ -147,14 +148,15 @@ impl<'a> Response<'a> {
     }
 
     /// Appends the encoded response to `reply`.
+    #[inline(always)]
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match *self {
-            Self::Done => reply.write(&[DONE]),
+            Self::Done => write_tag(reply, DONE),
             Self::Value(value) => {
-                reply.write(&[VALUE]);
+                write_tag(reply, VALUE);
                 put_value(reply, value);
             }
-            Self::Absent => reply.write(&[ABSENT]),
+            Self::Absent => write_tag(reply, ABSENT),
             Self::Conflict(value) => {
                 reply.write(&[CONFLICT, u8::from(value.is_some())]);
                 if let Some(value) = value {
@@ -162,7 +164,7 @@ impl<'a> Response<'a> {
                 }
             }
             Self::Integer(value) => {
-                reply.write(&[INTEGER]);
+                write_tag(reply, INTEGER);
                 reply.write(&value.to_be_bytes());
             }
             Self::Pairs(pairs) => {
@@ -172,6 +174,12 @@ impl<'a> Response<'a> {
             Self::Failed(failure) => reply.write(&[FAILED, failure.code()]),
         }
     }
+}
+
+/// In a function of its own, the write has a constant length and needs no call of `memcpy`.
+#[inline(never)]
+fn write_tag(reply: &mut Reply<'_>, tag: u8) {
+    reply.write(&[tag]);
 }
 
 impl Failure {

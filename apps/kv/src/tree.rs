@@ -92,11 +92,11 @@ impl<const FAN: usize, V: Clone> Tree<FAN, V> {
     }
 
     /// The entry for `key`, found in one descent. It copies the shared nodes on the way, because a write follows.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn entry(&mut self, key: &[u8]) -> Entry<'_, V> {
         let (probe, mut path, mut node) = (Probe::new(key), Path::new(), &mut self.root);
         loop {
-            match Arc::make_mut(node) {
+            match make_mut(node) {
                 Node::Leaf(slots) => match probe.search(slots) {
                     Ok(at) => return Entry::Held(&mut slots[at].1),
                     Err(at) => {
@@ -114,6 +114,7 @@ impl<const FAN: usize, V: Clone> Tree<FAN, V> {
     }
 
     /// Inserts `key` at the place that [`Self::entry`] has just found for it.
+    #[inline(never)]
     pub(crate) fn insert_at(&mut self, place: &Vacant, key: &[u8], value: V) {
         edit::insert(&mut self.root, &place.0, (Bytes::new(key), value));
         self.len += 1;
@@ -180,6 +181,15 @@ impl<const FAN: usize, V: Clone> Node<FAN, V> {
             Self::Inner(slots) => slots.len(),
         }
     }
+}
+
+/// Like [`Arc::make_mut`], which is too large to be inlined.
+#[inline(always)]
+fn make_mut<T: Clone>(node: &mut Arc<T>) -> &mut T {
+    if Arc::strong_count(node) > 1 {
+        return Arc::make_mut(node);
+    }
+    Arc::get_mut(node).unwrap_or_else(|| unreachable!("T3: a node has no weak references"))
 }
 
 /// Concatenates the parts of a key, without allocating.

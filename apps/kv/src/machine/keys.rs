@@ -1,5 +1,6 @@
 //! Reads and changes single keys. Each change updates the revisions and the lease index, and emits a watch event.
 
+use hovercraft_machine::Env;
 use r2p2::service::Reply;
 
 use super::leases::by_lease;
@@ -9,7 +10,7 @@ use crate::event::{self, WATCH_STREAM};
 use crate::operations::{ReadKeys, WriteKeys, answer};
 use crate::response::{Failure, Response};
 use crate::store::to_u64;
-use crate::tree::Entry;
+use crate::tree::{Entry, Vacant};
 
 /// A change to a key's value.
 #[derive(Clone, Copy)]
@@ -31,54 +32,60 @@ impl<'a> View<'a> {
 
 impl Writer<'_> {
     /// Changes or creates a key. With `lease` of `None` it keeps its lease. The only failure is `Full`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn change(
         &mut self,
         key: &[u8],
         change: Change<'_>,
         lease: Option<u64>,
     ) -> Result<(), Failure> {
-        let (keys, store, revision) = (self.store.keys.len(), &mut *self.store, self.revision);
-        let mut emit = |record: &Record| {
-            if self.emits {
-                let mut head = [event::PUT; 17];
-                head[1..9].copy_from_slice(&record.created.to_be_bytes());
-                head[9..].copy_from_slice(&record.lease.to_be_bytes());
-                let body = [&head[..], &record.value];
-                // The stream is open, drops its oldest events, and is larger than any event.
-                let _ = self.env.emit_parts(WATCH_STREAM, key, &body);
-            }
-        };
-        let (old_lease, new_lease) = match store.keys.entry(key) {
-            Entry::Held(record) => {
-                let (old_len, old_lease) = (record.value.len(), record.lease);
-                let len = match change {
-                    Change::Set(value) => value.len(),
-                    Change::Append(suffix) => old_len + suffix.len(),
-                };
-                store.bytes = store.capacity.replace(store.bytes, old_len, len)?;
-                match change {
-                    Change::Set(value) => record.value.set(value),
-                    Change::Append(suffix) => record.value.append(suffix),
-                }
-                (record.modified, record.lease) = (revision, lease.unwrap_or(old_lease));
-                emit(record);
-                (old_lease, record.lease)
-            }
+        let store = &mut *self.store;
+        let record = match store.keys.entry(key) {
+            Entry::Held(record) => record,
             Entry::Vacant(place) => {
                 let (Change::Set(value) | Change::Append(value)) = change;
-                store.bytes = store.capacity.insert(keys, store.bytes, key, value.len())?;
-                let (value, lease) = (Bytes::new(value), lease.unwrap_or(0));
-                let record = Record { value, created: revision, modified: revision, lease };
-                emit(&record);
-                store.keys.insert_at(&place, key, record);
-                (0, lease)
+                return self.create(&place, key, value, lease.unwrap_or(0));
             }
         };
-        store.revision = revision;
-        if old_lease != new_lease {
-            self.move_key(key, old_lease, new_lease);
+        let (old_len, old_lease) = (record.value.len(), record.lease);
+        let len = match change {
+            Change::Set(value) => value.len(),
+            Change::Append(suffix) => old_len + suffix.len(),
+        };
+        store.bytes = store.capacity.replace(store.bytes, old_len, len)?;
+        match change {
+            Change::Set(value) => record.value.set(value),
+            Change::Append(suffix) => record.value.append(suffix),
         }
+        let lease = lease.unwrap_or(old_lease);
+        (record.modified, record.lease, store.revision) = (self.revision, lease, self.revision);
+        if self.emits {
+            emit_put(self.env, key, record);
+        }
+        if lease != old_lease {
+            self.move_key(key, old_lease, lease);
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn create(
+        &mut self,
+        place: &Vacant,
+        key: &[u8],
+        value: &[u8],
+        lease: u64,
+    ) -> Result<(), Failure> {
+        let (store, revision) = (&mut *self.store, self.revision);
+        store.bytes = store.capacity.insert(store.keys.len(), store.bytes, key, value.len())?;
+        let record =
+            Record { value: Bytes::new(value), created: revision, modified: revision, lease };
+        if self.emits {
+            emit_put(self.env, key, &record);
+        }
+        store.keys.insert_at(place, key, record);
+        store.revision = revision;
+        self.move_key(key, 0, lease);
         Ok(())
     }
 
@@ -92,6 +99,15 @@ impl Writer<'_> {
             self.store.attached.insert(&by_lease(to_lease, key), ());
         }
     }
+}
+
+#[inline(always)]
+fn emit_put(env: &mut Env, key: &[u8], record: &Record) {
+    let mut head = [event::PUT; 17];
+    head[1..9].copy_from_slice(&record.created.to_be_bytes());
+    head[9..].copy_from_slice(&record.lease.to_be_bytes());
+    // The stream is open, drops its oldest events, and is larger than any event.
+    let _ = env.emit_parts(WATCH_STREAM, key, &[&head, &record.value]);
 }
 
 impl ReadKeys for View<'_> {
@@ -116,6 +132,8 @@ impl ReadKeys for Writer<'_> {
 }
 
 impl WriteKeys for Writer<'_> {
+    // Its caller has so many branches that the compiler would treat this code as cold.
+    #[inline(never)]
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
         self.change(key, Change::Set(value), Some(0))
     }

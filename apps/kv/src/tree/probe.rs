@@ -1,73 +1,76 @@
 //! Searches within a node. A short key is compared as two integers, which is much faster than a call of `memcmp`.
 
+use std::cmp::Ordering;
+
 use crate::bytes::{Bytes, SHORT};
 
 /// A key that is searched for.
 #[derive(Clone, Copy)]
 pub(super) struct Probe<'a> {
     key: &'a [u8],
-    rank: (u128, u64),
+    /// The first 16 bytes.
+    front: u128,
+    /// The last seven of the first [`SHORT`] bytes, and the length.
+    back: u64,
 }
 
 impl<'a> Probe<'a> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn new(key: &'a [u8]) -> Self {
-        let (mut bytes, len) = ([0; SHORT], key.len().min(SHORT));
-        r2p2::buffer::copy_short(&mut bytes[..len], &key[..len]);
-        Self { key, rank: rank(&bytes, u8::try_from(key.len()).unwrap_or(u8::MAX)) }
+        let front = u128::from(word_at(key, 0)) << 64 | u128::from(word_at(key, 8));
+        let len = u8::try_from(key.len()).unwrap_or(u8::MAX);
+        Self { key, front, back: word_at(key, SHORT - 8) << 8 | u64::from(len) }
     }
 
     /// The child below which the key is, or would be (T2).
     #[inline(always)]
     pub(super) fn child<T>(&self, slots: &[(Bytes, T)]) -> usize {
-        self.count_before::<true, T>(&slots[1..])
+        self.search(&slots[1..]).map_or_else(|after| after, |at| at + 1)
     }
 
-    /// The slot of the key, or where it would be.
+    /// The slot of the key, or where it would be. The compiler would not inline `binary_search_by` here.
     #[inline(always)]
     pub(super) fn search<T>(&self, slots: &[(Bytes, T)]) -> Result<usize, usize> {
-        let at = self.count_before::<false, T>(slots);
-        if slots.get(at).is_some_and(|(held, _)| self.is_after::<true>(held)) {
-            Ok(at)
-        } else {
-            Err(at)
-        }
-    }
-
-    /// Like `partition_point`, which the compiler does not inline here.
-    #[inline(always)]
-    fn count_before<const OR_EQUAL: bool, T>(&self, slots: &[(Bytes, T)]) -> usize {
-        let (mut low, mut high) = (0, slots.len());
-        while low < high {
-            let middle = low.wrapping_add(high) / 2;
-            if self.is_after::<OR_EQUAL>(&slots[middle].0) {
-                low = middle + 1;
-            } else {
-                high = middle;
+        let (mut skipped, mut rest) = (0_usize, slots);
+        while let (before, [(held, _), after @ ..]) = rest.split_at(rest.len() / 2) {
+            let at = skipped.wrapping_add(before.len());
+            match self.compare(held) {
+                Ordering::Less => rest = before,
+                Ordering::Greater => (skipped, rest) = (at.wrapping_add(1), after),
+                Ordering::Equal => return Ok(at),
             }
         }
-        low
+        Err(skipped)
     }
 
-    /// Whether the key is greater than `held`, or with `OR_EQUAL` at least equal to it.
+    /// Orders keys by their first bytes, padded with zeros, and then by length. That is their true order if one is short.
     #[inline(always)]
-    fn is_after<const OR_EQUAL: bool>(&self, held: &Bytes) -> bool {
-        let Bytes::Short { len, bytes } = held else {
-            let order = self.key.cmp(held);
-            return order.is_gt() || (OR_EQUAL && order.is_eq());
-        };
-        let ((front, back), (own_front, own_back)) = (rank(bytes, *len), self.rank);
-        front < own_front
-            || (front == own_front && (back < own_back || (OR_EQUAL && back == own_back)))
+    #[expect(clippy::comparison_chain, reason = "`cmp` computes a value instead of branching")]
+    fn compare(&self, held: &Bytes) -> Ordering {
+        let Bytes::Short { len, bytes } = held else { return self.key.cmp(held) };
+        let front = bytes.first_chunk().map_or(0, |front| u128::from_be_bytes(*front));
+        if self.front < front {
+            Ordering::Less
+        } else if self.front > front {
+            Ordering::Greater
+        } else {
+            self.back.cmp(&(word_at(bytes, SHORT - 8) << 8 | u64::from(*len)))
+        }
     }
 }
 
-/// Orders keys by their first bytes, padded with zeros, and then by length. That is their true order if one is short.
+/// The eight bytes from `at` on as a big-endian number, padded with zeros. A padded copy in memory would stall the load.
 #[inline(always)]
-fn rank(bytes: &[u8; SHORT], len: u8) -> (u128, u64) {
-    let front = bytes.first_chunk().map_or(0, |front| u128::from_be_bytes(*front));
-    let back = bytes.last_chunk().map_or(0, |back| u64::from_be_bytes(*back));
-    (front, back << 8 | u64::from(len))
+fn word_at(key: &[u8], at: usize) -> u64 {
+    let Some(rest) = key.get(at..).filter(|rest| !rest.is_empty()) else { return 0 };
+    if let Some(word) = rest.first_chunk() {
+        return u64::from_be_bytes(*word);
+    }
+    let end = match key.last_chunk() {
+        Some(end) => u64::from_be_bytes(*end),
+        None => key.iter().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+    };
+    end << (8 * (8 - rest.len()))
 }
 
 #[cfg(test)]
@@ -89,9 +92,7 @@ mod tests {
             let mut reused = Bytes::new(&[7; SHORT]);
             reused.set(held);
             for key in &keys {
-                let probe = Probe::new(key);
-                let found = (probe.is_after::<false>(&reused), probe.is_after::<true>(&reused));
-                assert_eq!(found, (key > held, key >= held), "{held:?}, {key:?}");
+                assert_eq!(Probe::new(key).compare(&reused), key.cmp(held), "{held:?}, {key:?}");
             }
         }
     }
