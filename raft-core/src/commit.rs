@@ -46,11 +46,13 @@ impl Commit {
     }
 
     /// The log up to `index` equals that of the term's leader.
+    #[inline]
     pub(crate) fn verify(&mut self, index: LogIndex) {
         self.verified = self.verified.max(index);
     }
 
     /// Records a report from the leader or an aggregator that entries up to `leader_commit` are committed.
+    #[inline]
     pub(crate) fn hear(&mut self, leader_commit: LogIndex) {
         self.leader_commit = if planted::is(Plant::R5) {
             leader_commit
@@ -60,11 +62,13 @@ impl Commit {
     }
 
     /// Advances the commit index as far as allowed. Returns the new index if it rose.
+    #[inline]
     pub(crate) fn advance(&mut self) -> Option<LogIndex> {
         self.advance_within(self.verified)
     }
 
     /// The same, given that the log is verified up to `known`.
+    #[inline]
     pub(crate) fn advance_within(&mut self, known: LogIndex) -> Option<LogIndex> {
         let index = self.leader_commit.min(known);
         if index <= self.index && !(planted::is(Plant::R5) && index < self.index) {
@@ -75,6 +79,7 @@ impl Commit {
     }
 
     /// Whether `round` is new, which shows that this term's leader was alive after all earlier messages.
+    #[inline]
     pub(crate) fn hear_round(&mut self, round: Round) -> bool {
         let news = round > self.round;
         self.round = self.round.max(round);
@@ -85,6 +90,7 @@ impl Commit {
         self.round
     }
 
+    #[inline]
     pub(crate) fn name_first_of_term(&mut self, first: LogIndex) {
         self.first_of_term.get_or_insert(first);
     }
@@ -103,6 +109,7 @@ impl Commit {
 
     /// The leader's commit index, once it covers the term's first index. Before that, the leader may not know of all
     /// committed entries.
+    #[inline]
     pub(crate) fn leader_commit(&self) -> Option<LogIndex> {
         self.first_of_term.filter(|&first| first <= self.leader_commit).map(|_| self.leader_commit)
     }

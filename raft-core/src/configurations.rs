@@ -16,12 +16,14 @@ use crate::ids::LogIndex;
 #[derive(Clone, Debug)]
 pub(crate) struct Configurations<C> {
     list: Vec<Configuration<C>>,
+    /// The epoch of the last one.
+    newest_epoch: LogIndex,
 }
 
 impl<C> Configurations<C> {
     /// The oldest, and those that follow it by epoch.
     pub(crate) fn new(oldest: Configuration<C>, later: Vec<Configuration<C>>) -> Self {
-        let mut all = Self { list: alloc::vec![oldest] };
+        let mut all = Self { newest_epoch: oldest.epoch, list: alloc::vec![oldest] };
         for configuration in later {
             all.push(configuration);
         }
@@ -32,10 +34,12 @@ impl<C> Configurations<C> {
         let epoch = configuration.epoch;
         assert!(epoch > self.newest().epoch, "G1: {epoch} after {}", self.newest().epoch);
         self.list.push(configuration);
+        self.newest_epoch = epoch;
     }
 
     /// This one is in force, and none before or after it is known.
     pub(crate) fn restart(&mut self, only: Configuration<C>) {
+        self.newest_epoch = only.epoch;
         self.list.clear();
         self.list.push(only);
     }
@@ -45,6 +49,7 @@ impl<C> Configurations<C> {
         let before = self.list.len();
         self.list.retain(|configuration| configuration.epoch < from);
         assert!(!self.list.is_empty(), "G1: cut at {from}");
+        self.newest_epoch = self.newest().epoch;
         self.list.len() < before
     }
 
@@ -56,8 +61,19 @@ impl<C> Configurations<C> {
     }
 
     /// The one in force.
+    #[inline]
     pub(crate) fn newest(&self) -> &Configuration<C> {
-        &self.list[self.list.len() - 1]
+        self.list.last().unwrap_or_else(|| unreachable!("G1: there is a configuration"))
+    }
+
+    pub(crate) const fn newest_epoch(&self) -> LogIndex {
+        self.newest_epoch
+    }
+
+    /// The epoch of [`Self::at`].
+    #[inline]
+    pub(crate) fn epoch_at(&self, index: LogIndex) -> LogIndex {
+        if index >= self.newest_epoch { self.newest_epoch } else { self.at(index).epoch }
     }
 
     /// The configuration that governs the entry at `index`, or the oldest known one for an older entry.
@@ -85,6 +101,8 @@ mod tests {
         assert!(!all.truncate(LogIndex::from_wire(10)));
         assert!(all.truncate(LogIndex::from_wire(9)));
         assert_eq!(*all.newest(), at(3));
+        let epochs = [2, 3, 9].map(|index| all.epoch_at(LogIndex::from_wire(index)).to_wire());
+        assert_eq!(epochs, [0, 3, 3]);
     }
 
     #[test]

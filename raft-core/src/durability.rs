@@ -4,6 +4,7 @@
 //! - D1. Sequence numbers are issued in order, and `persisted(seq)` covers all up to `seq`.
 //! - D2. `index` never exceeds the durable index or `written`. An entry that was truncated and replaced counts again
 //!   only under its new sequence number.
+//! - D3. In a volatile log, an entry is durable as soon as it is submitted, and gets no sequence number.
 
 use alloc::collections::VecDeque;
 
@@ -15,6 +16,8 @@ const PENDING_MAX: usize = 64;
 /// The state of writes to stable storage.
 #[derive(Clone, Debug)]
 pub(crate) struct Durability {
+    /// D3.
+    pub(crate) is_volatile: bool,
     issued: Seq,
     durable: Seq,
     /// Number of the newest term and vote.
@@ -33,6 +36,7 @@ impl Durability {
     /// Everything up to `found` was on stable storage at the start.
     pub(crate) fn new(found: LogIndex) -> Self {
         Self {
+            is_volatile: false,
             issued: Seq::ZERO,
             durable: Seq::ZERO,
             vote: Seq::ZERO,
@@ -67,13 +71,10 @@ impl Durability {
         self.entries
     }
 
-    /// Marks entries up to `to` as submitted and durable while no other write is pending. Returns the sequence number.
+    /// Marks the entries up to `to` as submitted and durable (D3).
     #[inline]
-    pub(crate) fn write_at_once(&mut self, to: LogIndex) -> Seq {
-        self.issued = self.issued.next();
-        (self.entries, self.durable) = (self.issued, self.issued);
+    pub(crate) fn write_at_once(&mut self, to: LogIndex) {
         (self.written, self.index) = (to, to);
-        self.issued
     }
 
     /// Whether every submitted write is durable.
@@ -129,6 +130,7 @@ impl Durability {
 
     /// The sequence number that must be durable before `index` is acknowledged. It covers the entries and the term in
     /// which they were accepted.
+    #[inline]
     pub(crate) fn needs_entries(&self, index: LogIndex) -> Seq {
         if index > self.index { self.needs_vote().max(self.entries) } else { self.needs_vote() }
     }

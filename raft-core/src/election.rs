@@ -271,6 +271,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Follows in `term`, which is the present one or later.
+    #[cold]
     pub(crate) fn become_follower(&mut self, now: Instant, term: Term, leader: Option<Member>) {
         assert!(term >= self.election.term, "I1: {term} after {}", self.election.term);
         let before = (self.election.term, self.election.role, self.election.leader);
@@ -307,6 +308,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Recomputes this node's membership status after a configuration was changed or committed.
+    #[cold]
     pub(crate) fn reconsider_standing(&mut self) {
         let (me, commit) = (self.me, self.commit.index());
         let newest = self.configurations.newest();
@@ -360,6 +362,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.timeout = min + self.election.random_below(max.saturating_sub(min));
     }
 
+    #[inline]
     pub(crate) fn election_deadline(&self) -> Instant {
         let Election { timer_from, timeout, delayed, .. } = self.election;
         if delayed { timer_from + timeout + timeout } else { timer_from + timeout }

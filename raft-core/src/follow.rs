@@ -7,6 +7,7 @@
 //! - F3. Only a round above the last one seen in this term shows that the leader is alive (HC9b).
 
 use core::fmt::Debug;
+use core::hint::cold_path;
 
 use planted::Plant;
 
@@ -25,6 +26,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// # Panics
     ///
     /// If outputs of the previous input have not been drained, or `append.count` is not the number of `entries`.
+    #[inline]
     pub fn append(
         &mut self,
         now: Instant,
@@ -81,6 +83,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// Whether this append comes from the current term's leader. It may be the first message that identifies that
     /// leader.
+    #[inline(always)]
     fn follow(&mut self, now: Instant, from: Member, append: &Append) -> bool {
         if append.term < self.election.term {
             self.counters.stale += 1;
@@ -106,6 +109,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Whether this log holds the entry before an append. What is committed is in every leader's log.
+    #[inline(always)]
     fn agrees_with(&self, previous: LogIndex, term: Term) -> bool {
         previous <= self.commit.index()
             || (previous <= self.log.last() && self.log.term_at(previous) == Some(term))
@@ -113,6 +117,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// Adds the new entries of a matching append. Returns the index up to which the log is now known to match, or
     /// `None` for entries that no correct leader sends.
+    #[inline(always)]
     fn take(
         &mut self,
         append: &Append,
@@ -121,10 +126,35 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ) -> Option<LogIndex> {
         let previous = append.previous_index;
         if planted::is(Plant::R11) && previous < self.log.base() {
-            self.extend(entries, configuration);
+            let plain = entries.iter().take_while(|entry| !is_configuration(entry)).count();
+            self.extend(entries, plain, configuration);
             self.save_entries();
             return Some(append.last_index());
         }
+        let at = if previous < self.log.last() { self.count_held(previous, entries) } else { 0 };
+        if at == entries.len() {
+            let next = append.last_index().next().max(self.commit.index().next());
+            if planted::is(Plant::R8) && next <= self.log.last() {
+                self.cut(next);
+            }
+            return Some(append.last_index());
+        }
+        let (fresh, matched) = (&entries[at..], previous.plus(at as u64));
+        let plain = count_plain(fresh, self.log.term_at(matched), append.term)?;
+        if matched < self.log.last() {
+            if matched < self.commit.verified() {
+                return None;
+            }
+            self.cut(matched.next());
+        }
+        let taken = self.extend(fresh, plain, configuration);
+        self.save_entries();
+        Some(matched.plus(taken as u64))
+    }
+
+    /// How many leading `entries` this log holds already. They follow `previous`.
+    #[inline(never)]
+    fn count_held(&self, previous: LogIndex, entries: &[Entry<E>]) -> usize {
         // Committed entries match without a check.
         let known = self.commit.index().since(previous);
         let mut at = usize::try_from(known).map_or(entries.len(), |known| known.min(entries.len()));
@@ -133,29 +163,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             at += 1;
             index = index.next();
         }
-        if at == entries.len() {
-            let next = append.last_index().next().max(self.commit.index().next());
-            if planted::is(Plant::R8) && next <= self.log.last() {
-                self.cut(next);
-            }
-            return Some(append.last_index());
-        }
-        let fresh = &entries[at..];
-        if !sound(fresh, self.log.term_at(index.prev()), append.term) {
-            return None;
-        }
-        if index <= self.log.last() {
-            if index <= self.commit.verified() {
-                return None;
-            }
-            self.cut(index);
-        }
-        let taken = self.extend(fresh, configuration);
-        self.save_entries();
-        Some(index.plus(taken as u64).prev())
+        at
     }
 
     /// Cuts off `from` and what follows: another leader's, and not committed.
+    #[cold]
     pub(crate) fn cut(&mut self, from: LogIndex) {
         assert!(from > self.commit.index(), "F1: {from} is committed");
         self.log.truncate(from);
@@ -170,17 +182,26 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.outputs.push(Output::Truncated { from });
     }
 
-    /// Adds as many of `entries` as fit, and returns their number. A configuration is accepted only as an append's last
-    /// entry.
-    fn extend(&mut self, entries: &[Entry<E>], configuration: Option<&Configuration<C>>) -> usize {
-        let fitting = &entries[..entries.len().min(self.log.room())];
-        let is_configuration = |entry: &Entry<E>| matches!(entry.payload, Payload::Configuration);
-        let plain = fitting.iter().position(is_configuration).unwrap_or(fitting.len());
-        self.log.extend(&fitting[..plain]);
-        if plain == fitting.len() {
-            self.counters.entries_refused += (entries.len() - plain) as u64;
+    /// Adds as many of `entries` as fit, and returns their number. The first `plain` of them are not configurations. A
+    /// configuration is accepted only as an append's last entry.
+    #[inline(always)]
+    fn extend(
+        &mut self,
+        entries: &[Entry<E>],
+        plain: usize,
+        configuration: Option<&Configuration<C>>,
+    ) -> usize {
+        let room = self.log.room();
+        self.log.extend(&entries[..plain.min(room)]);
+        if plain >= room {
+            cold_path();
+            self.counters.entries_refused += (entries.len() - room) as u64;
+            return room;
+        }
+        if plain == entries.len() {
             return plain;
         }
+        cold_path();
         let index = self.log.last().next();
         let Some(value) = configuration
             .filter(|value| plain + 1 == entries.len() && value.epoch == index && value.is_sound())
@@ -189,7 +210,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return plain;
         };
         self.configurations.push(value.clone());
-        self.log.push(fitting[plain]);
+        self.log.push(entries[plain]);
         self.configurations.prune(self.log.base());
         self.reconsider_standing();
         plain + 1
@@ -197,12 +218,17 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// HC11b. A node that learns of its removal from the log has been added again since then. A leader that has
     /// committed that far sends only to members of its configuration.
+    #[inline(always)]
     fn answers(&self, append: &Append) -> bool {
-        let left_out = self.committed_configuration().epoch;
-        let named_since = left_out > LogIndex::ZERO && append.commit >= left_out;
-        append.answer && (self.election.standing.named || (named_since && !self.election.silent))
+        let is_named_since = || {
+            let left_out = self.committed_configuration().epoch;
+            left_out > LogIndex::ZERO && append.commit >= left_out
+        };
+        append.answer
+            && (self.election.standing.named || (!self.election.silent && is_named_since()))
     }
 
+    #[inline(always)]
     fn acknowledge(&mut self, to: Member, append: &Append) {
         if !self.answers(append) {
             return;
@@ -218,6 +244,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// Rejects an append with a hint at where the logs may match: the newest entry whose index and term do not exceed
     /// those of the append's previous entry. If the hint is that very index, the leader's entry there has the later
     /// term, and the leader skips that term.
+    #[cold]
     fn refuse(&mut self, to: Member, append: &Append) {
         if !self.answers(append) {
             return;
@@ -246,13 +273,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// Returns whether the report is accepted.
     #[inline(always)]
-    pub(crate) fn hear_quorum(
-        &mut self,
-        epoch: LogIndex,
-        term: Term,
-        index: LogIndex,
-        set: NodeSet,
-    ) -> bool {
+    fn hear_quorum(&mut self, epoch: LogIndex, term: Term, index: LogIndex, set: NodeSet) -> bool {
         let newest = self.configurations.newest();
         let of_this_term = (term == self.election.term || planted::is(Plant::H4))
             && self
@@ -279,12 +300,24 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 }
 
-/// Whether terms do not fall, from the entry before on, nor pass that of the leader who sends them.
-fn sound<E>(entries: &[Entry<E>], before: Option<Term>, leader: Term) -> bool {
-    let mut term = before.unwrap_or(Term::ZERO);
-    entries.iter().all(|entry| {
-        let rises = entry.term >= term && entry.term <= leader;
+/// The number of entries before the first configuration. `None` if terms fall, from the entry before on, or pass that
+/// of the leader who sends them.
+#[inline(always)]
+fn count_plain<E>(entries: &[Entry<E>], before: Option<Term>, leader: Term) -> Option<usize> {
+    let (mut term, mut plain) = (before.unwrap_or(Term::ZERO), entries.len());
+    for (place, entry) in entries.iter().enumerate() {
+        if entry.term < term {
+            return None;
+        }
         term = entry.term;
-        rises
-    })
+        if is_configuration(entry) {
+            cold_path();
+            plain = plain.min(place);
+        }
+    }
+    (term <= leader).then_some(plain)
+}
+
+fn is_configuration<E>(entry: &Entry<E>) -> bool {
+    matches!(entry.payload, Payload::Configuration)
 }

@@ -147,6 +147,11 @@ impl NodeId {
         u16::MAX >> (16 - Self::MAX_NODES)
     };
 
+    /// Its bit in a [`NodeSet`]. The shift needs no check, because every ID is below 16.
+    const fn bit(self) -> u16 {
+        1u16.wrapping_shl(self.0 as u32)
+    }
+
     /// The node of the lowest bit of a set; node 0 of an empty one.
     fn of_lowest_bit(bits: u16) -> Self {
         let at = bits.trailing_zeros().to_le_bytes()[0];
@@ -166,29 +171,39 @@ impl NodeSet {
     /// The set holding `node` alone.
     #[must_use]
     pub const fn only(node: NodeId) -> Self {
-        Self(1 << node.0)
+        Self(node.bit())
     }
 
     /// Adds `node`.
     pub const fn insert(&mut self, node: NodeId) {
-        self.0 |= 1 << node.0;
+        self.0 |= node.bit();
     }
 
     /// Takes `node` out.
     pub const fn remove(&mut self, node: NodeId) {
-        self.0 &= !(1 << node.0);
+        self.0 &= !node.bit();
     }
 
     /// Whether `node` is in it.
     #[must_use]
     pub const fn contains(self, node: NodeId) -> bool {
-        self.0 & (1 << node.0) != 0
+        self.0 & node.bit() != 0
     }
 
     /// The number of nodes.
     #[must_use]
     pub const fn len(self) -> u32 {
-        self.0.count_ones()
+        // The baseline x86-64 has no instruction for this, and `count_ones` takes 17.
+        const ONES: [u8; 256] = {
+            let (mut ones, mut byte) = ([0; 256], 1);
+            while byte < ones.len() {
+                ones[byte] = ones[byte / 2] + (byte % 2 == 1) as u8;
+                byte += 1;
+            }
+            ones
+        };
+        let [low, high] = self.0.to_le_bytes();
+        ONES[low as usize] as u32 + ONES[high as usize] as u32
     }
 
     /// Whether the set is empty.
@@ -264,5 +279,15 @@ impl fmt::Display for NodeSet {
             write!(f, "{node}")?;
         }
         f.write_str("}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_has_as_many_nodes_as_bits() {
+        assert!((0..=u16::MAX).all(|bits| NodeSet::from_wire(bits).len() == bits.count_ones()));
     }
 }

@@ -13,8 +13,6 @@
 //! | cluster membership (section 6) | `membership`, `configurations`, `quorum` |
 //! | log compaction (section 7) | `log` (a ring), `install` |
 //!
-//! `steady` is the fast path. It applies the same rules while the only activity is replicating commands.
-//!
 //! The crate adds these features to the paper:
 //! - pre-vote, check-quorum and leader stickiness
 //! - pipelined appends
@@ -78,6 +76,7 @@ extern crate alloc;
 extern crate std;
 
 mod commit;
+mod compat;
 pub mod config;
 mod configurations;
 pub mod counters;
@@ -101,11 +100,11 @@ mod reads;
 mod replicate;
 mod rollback;
 mod rounds;
-mod steady;
 mod succession;
 mod unison;
 mod view;
 
+pub use compat::{Acknowledged, Appended};
 pub use config::{Config, ConfigError, Settings};
 pub use counters::Counters;
 pub use election::Role;
@@ -113,7 +112,7 @@ pub use found::FoundError;
 pub use install::{InstallError, Installed, SnapshotPoint};
 pub use protocol_state::ProtocolState;
 pub use raft::{ProposeError, Raft, Start, TransferError};
-pub use steady::{Acknowledged, Appended};
+pub use replicate::AckEffect;
 
 /// A point in time, measured from the node's epoch on a monotonic clock (never a wall clock).
 pub type Instant = core::time::Duration;

@@ -106,15 +106,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// M3: steps down after all members were notified of the commit, and asks the most advanced one to campaign.
-    #[inline]
-    pub(crate) fn leave_when_removed(&mut self, now: Instant) {
-        if self.election.role == Role::Leader && self.is_left_out() {
-            self.leave(now);
-        }
-    }
-
     #[cold]
-    fn leave(&mut self, now: Instant) {
+    pub(crate) fn leave(&mut self, now: Instant) {
         let voters = self.leading.followers.iter().filter(|one| one.votes && one.reachable);
         let successor = voters.max_by_key(|one| one.matched).map(|one| one.member.id);
         let term = self.election.term;
@@ -125,9 +118,10 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Whether the configuration in force is committed and gives this leader no vote.
-    fn is_left_out(&self) -> bool {
+    #[inline]
+    pub(crate) fn is_left_out(&self) -> bool {
         let votes = self.leading.votes || self.leading.outgoing;
-        !votes && self.configurations.newest().epoch <= self.commit.index()
+        !votes && self.configurations.newest_epoch() <= self.commit.index()
     }
 }
 

@@ -96,6 +96,7 @@ impl Outputs {
         Self { list: Vec::with_capacity(capacity), taken: 0 }
     }
 
+    #[inline(always)]
     pub(crate) fn push(&mut self, output: Output) {
         self.list.push(output);
     }
@@ -119,13 +120,14 @@ impl Outputs {
 
     #[inline]
     pub(crate) fn take(&mut self) -> Option<&Output> {
-        if self.is_empty() {
+        if self.taken >= self.list.len() {
             self.list.clear();
             self.taken = 0;
             return None;
         }
+        let output = &self.list[self.taken];
         self.taken += 1;
-        self.list.get(self.taken - 1)
+        Some(output)
     }
 
     /// Whether all are taken.

@@ -10,6 +10,7 @@
 //!   (`rollback.rs`).
 //! - P2. `next > matched` (R7).
 //! - P3. At most `inflight_max` appends with entries are unanswered.
+//! - P4. Each of them ends before `next`.
 
 use alloc::collections::VecDeque;
 
@@ -89,6 +90,7 @@ impl Progress {
     }
 
     /// Whether an append with entries may go to it now.
+    #[inline(always)]
     pub(crate) fn may_send(&self) -> bool {
         let open = match self.flow {
             Flow::Probe { sent } => sent.is_none(),
@@ -99,13 +101,14 @@ impl Progress {
 
     /// Whether to notify it of `commit` immediately. That is so if its appends are pipelined and it was sent the
     /// entries but not their commit.
+    #[inline(always)]
     pub(crate) fn lacks_news_of(&self, commit: LogIndex) -> bool {
         let keeps_up = matches!(self.flow, Flow::Replicate { .. });
         self.commit_sent < commit && self.next > commit && keeps_up && self.reachable
     }
 
     /// An append with entries up to `last` leaves in `round`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn sent(&mut self, last: LogIndex, commit: LogIndex, round: Round) {
         match &mut self.flow {
             Flow::Probe { sent } => *sent = Some((last, round)),
@@ -146,7 +149,11 @@ impl Progress {
     pub(crate) fn acknowledged(&mut self, index: LogIndex, round: Round, now_at: Round) -> bool {
         let news = index > self.matched;
         self.matched = if planted::is(Plant::R6) { index } else { self.matched.max(index) }; // P1
-        self.inflight.free(self.matched);
+        if self.matched.next() >= self.next {
+            self.inflight.ends.clear(); // P4
+        } else {
+            self.inflight.free(self.matched);
+        }
         if let Flow::Probe { sent } = self.flow {
             self.probed(sent, index, round, now_at);
         }
@@ -221,7 +228,7 @@ impl Inflight {
         self.ends.len() >= self.max
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, last: LogIndex) {
         assert!(!self.is_full(), "P3: {} appends in flight", self.max);
         self.ends.push_back(last);
@@ -232,11 +239,8 @@ impl Inflight {
         self.ends.extend(ends);
     }
 
-    #[inline]
+    #[inline(always)]
     fn free(&mut self, index: LogIndex) {
-        if self.ends.back().is_some_and(|&last| last <= index) {
-            return self.ends.clear();
-        }
         while self.ends.front().is_some_and(|&last| last <= index) {
             self.ends.pop_front();
         }

@@ -16,43 +16,33 @@ pub(crate) fn agrees<C>(configuration: &Configuration<C>, holds: impl Fn(Member)
         && (configuration.outgoing.is_empty() || majority(&configuration.outgoing))
 }
 
-/// Match indexes of one half of a configuration.
-#[derive(Clone, Debug)]
-pub(crate) struct Matches {
-    sorted: [LogIndex; VOTERS_MAX],
-    len: usize,
-}
-
-impl Matches {
-    pub(crate) const fn new() -> Self {
-        Self { sorted: [LogIndex::ZERO; VOTERS_MAX], len: 0 }
-    }
-
-    /// Adds one voter's; they stay sorted, highest first.
-    pub(crate) fn add(&mut self, index: LogIndex) {
-        assert!(self.len < VOTERS_MAX, "more voters than there are ids");
-        let mut place = self.len;
-        while place > 0 && self.sorted[place - 1] < index {
-            self.sorted[place] = self.sorted[place - 1];
-            place -= 1;
+/// The highest index that more than half of `voters` have reached, or `floor` if that is higher. `matches` has the
+/// match index of each voter.
+///
+/// Each pass raises the result to the lowest match index above it, if a majority is above it. An acknowledgement
+/// usually needs one pass.
+#[inline(always)]
+pub(crate) fn majority_above(
+    floor: LogIndex,
+    voters: usize,
+    matches: impl Iterator<Item = LogIndex> + Clone,
+) -> LogIndex {
+    let needed =
+        if planted::is(Plant::Hc2Half) { voters.div_ceil(2).max(1) } else { voters / 2 + 1 };
+    let mut held = floor;
+    loop {
+        let (mut above, mut lowest) = (0, LogIndex::from_wire(u64::MAX));
+        matches.clone().filter(|&matched| matched > held).for_each(|matched| {
+            above += 1;
+            lowest = lowest.min(matched);
+        });
+        if above < needed {
+            return held;
         }
-        self.sorted[place] = index;
-        self.len += 1;
-    }
-
-    /// A planted bug: one more, among as many as before.
-    pub(crate) fn add_uncounted(&mut self, index: LogIndex) {
-        let len = self.len;
-        self.add(index);
-        self.len = len;
-    }
-
-    /// The highest index that more than half of the voters have reached. `None` if there are no voters.
-    pub(crate) fn majority(&self) -> Option<LogIndex> {
-        if planted::is(Plant::Hc2Half) {
-            return self.len.checked_sub(1).map(|last| self.sorted[last / 2]);
+        held = lowest;
+        if above == needed {
+            return held;
         }
-        (self.len > 0).then(|| self.sorted[self.len / 2])
     }
 }
 
@@ -85,14 +75,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_majority_index_is_the_slow_and_obvious_one(matched in prop::collection::vec(0u64..20, 0..=16)) {
-            let mut fast = Matches::new();
-            matched.iter().for_each(|&index| fast.add(LogIndex::from_wire(index)));
+        fn the_majority_index_is_the_slow_and_obvious_one(
+            matched in prop::collection::vec(0u64..20, 0..=16),
+            floor in 0u64..20,
+        ) {
+            let matches = matched.iter().map(|&index| LogIndex::from_wire(index));
+            let fast = majority_above(LogIndex::from_wire(floor), matched.len(), matches);
             let reached = |index: u64| matched.iter().filter(|&&other| other >= index).count();
             let reaching: Vec<u64> =
                 (0..20).filter(|&index| reached(index) * 2 > matched.len()).collect();
-            let slow = reaching.last().map(|&index| LogIndex::from_wire(index));
-            prop_assert_eq!(fast.majority(), slow);
+            let slow = reaching.last().map_or(floor, |&index| index.max(floor));
+            prop_assert_eq!(fast.to_wire(), slow);
         }
     }
 }

@@ -7,6 +7,7 @@
 //! - At [`Raft::deadline`], call [`Raft::tick`].
 //! - When the data of an [`Output::Persist`] is durable, call [`Raft::persisted`]. This is the only input that is
 //!   allowed while outputs are being drained, so that memory mode can report each write immediately.
+//!   With [`Raft::set_volatile`], entries need no such report.
 
 use alloc::vec::Vec;
 use core::fmt::Debug;
@@ -110,6 +111,8 @@ pub struct Raft<E, C> {
     /// See [`Self::set_replay_floor`].
     pub(crate) replay_floor: LogIndex,
     pub(crate) outputs: Outputs,
+    /// See [`Self::omit_commit_outputs`].
+    omits_commits: bool,
     pub(crate) counters: Counters,
 }
 
@@ -173,6 +176,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             leading: Leading::new(),
             replay_floor: LogIndex::ZERO,
             outputs: Outputs::with_capacity(outputs),
+            omits_commits: false,
             counters: Counters::default(),
             log,
             config,
@@ -180,6 +184,18 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         raft.reconsider_standing();
         raft.restart_election_timer(now);
         raft
+    }
+
+    /// Sets whether the log is kept only in memory. Its entries then count as durable at once, and cause no
+    /// [`Persist::Entries`]. Votes and snapshots are still submitted. By default a log is not volatile.
+    pub fn set_volatile(&mut self, is_volatile: bool) {
+        self.disk.is_volatile = is_volatile;
+    }
+
+    /// From now on, messages and writes cause no [`Output::Committed`]. The caller reads [`Self::commit`] after each
+    /// input instead, so that most acknowledgements have no output at all.
+    pub fn omit_commit_outputs(&mut self) {
+        self.omits_commits = true;
     }
 
     /// Processes a message. `from` is the ID and incarnation in its header.
@@ -199,7 +215,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             Message::Vote { term, pre, granted } => self.on_vote(now, from, term, pre, granted),
             Message::Append(_) => unreachable!("appends come with their entries, by `append`"),
             Message::Ack { epoch: _, term, index, round } => {
-                self.on_ack(now, from, term, index, round);
+                self.receive_ack(now, from, term, index, round);
             }
             Message::Reject { .. } => self.on_reject(now, from, message),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term),
@@ -261,8 +277,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             self.stand(now);
         }
         self.save_vote();
-        self.send_due();
-        self.leave_when_removed(now);
+        self.end_input(now);
     }
 
     /// Ends a burst of inputs, and sends the appends for the whole burst.
@@ -270,10 +285,27 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// # Panics
     ///
     /// If outputs of the previous input have not been drained.
+    #[inline]
     pub fn end_burst(&mut self, now: Instant) {
         self.assert_drained();
-        self.send_due();
-        self.leave_when_removed(now);
+        self.end_input(now);
+    }
+
+    /// Sends what a leader owes its followers.
+    #[inline(always)]
+    fn end_input(&mut self, now: Instant) {
+        if self.election.role != Role::Leader {
+            return;
+        }
+        let durable = self.disk.index();
+        if self.leading.due {
+            self.send_all();
+        }
+        if self.is_left_out() {
+            self.leave(now);
+        } else if self.disk.index() > durable {
+            self.count_own(); // D3
+        }
     }
 
     /// Reports that all writes up to `seq` are durable. This is the only input that is allowed while outputs are being
@@ -319,6 +351,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// When [`Self::tick`] is next due. Zero if a message is waiting to be sent.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Instant {
         if self.election.role != Role::Leader {
             self.election_deadline()
@@ -350,35 +383,49 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
+    #[inline(always)]
     pub(crate) fn assert_drained(&self) {
         assert!(self.outputs.is_empty(), "drain poll_output before the next input");
     }
 
     /// Submits term and vote to storage, once per input.
+    #[inline(always)]
     pub(crate) fn save_vote(&mut self) {
         if self.election.unsaved {
-            self.election.unsaved = false;
-            let seq = self.disk.hand_over_vote();
-            let what = Persist::Vote { term: self.election.term, vote: self.election.vote };
-            self.outputs.push(Output::Persist { seq, what });
+            self.submit_vote();
         }
+    }
+
+    #[cold]
+    fn submit_vote(&mut self) {
+        self.election.unsaved = false;
+        let seq = self.disk.hand_over_vote();
+        let what = Persist::Vote { term: self.election.term, vote: self.election.vote };
+        self.outputs.push(Output::Persist { seq, what });
     }
 
     /// Submits newly appended entries to storage, after the term in which they were appended.
+    #[inline(always)]
     pub(crate) fn save_entries(&mut self) {
         self.save_vote();
-        let (from, to) = (self.disk.written().next(), self.log.last());
-        if from <= to {
-            let seq = self.disk.hand_over_entries(to);
-            self.outputs.push(Output::Persist { seq, what: Persist::Entries { from, to } });
+        let (written, to) = (self.disk.written(), self.log.last());
+        if written >= to {
+            return;
         }
+        if self.disk.is_volatile {
+            return self.disk.write_at_once(to);
+        }
+        let (seq, from) = (self.disk.hand_over_entries(to), written.next());
+        self.outputs.push(Output::Persist { seq, what: Persist::Entries { from, to } });
     }
 
+    #[inline(always)]
     pub(crate) fn send(&mut self, to: NodeId, message: Message, needs: Seq) {
         self.outputs.push(Output::Send { to, message, needs });
     }
 
     /// Advances the commit index as far as the reported commit index and the verified prefix allow.
+    #[inline(always)]
     pub(crate) fn advance_commit(&mut self) {
         let before = self.commit.index();
         let advanced = if planted::is(Plant::R4) {
@@ -387,9 +434,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             self.commit.advance()
         };
         if let Some(index) = advanced {
-            self.outputs.push(Output::Committed(index));
+            if !self.omits_commits {
+                self.outputs.push(Output::Committed(index));
+            }
             self.leading.due = true;
-            if self.configurations.newest().epoch > before || self.adopted.is_some() {
+            if self.configurations.newest_epoch() > before || self.adopted.is_some() {
                 self.reconsider_standing();
             }
         }

@@ -6,19 +6,33 @@
 //! - L6. Followers that need the same entries get one append, named as a set.
 
 use core::fmt::Debug;
+use core::hint::cold_path;
 
 use planted::Plant;
 
 use crate::Instant;
 use crate::election::Role;
-use crate::entry::{Command, Entry, Payload};
+use crate::entry::{Command, Configuration, Entry, Payload};
 use crate::ids::{LogIndex, Member, NodeSet, Round, Seq, Term};
 use crate::message::{Append, Message};
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::quorum::Matches;
+use crate::quorum::majority_above;
 use crate::raft::{ProposeError, Raft};
 use crate::rounds::Leading;
+
+/// What [`Raft::receive_ack`] has learned about the sender.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct AckEffect {
+    /// Its [`Raft::match_index`] rose.
+    pub is_news: bool,
+    /// It answered a round for the first time, so it is alive (HC9b).
+    pub answers_new_round: bool,
+    /// The acknowledgement is valid in this leader's term. Its sender is a voter or learner, and no newer incarnation
+    /// replaces it.
+    pub is_current: bool,
+}
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// A majority has voted for this node: it opens its term with a no-op (Raft, section 8).
@@ -55,41 +69,67 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         Ok(index)
     }
 
-    pub(crate) fn on_ack(
+    /// Processes a [`Message::Ack`], like [`Self::receive`].
+    ///
+    /// # Panics
+    ///
+    /// If outputs of the previous input have not been drained.
+    #[inline(always)]
+    pub fn receive_ack(
         &mut self,
         now: Instant,
         from: Member,
         term: Term,
         index: LogIndex,
         round: Round,
-    ) {
-        if !self.is_answer(now, from, term) {
-            return;
-        }
-        self.counters.acks_received += 1;
-        // A reply from another term of this leader can name a round that is not open yet.
-        let of_round = round <= self.leading.round || planted::is(Plant::R29);
-        if index > self.log.last() || !of_round {
+    ) -> AckEffect {
+        self.assert_drained();
+        if from.id == self.me.id {
+            cold_path();
             self.counters.impossible += 1;
-            return;
+            return AckEffect::default();
         }
-        let now_at = self.leading.round;
+        if !self.is_answer(now, from, term) {
+            self.save_vote();
+            return AckEffect::default();
+        }
+        self.counters.acks_received = self.counters.acks_received.wrapping_add(1);
+        let (last, commit, now_at) = (self.log.last(), self.commit.index(), self.leading.round);
+        // A reply from another term of this leader can name a round that is not open yet.
+        let of_round = round <= now_at || planted::is(Plant::R29);
+        if index > last || !of_round {
+            cold_path();
+            self.counters.impossible += 1;
+            return AckEffect::default();
+        }
         let Some(progress) = self.leading.follower(from) else {
+            cold_path();
             self.counters.stale += 1; // HC11a
-            return;
+            return AckEffect::default();
         };
-        let first = round > progress.answered;
-        progress.answered(round);
-        let news = progress.acknowledged(index, round, now_at);
-        let unblocked = progress.next <= self.log.last() && progress.may_send();
-        let untold = progress.lacks_news_of(self.commit.index());
-        self.counters.rounds_answered += u64::from(first);
-        if unblocked || untold || self.leading.transfer.is_some() {
+        let answers_new_round = round > progress.answered;
+        if answers_new_round {
+            cold_path();
+            progress.answered(round);
+            self.counters.rounds_answered += 1;
+        }
+        let has_risen = progress.acknowledged(index, round, now_at);
+        let effect = AckEffect {
+            is_news: has_risen && progress.reachable,
+            answers_new_round,
+            is_current: progress.reachable && (progress.votes || !progress.outgoing),
+        };
+        let is_unblocked = progress.next <= last && progress.may_send();
+        if is_unblocked || progress.lacks_news_of(commit) || self.leading.transfer.is_some() {
             self.leading.due = true;
         }
-        if news && index > self.commit.index() {
+        if has_risen && index > commit {
+            if planted::is(Plant::Hc2Steady) && self.commit.leader_commit().is_some() {
+                self.commit.hear(index);
+            }
             self.count_commit();
         }
+        effect
     }
 
     pub(crate) fn on_reject(&mut self, now: Instant, from: Member, refusal: Message) {
@@ -201,19 +241,24 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Whether a reply of `term` is meant for this leader. A later term makes it step down.
+    #[inline(always)]
     fn is_answer(&mut self, now: Instant, from: Member, term: Term) -> bool {
+        let leads = self.election.role == Role::Leader;
+        if term == self.election.term && leads {
+            return true;
+        }
+        cold_path();
         if term > self.election.term && self.configurations.newest().names(from) {
             self.become_follower(now, term, None);
             return false;
         }
-        let of_term = term == self.election.term || planted::is(Plant::R29);
-        let answers = of_term && self.election.role == Role::Leader;
+        let answers = leads && planted::is(Plant::R29);
         self.counters.stale += u64::from(!answers);
         answers
     }
 
     /// More of the leader's own log is durable, which may complete a majority.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count_own(&mut self) {
         let commit = self.commit.index();
         let mut followers = self.leading.followers.iter();
@@ -225,9 +270,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// Commits what a majority holds.
     #[inline(never)]
     fn count_commit(&mut self) {
-        let mut held = self.majority_of(|progress| progress.votes, self.leading.votes);
-        if self.configurations.newest().is_joint() {
-            held = held.min(self.majority_of(|progress| progress.outgoing, self.leading.outgoing));
+        let Configuration { voters, outgoing, .. } = self.configurations.newest();
+        let mut held = self.majority_of(voters, |progress| progress.votes, self.leading.votes);
+        if !outgoing.is_empty() {
+            cold_path();
+            let own = self.leading.outgoing;
+            held = held.min(self.majority_of(outgoing, |progress| progress.outgoing, own));
         }
         if self.commit.first_of_term().is_some_and(|first| held >= first || planted::is(Plant::R3))
         {
@@ -237,47 +285,36 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// The highest index that a majority of one half of the configuration holds. Zero if that half is empty.
-    #[inline]
-    pub(crate) fn majority_of(&self, counts: impl Fn(&Progress) -> bool, own: bool) -> LogIndex {
-        let mut matches = Matches::new();
-        for progress in self.leading.followers.iter().filter(|progress| counts(progress)) {
-            matches.add(progress.matched);
-        }
-        if own {
-            matches.add(self.disk.index()); // L5
-        }
-        if planted::is(Plant::R16) {
-            let learns = |progress: &&Progress| !progress.votes && !progress.outgoing;
-            for progress in self.leading.followers.iter().filter(learns) {
-                matches.add_uncounted(progress.matched);
-            }
-        }
-        matches.majority().unwrap_or(LogIndex::ZERO)
+    /// The highest index that a majority of `half` of the configuration holds, or the commit index if that is higher.
+    /// `is_in` says whether a follower belongs to that half, and `own` whether this leader does.
+    #[inline(always)]
+    fn majority_of(&self, half: &[Member], is_in: fn(&Progress) -> bool, own: bool) -> LogIndex {
+        let counts = |one: &&Progress| {
+            is_in(one) || (planted::is(Plant::R16) && !one.votes && !one.outgoing)
+        };
+        let others = self.leading.followers.iter().filter(counts).map(|one| one.matched);
+        let own = own.then_some(self.disk.index()); // L5
+        majority_above(self.commit.index(), half.len(), others.chain(own))
     }
 
     /// Sends pending entries to the followers that can accept them, and a commit notification to the others.
-    #[inline]
-    pub(crate) fn send_due(&mut self) {
-        if self.leading.due && self.election.role == Role::Leader {
-            self.send_all();
-        }
-    }
-
     #[inline(never)]
-    fn send_all(&mut self) {
+    pub(crate) fn send_all(&mut self) {
         self.leading.due = false;
         self.save_entries();
-        if !self.send_in_unison() {
+        if self.leading.unison.is_over() || !self.send_in_unison() {
             self.leading.settle();
             if !self.send_entries() {
                 self.send_commit();
             }
         }
-        self.continue_transfer();
+        if self.leading.transfer.is_some() {
+            self.continue_transfer();
+        }
     }
 
     /// Sends to all followers in lockstep. Returns whether everything was sent.
+    #[inline(never)]
     fn send_in_unison(&mut self) -> bool {
         let last = self.log.last();
         while let Some(next) = self.leading.unison.next().filter(|&next| next <= last) {
@@ -289,46 +326,45 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Returns whether one append, with the commit index, went to all followers.
+    #[inline(always)]
     fn send_entries(&mut self) -> bool {
         let mut to_all = false;
         let last = self.log.last();
         let mut wanted = self.first_to_serve();
         while let Some(next) = wanted.take() {
-            let append = self.append_from(next);
-            let (end, commit, round) = (append.last_index(), append.commit, append.round);
+            let (previous, count) = (next.prev(), self.count_from(next));
+            let end = previous.plus(count.into());
+            let (commit, round) = (self.commit.index(), self.leading.round);
             let (mut to, mut left_out) = (NodeSet::EMPTY, false);
             for progress in &mut self.leading.followers {
                 if progress.next == next && progress.may_send() {
                     progress.sent(end, commit, round);
                     to.insert(progress.member.id);
                 } else {
+                    cold_path();
                     left_out = true;
                 }
-                if wanted.is_none() && progress.next <= last && progress.may_send() {
+                if progress.next <= last && wanted.is_none() && progress.may_send() {
                     wanted = Some(progress.next);
                 }
             }
             to_all |= !left_out;
-            self.send_append(to, append);
+            self.send_append(to, self.append_after(previous, count, true));
         }
         to_all
     }
 
-    /// An append with entries leaves.
-    #[inline]
+    /// Queues an append with entries.
+    #[inline(always)]
     fn send_append(&mut self, to: NodeSet, append: Append) {
-        self.count_append(to, &append);
-        self.outputs.push(Output::Append { to, append, needs: Seq::ZERO });
-    }
-
-    #[inline]
-    pub(crate) fn count_append(&mut self, to: NodeSet, append: &Append) {
         let copies = u64::from(to.len());
         self.counters.appends_sent += copies;
         self.counters.entries_sent += copies * u64::from(append.count);
+        self.outputs.push(Output::Append { to, append, needs: Seq::ZERO });
     }
 
     /// The next entry of the first follower that can accept one. Marks followers that need a snapshot.
+    #[inline(always)]
     fn first_to_serve(&mut self) -> Option<LogIndex> {
         let (base, last) = (self.snapshot_floor(), self.log.last());
         let mut wanted = None;
@@ -341,54 +377,51 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         wanted
     }
 
-    /// The append that begins at `next`, as long as budget and configuration let it be (L6).
-    #[inline]
+    /// The append that begins at `next`, which is in the log. It is as long as the limits allow (L6).
+    #[inline(always)]
     pub(crate) fn append_from(&self, next: LogIndex) -> Append {
-        let most = u64::from(self.config.append_entries_max);
-        let (first, second) = self.log.runs(next, next.prev().plus(most));
-        // Usually all entries are commands, and they end with the log or with the budget.
+        self.append_after(next.prev(), self.count_from(next), true)
+    }
+
+    /// How many entries from `next` on fit into one append. The first one always does.
+    #[inline(always)]
+    fn count_from(&self, next: LogIndex) -> u16 {
+        if next == self.log.last() { 1 } else { self.count_fitting(next) }
+    }
+
+    #[inline(never)]
+    fn count_fitting(&self, next: LogIndex) -> u16 {
+        let most = self.config.append_entries_max;
+        let (first, second) = self.log.runs(next, next.prev().plus(most.into()));
         let mut left = self.config.append_bytes;
-        let end = first.iter().position(|entry| match &entry.payload {
-            Payload::Command(it) => {
-                left.checked_sub(it.wire_len()).map(|rest| left = rest).is_none()
-            }
-            _ => true,
-        });
-        let count = match end {
-            None => Some(first.len()).filter(|_| second.is_empty()),
-            Some(end) => {
-                Some(end).filter(|_| end > 0 && matches!(first[end].payload, Payload::Command(_)))
-            }
+        let mut is_end = |entry: &Entry<E>| {
+            let Payload::Command(command) = &entry.payload else {
+                cold_path();
+                return matches!(entry.payload, Payload::Configuration);
+            };
+            left.checked_sub(command.wire_len()).map(|rest| left = rest).is_none()
         };
-        if let Some(count) = count.and_then(|count| u16::try_from(count).ok()) {
-            return self.append_after(next.prev(), count, true);
-        }
-        let (mut count, mut bytes) = (0, 0);
-        for entry in first.iter().chain(second) {
-            match &entry.payload {
-                Payload::Command(command) => {
-                    bytes += command.wire_len();
-                    if count > 0 && bytes > self.config.append_bytes {
-                        break;
-                    }
-                    count += 1;
-                }
-                // Its value is long: it goes alone, or behind the no-op of its term.
-                Payload::Configuration => {
-                    count += u16::from(count <= 1);
-                    break;
-                }
-                Payload::NoOp => count += 1,
-            }
-        }
-        self.append_after(next.prev(), count, true)
+        let end = first.iter().position(&mut is_end);
+        let end = end.or_else(|| Some(first.len() + second.iter().position(is_end)?));
+        let is_configuration = |place: usize| {
+            let entry = self.log.get(next.plus(place as u64));
+            entry.is_some_and(|entry| matches!(entry.payload, Payload::Configuration))
+        };
+        let count = match end {
+            None => first.len() + second.len(),
+            Some(0) => 1,
+            // A configuration's value is long, so it goes alone, or behind the no-op of its term.
+            Some(1) if is_configuration(1) => 2,
+            Some(end) => end,
+        };
+        u16::try_from(count).unwrap_or(most)
     }
 
     /// An append of `count` entries that follow `previous`, which this log knows.
-    #[inline]
+    #[inline(always)]
     pub fn append_after(&self, previous: LogIndex, count: u16, answer: bool) -> Append {
         Append {
-            epoch: self.configurations.at(previous.plus(count.into())).epoch,
+            epoch: self.configurations.epoch_at(previous.plus(count.into())),
             term: self.election.term,
             previous_index: previous,
             previous_term: self.log.term_at(previous).unwrap_or(Term::ZERO),
@@ -401,6 +434,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Sends a commit notification to the followers that got no entries, so that they need not wait for a heartbeat.
+    #[inline(never)]
     fn send_commit(&mut self) {
         let commit = self.commit.index();
         let mut to = NodeSet::EMPTY;
@@ -450,3 +484,6 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 fn heartbeat_previous(progress: &Progress, base: LogIndex) -> LogIndex {
     progress.next.prev().max(base)
 }
+
+#[cfg(test)]
+mod tests;

@@ -32,7 +32,7 @@ pub(crate) struct Leading {
     /// What was sent to all of them at once.
     pub(crate) unison: Unison,
     /// The cached lowest match index of the reachable followers. `None` if an acknowledgement may have changed it.
-    least: Option<Option<LogIndex>>,
+    least: Option<LogIndex>,
     /// Whether this leader is a voter, and whether it is an outgoing voter.
     pub(crate) votes: bool,
     pub(crate) outgoing: bool,
@@ -101,15 +101,24 @@ impl Leading {
     }
 
     /// Ends lockstep, so that each follower is tracked separately (U2).
+    #[inline(always)]
     pub(crate) fn settle(&mut self) {
         self.unison.settle(&mut self.followers);
         self.least = None;
     }
 
-    /// The lowest match index of the reachable followers. `None` if there are none.
-    pub(crate) fn least_matched(&mut self) -> Option<LogIndex> {
-        let reachable = self.followers.iter().filter(|progress| progress.reachable);
-        *self.least.get_or_insert_with(|| reachable.map(|progress| progress.matched).min())
+    /// The lowest match index of the reachable followers. The greatest index if there are none.
+    #[inline]
+    pub(crate) fn least_matched(&mut self) -> LogIndex {
+        *self.least.get_or_insert_with(|| {
+            let mut least = LogIndex::from_wire(u64::MAX);
+            for progress in &self.followers {
+                if progress.matched < least && progress.reachable {
+                    least = progress.matched;
+                }
+            }
+            least
+        })
     }
 
     /// The same for acknowledgements of `held` and more.
@@ -138,6 +147,7 @@ impl Leading {
         self.followers.iter_mut().find(|progress| progress.member == member)
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Instant {
         let next = self.heartbeat_at.min(self.check_at);
         let next = self.late.map_or(next, |late| next.min(late.by));
@@ -243,6 +253,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// Tells the target to campaign once it holds the whole log. Repeats that in each round, because the message may be
     /// lost.
+    #[cold]
     pub(crate) fn continue_transfer(&mut self) {
         let (last, round) = (self.log.last(), self.leading.round);
         let Some(Transfer { to, ordered, .. }) = &mut self.leading.transfer else {

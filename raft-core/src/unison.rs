@@ -94,9 +94,13 @@ impl Unison {
     /// The same, before each follower acknowledges at least `held`. Appends up to `held` are no longer in flight.
     #[inline]
     pub(crate) fn settle_above(&mut self, held: LogIndex, followers: &mut [Progress]) {
-        if self.is_over() {
-            return;
+        if !self.is_over() {
+            self.end(held, followers);
         }
+    }
+
+    #[inline(never)]
+    fn end(&mut self, held: LogIndex, followers: &mut [Progress]) {
         self.to = NodeSet::EMPTY;
         let first = self.ends.partition_point(|&end| end <= held);
         for progress in followers {

@@ -209,7 +209,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if self.election.role != Role::Leader {
             return LogIndex::ZERO;
         }
-        self.leading.least_matched().map_or(self.disk.index(), |held| held.min(self.disk.index()))
+        self.leading.least_matched().min(self.disk.index())
     }
 
     /// What the leader knows of its followers; empty when this node does not lead.

@@ -51,7 +51,7 @@ fn an_entry_at_batch_1_costs_no_more_than_it_did() {
     testing::needs!("valgrind");
     let (all, leader) = per_entry("work_at_batch_1");
     assert!(leader > 0 && leader < all);
-    assert!(all <= 5_900 && leader <= 2_800, "{all} instructions, {leader} of the leader");
+    assert!(all <= 4_700 && leader <= 2_200, "{all} instructions, {leader} of the leader");
 }
 
 #[test]
@@ -59,5 +59,5 @@ fn an_entry_at_batch_64_costs_no_more_than_it_did() {
     testing::needs!("valgrind");
     let (all, leader) = per_entry("work_at_batch_64");
     assert!(leader > 0 && leader < all);
-    assert!(all <= 490 && leader <= 277, "{all} instructions, {leader} of the leader");
+    assert!(all <= 436 && leader <= 211, "{all} instructions, {leader} of the leader");
 }

@@ -1,4 +1,4 @@
-//! The steady state's inputs beside the general ones, on copies of a node (S1, S2 of `steady.rs`).
+//! The steady state's inputs beside the general ones, on copies of a node (S1, S2 of `compat.rs`).
 
 use raft_core::Instant;
 use raft_core::ids::{Member, Seq};

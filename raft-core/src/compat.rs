@@ -1,7 +1,7 @@
-//! The fast path for the steady state in memory mode: one term, one configuration, and all followers keeping up.
+//! Released inputs for the steady state in memory mode: one term, one configuration, and all followers keeping up.
 //!
-//! Four inputs have the same effect as their general counterparts in that state, but return their results instead of
-//! queuing outputs. Entries are durable as soon as they are appended.
+//! Each checks for that state, calls the general input, and returns its outputs as a result. No timer changes in that
+//! state, so the general input does not read its time. New code uses the general inputs and [`Raft::set_volatile`].
 //!
 //! Invariants:
 //! - S1. An input that returns `None` has changed nothing. The caller then uses the general input.
@@ -10,13 +10,15 @@
 
 use core::fmt::Debug;
 
-use planted::Plant;
-
+use crate::Instant;
 use crate::election::Role;
 use crate::entry::{Command, Entry, Payload};
 use crate::ids::{LogIndex, Member, NodeSet, Round, Seq, Term};
 use crate::message::Append;
+use crate::output::Output;
+use crate::progress::Progress;
 use crate::raft::Raft;
+use crate::rounds::Leading;
 
 /// What an acknowledgement has changed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -37,9 +39,16 @@ pub struct Appended {
     pub committed: Option<LogIndex>,
 }
 
+/// The outputs of one input in the steady state.
+#[derive(Default)]
+struct Results {
+    committed: Option<LogIndex>,
+    reply_needs: Option<Seq>,
+    append: Option<(NodeSet, Append)>,
+}
+
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// The fast path of [`Self::receive`] for a voter's acknowledgement that answers no new round.
-    #[inline(always)]
+    /// [`Self::receive`] for a voter's acknowledgement that answers no new round.
     pub fn steady_ack(
         &mut self,
         from: Member,
@@ -47,33 +56,20 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         index: LogIndex,
         round: Round,
     ) -> Option<Acknowledged> {
-        let (last, commit, now_at) = (self.log.last(), self.commit.index(), self.leading.round);
         let is_settled = self.leads_steadily() && self.leading.unison.is_over();
-        if !is_settled || term != self.election.term || index > last {
+        if !is_settled || term != self.election.term || index > self.log.last() {
             return None;
         }
         let progress = self.leading.follower(from)?;
         if round > progress.answered || !progress.keeps_up() || !progress.votes {
             return None;
         }
-        let is_news = progress.acknowledged(index, round, now_at);
-        let is_owed =
-            (progress.next <= last && progress.may_send()) || progress.lacks_news_of(commit);
-        self.counters.acks_received += 1;
-        let mut committed = None;
-        if is_news && index > commit {
-            let held = self.majority_of(|progress| progress.votes, true);
-            self.commit.hear(if planted::is(Plant::Hc2Steady) { index } else { held });
-            self.commit.verify(last);
-            committed = self.commit.advance();
-        }
-        self.leading.due |= is_owed || committed.is_some();
-        Some(Acknowledged { is_news, committed })
+        let is_news = self.receive_ack(Instant::ZERO, from, term, index, round).is_news;
+        Some(Acknowledged { is_news, committed: self.take_results().committed })
     }
 
-    /// The fast path of [`Self::receive`] for an aggregator's [`Message::QuorumAck`](crate::message::Message). Returns
-    /// the commit index if it rose.
-    #[inline(always)]
+    /// [`Self::receive`] for an aggregator's [`Message::QuorumAck`](crate::message::Message). Returns the commit index
+    /// if it rose.
     pub fn steady_quorum_ack(
         &mut self,
         epoch: LogIndex,
@@ -82,58 +78,39 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         set: NodeSet,
     ) -> Option<Option<LogIndex>> {
         self.is_steady().then(|| {
-            let committed =
-                self.hear_quorum(epoch, term, index, set).then(|| self.commit.advance())?;
-            self.leading.due |= committed.is_some();
-            committed
+            self.on_quorum_ack(epoch, term, index, set);
+            self.take_results().committed
         })
     }
 
-    /// The fast path of [`Self::end_burst`], if all proposals of the burst go to all followers in one append. Outputs
-    /// may follow.
-    #[inline(always)]
+    /// [`Self::end_burst`], if all proposals of the burst go to all followers in one append. Outputs may follow.
     pub fn steady_send(&mut self) -> Option<(NodeSet, Append)> {
         let (next, last) = (self.disk.written().next(), self.log.last());
-        let is_one_append = last.since(next) < self.config.append_entries_max.into();
-        if next > last || !is_one_append || !self.leading.due || !self.leads_steadily() {
+        if next > last || !self.leading.due || !self.leads_steadily() {
             return None;
         }
-        let append = self.append_from(next);
-        if append.last_index() != last {
+        if !self.all_take(next) || self.append_from(next).last_index() != last {
             return None;
         }
-        let unison = &mut self.leading.unison;
-        let to = if unison.is_over() {
-            self.send_to_each(&append)?
-        } else {
-            (unison.next() == Some(next)).then(|| unison.sent(&append))?
-        };
-        self.leading.due = false;
-        self.count_append(to, &append);
-        self.disk.write_at_once(last);
-        self.count_own();
-        Some((to, append))
+        self.end_burst(Instant::ZERO);
+        let Results { committed, append, .. } = self.take_results();
+        if let Some(index) = committed {
+            self.outputs.push(Output::Committed(index));
+        }
+        append
     }
 
-    /// To all followers, if it is what each of them takes next.
-    #[inline(always)]
-    fn send_to_each(&mut self, append: &Append) -> Option<NodeSet> {
-        let (next, mut to) = (append.previous_index.next(), NodeSet::EMPTY);
-        for progress in &self.leading.followers {
-            if progress.next != next || !progress.keeps_up() || progress.room() == 0 {
-                return None;
-            }
-            to.insert(progress.member.id);
+    /// Whether there are followers, and each can accept an append that begins at `next`.
+    fn all_take(&self, next: LogIndex) -> bool {
+        let Leading { unison, followers, .. } = &self.leading;
+        if !unison.is_over() {
+            return unison.next() == Some(next);
         }
-        for progress in &mut self.leading.followers {
-            progress.sent(append.last_index(), append.commit, append.round);
-        }
-        (!to.is_empty()).then_some(to)
+        let takes = |one: &Progress| one.next == next && one.keeps_up() && one.room() > 0;
+        !followers.is_empty() && followers.iter().all(takes)
     }
 
-    /// The fast path of [`Self::append`] for commands from the known leader that extend the log, in a round that was
-    /// seen before.
-    #[inline(always)]
+    /// [`Self::append`] for commands from the known leader that extend the log, in a round that was seen before.
     pub fn steady_append(
         &mut self,
         from: Member,
@@ -155,17 +132,30 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if !is_expected || !fits || !self.is_steady() || !entries.iter().all(is_command) {
             return None;
         }
-        self.log.extend(entries);
-        let last = self.log.last();
-        let needs = if entries.is_empty() { Seq::ZERO } else { self.disk.write_at_once(last) };
-        self.commit.hear(append.commit);
-        self.commit.verify(last);
-        self.counters.acks_sent += u64::from(append.answer);
-        Some(Appended { needs: append.answer.then_some(needs), committed: self.commit.advance() })
+        self.append(Instant::ZERO, from, *append, entries, None);
+        let Results { committed, reply_needs, .. } = self.take_results();
+        Some(Appended { needs: reply_needs, committed })
+    }
+
+    /// Drains the outputs, and reports each write as durable.
+    fn take_results(&mut self) -> Results {
+        let mut results = Results::default();
+        while let Some(&output) = self.poll_output() {
+            match output {
+                Output::Persist { seq, .. } => self.persisted(Instant::ZERO, seq),
+                Output::Committed(index) => results.committed = Some(index),
+                Output::Send { needs, .. } => results.reply_needs = Some(needs),
+                Output::Append { to, append, .. } => {
+                    assert!(results.append.is_none(), "S2: one append serves all followers");
+                    results.append = Some((to, append));
+                }
+                other => unreachable!("S2: {other:?} in the steady state"),
+            }
+        }
+        results
     }
 
     /// Nothing waits to be done or to become durable, and the members do not change.
-    #[inline(always)]
     fn is_steady(&self) -> bool {
         let (members, commit) = (self.configurations.newest(), self.commit.index());
         self.outputs.is_empty()
@@ -177,7 +167,6 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// And this node leads, with a vote of its own and an entry of its term committed (L4).
-    #[inline(always)]
     fn leads_steadily(&self) -> bool {
         self.election.role == Role::Leader
             && self.leading.votes
