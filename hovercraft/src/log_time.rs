@@ -12,12 +12,14 @@
 //! - T4. Every timestamp fits into a message (W2 of [`crate::wire`]). Time stops at the maximum, which any sender can
 //!   put into the log of a cluster without a key (HC13).
 
+use core::hint::cold_path;
 use core::time::Duration;
 
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::ids::Term;
 
+use crate::spans::nanoseconds;
 use crate::wire::NUMBER_MAX;
 
 /// When a node's last command entry was stamped and appended.
@@ -71,17 +73,15 @@ impl LastStamp {
         if self.term != term && planted::is(Plant::Hc7eStamp) {
             return micros(now);
         }
-        let passed = if self.term == term {
-            if now == self.appended_at {
-                return self.stamp_us.min(NUMBER_MAX - 1);
-            }
-            now.saturating_sub(self.appended_at)
+        let passed_us = if self.term == term {
+            nanoseconds(now).saturating_sub(nanoseconds(self.appended_at)) / 1_000
         } else {
+            cold_path();
             let before = elected_at.saturating_sub(self.appended_at);
-            before.min(plain_window * 2) + now.saturating_sub(elected_at) // T2
+            micros(before.min(plain_window * 2) + now.saturating_sub(elected_at)) // T2
         };
         // T4
-        self.stamp_us.saturating_add(micros(passed)).min(NUMBER_MAX - 1)
+        self.stamp_us.saturating_add(passed_us).min(NUMBER_MAX - 1)
     }
 }
 
@@ -110,8 +110,9 @@ impl Heard {
     /// Records a log time from the leader of `term`.
     #[inline]
     pub(crate) fn hear_leader(&mut self, term: Term, log_time_us: u64) {
-        if term < self.term {
-            return self.hear(log_time_us);
+        self.hear(log_time_us);
+        if term < self.term || (term == self.term && log_time_us <= self.term_us) {
+            return;
         }
         // A node that hears from a leader for the first time does not know how much time has passed.
         if self.term > Term::ZERO {
@@ -119,9 +120,7 @@ impl Heard {
             let more = log_time_us.saturating_sub(self.term_us);
             self.passed_us = self.passed_us.saturating_add(more);
         }
-        self.term_us = if term > self.term { log_time_us } else { self.term_us.max(log_time_us) };
-        self.term = term;
-        self.hear(log_time_us);
+        (self.term, self.term_us) = (term, log_time_us);
     }
 
     /// The state for a model checker. Log times count as data, like the timestamps in a log. Elapsed time is covered by
@@ -151,10 +150,10 @@ impl Heard {
     }
 
     /// Remembers what has passed by `now`, for [`Self::passed_by`], so that the samples reach back to twice `expiry`.
-    /// Called once per burst.
-    pub(crate) fn sample(&mut self, now: Instant, expiry: Duration) {
+    /// Returns when the next sample is due. An earlier call does nothing.
+    pub(crate) fn sample(&mut self, now: Instant, expiry: Duration) -> Instant {
         if now < self.due {
-            return;
+            return self.due;
         }
         (self.newest, self.due) = ((now, self.passed_us), now + SAMPLE_EVERY.max(expiry / 256));
         if self.samples.len() < SAMPLES {
@@ -163,6 +162,7 @@ impl Heard {
             self.samples[self.next] = (now, self.passed_us);
         }
         self.next = (self.next + 1) % SAMPLES;
+        self.due
     }
 
     /// How much had passed by `moment`, or less: ages counted from it are never too small. What is older than the

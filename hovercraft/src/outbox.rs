@@ -59,7 +59,9 @@ pub struct Outbox {
     used: usize,
     /// The arena's limit. A clone starts with an unallocated buffer but has the same limit.
     bytes_max: usize,
-    items: VecDeque<Item>,
+    items: Vec<Item>,
+    /// How many of them the driver has taken.
+    taken: usize,
     /// The newest commands. Unlike a deque, a vector lets them be built in place.
     commands: Vec<Command>,
     /// Older ones, for a driver that takes them one by one.
@@ -86,7 +88,8 @@ impl Outbox {
             bytes: Vec::with_capacity(bytes + PACKET_MAX),
             used: 0,
             bytes_max: bytes,
-            items: VecDeque::with_capacity(items),
+            items: Vec::with_capacity(items),
+            taken: 0,
             commands: Vec::with_capacity(items),
             polled: VecDeque::with_capacity(items),
             long_destinations: NodeSet::EMPTY,
@@ -108,7 +111,7 @@ impl Outbox {
     /// Queues a packet for nodes, and never splits it.
     pub(crate) fn whole_to_nodes(&mut self, nodes: NodeSet, packet: &[u8]) {
         if let Some(packet) = self.keep(&[packet]) {
-            self.items.push_back(Item::ToNodes { nodes, packet, needs: Seq::ZERO });
+            self.items.push(Item::ToNodes { nodes, packet, needs: Seq::ZERO });
         }
     }
 
@@ -120,7 +123,7 @@ impl Outbox {
                 return self.push_halves(nodes, packet, needs);
             }
         }
-        self.items.push_back(Item::ToNodes { nodes, packet, needs });
+        self.items.push(Item::ToNodes { nodes, packet, needs });
     }
 
     /// Queues a long message in halves for the nodes that need that, and whole for the others.
@@ -129,7 +132,7 @@ impl Outbox {
         let Some(splitter) = self.splitter.take() else { return };
         let (narrow, wide) = (nodes.and(splitter.nodes), nodes.without(splitter.nodes));
         if !wide.is_empty() {
-            self.items.push_back(Item::ToNodes { nodes: wide, packet: message.clone(), needs });
+            self.items.push(Item::ToNodes { nodes: wide, packet: message.clone(), needs });
         }
         if !narrow.is_empty() {
             self.split += 1;
@@ -140,7 +143,7 @@ impl Outbox {
             for is_last in [false, true] {
                 let len = splitter.write(&mut half, number, &self.bytes[message.clone()], is_last);
                 if let Some(packet) = self.keep(&[&half[..len]]) {
-                    self.items.push_back(Item::ToNodes { nodes: narrow, packet, needs });
+                    self.items.push(Item::ToNodes { nodes: narrow, packet, needs });
                 }
             }
         }
@@ -161,7 +164,10 @@ impl Outbox {
     /// wait for its MAC.
     #[inline(always)]
     pub(crate) fn next_message(&mut self) -> &mut Packet {
-        self.room(PACKET_MAX).first_chunk_mut().unwrap_or_else(|| unreachable!("it is so long"))
+        if self.bytes[self.used..].len() < PACKET_MAX {
+            self.grow(self.used + PACKET_MAX);
+        }
+        self.bytes[self.used..].first_chunk_mut().unwrap_or_else(|| unreachable!("it is so long"))
     }
 
     /// Queues so much of [`Self::next_message`] for nodes.
@@ -176,7 +182,7 @@ impl Outbox {
     #[inline(always)]
     pub(crate) fn written_to(&mut self, to: SocketAddr, len: usize) {
         if let Some(packet) = self.take(len) {
-            self.items.push_back(Item::ToClient { to, packet });
+            self.items.push(Item::ToClient { to, packet });
         }
     }
 
@@ -186,7 +192,7 @@ impl Outbox {
             return self.signed_to_client(to, parts);
         }
         if let Some(packet) = self.keep(parts) {
-            self.items.push_back(Item::ToClient { to, packet });
+            self.items.push(Item::ToClient { to, packet });
         }
     }
 
@@ -241,20 +247,20 @@ impl Outbox {
     /// The next effect.
     #[inline(always)]
     pub fn poll(&mut self) -> Option<Output<'_>> {
-        let Some(item) = self.items.pop_front() else {
-            self.used = 0;
-            let command = self.poll_command();
-            if command.is_none() {
-                // Restart at the front, where the memory is in the cache.
-                self.items.clear();
+        if self.taken >= self.items.len() {
+            self.items.clear();
+            (self.taken, self.used) = (0, 0);
+            return self.poll_command().map(compat::Command::from_ring).map(Output::Command);
+        }
+        let item = &self.items[self.taken];
+        self.taken += 1;
+        Some(match *item {
+            Item::ToNodes { nodes, ref packet, needs } => {
+                Output::ToNodes { nodes, packet: &self.bytes[packet.clone()], needs }
             }
-            return command.map(compat::Command::from_ring).map(Output::Command);
-        };
-        Some(match item {
-            Item::ToNodes { nodes, packet, needs } => {
-                Output::ToNodes { nodes, packet: &self.bytes[packet], needs }
+            Item::ToClient { to, ref packet } => {
+                Output::ToClient { to, packet: &self.bytes[packet.clone()] }
             }
-            Item::ToClient { to, packet } => Output::ToClient { to, packet: &self.bytes[packet] },
         })
     }
 

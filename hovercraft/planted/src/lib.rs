@@ -142,7 +142,7 @@ plants! {
     Hc6aShort "HC6a-short" "HC6a" "a session's entry lacks its client's floor",
     Hc7dRun "HC7d-run" "HC7d" "a retry that arrives before its entry is decided gets no reply",
     Hc17Late "HC17-late" "HC17a" "the BPF offload replies although its state was revoked after it inspected the packet",
-    Hc2Steady "HC2-steady" "HC2, Raft 5.3" "on the fast path, one follower's acknowledgement commits",
+    Hc2Steady "HC2-steady" "HC2, Raft 5.3" "after a term's first commit, one follower's acknowledgement commits",
 }
 
 impl Plant {

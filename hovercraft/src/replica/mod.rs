@@ -54,7 +54,6 @@ use crate::wire::{ClusterKeys, Encoder, GroupConfig, Head, PROTOCOL, Way};
 mod body_hashes;
 mod catch_up;
 mod dispatch;
-mod fast_path;
 #[cfg(test)]
 mod fixtures;
 mod intake;
@@ -122,7 +121,7 @@ pub struct Replica {
 
     // Shared by all modules.
     settings: Settings,
-    /// Whether the fast path is enabled.
+    /// Whether intake's fast path is enabled.
     fast_path: bool,
     /// Until this node belongs to a cluster, the core has no voters and does nothing.
     core: Core,
@@ -137,6 +136,8 @@ pub struct Replica {
     heard: Heard,
     encoder: Encoder,
     outbox: Outbox,
+    /// When the first of the periodic samples is due (`turn.rs`).
+    samples_at: Instant,
 
     // Diagnostics, which every module records.
     counters: Counters,
@@ -170,6 +171,7 @@ impl Replica {
             heard: Heard::default(),
             encoder: Encoder::new(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
             outbox: Outbox::new(OUTBOX_BYTES, 2 * settings.commands_max as usize),
+            samples_at: Instant::ZERO,
             counters: Counters::default(),
             multicast_watch: MulticastWatch::default(),
             trace: Trace::default(),
@@ -236,6 +238,7 @@ impl Replica {
     }
 
     /// The header of every message from this node.
+    #[inline(always)]
     fn head(&self, now: Instant) -> Head {
         Head {
             way: Way::Direct,

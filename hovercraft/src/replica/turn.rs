@@ -1,5 +1,7 @@
 //! The steps of a turn after its packets are received: the end of the burst, timers, outputs and the next deadline.
 
+use core::hint::cold_path;
+
 use r2p2::Instant;
 
 use super::{Mode, Replica, Stage};
@@ -23,7 +25,7 @@ impl Replica {
             self.tick_service(now);
         }
         if is_member {
-            self.send_ordered(now);
+            self.core.end_burst(now);
             self.drain_core(now, now);
             if self.leads() {
                 self.time_commit();
@@ -44,15 +46,40 @@ impl Replica {
                 self.check_aggregator(now);
             }
             self.intake.end_burst(now);
-            self.watch_progress(now);
+            self.assert_indexes();
         }
-        self.watch_queue(now);
         self.store.end_burst();
         self.evict_for_space();
         self.pool.trim(now);
         self.hear_own(now);
-        self.heard.sample(now, self.dispatch.limits().unordered_expiry);
+        if now >= self.samples_at {
+            self.take_samples(now);
+        }
         self.spans.flush();
+    }
+
+    /// Takes the periodic samples that are due. Their times only advance, so one comparison per burst covers them all.
+    #[cold]
+    fn take_samples(&mut self, now: Instant) {
+        let mut next = Instant::MAX;
+        if self.membership.stage() == Stage::Member {
+            self.watch_progress(now);
+            next = self.monitor.sample_at();
+        }
+        next = next.min(self.watch_queue(now));
+        self.samples_at = next.min(self.heard.sample(now, self.dispatch.limits().unordered_expiry));
+    }
+
+    /// Each stage is at most as far as the one before it. A follower's commit index may be above its durable index.
+    #[inline(always)]
+    fn assert_indexes(&self) {
+        let (applied, dispatched) = (self.dispatch.applied(), self.dispatch.dispatched());
+        let (commit, durable, last) =
+            (self.core.commit(), self.core.durable(), self.core.last_index());
+        assert!(applied <= dispatched, "an entry is applied before it is dispatched");
+        assert!(dispatched <= commit, "an entry is dispatched before it is committed");
+        assert!(commit <= last, "a committed entry is not in the log");
+        assert!(durable <= last, "a durable entry is not in the log");
     }
 
     /// Runs the timers that are due. An early call is harmless.
@@ -117,9 +144,17 @@ impl Replica {
         if self.is_silenced() {
             return Instant::MAX;
         }
-        let mut first = self.keys.rewrap_at().min(self.machine.deadline());
-        let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
-        or((self.membership.stage() == Stage::Member).then(|| self.core.deadline()));
+        let is_member = self.membership.stage() == Stage::Member;
+        let mut first = if is_member { self.core.deadline() } else { Instant::MAX };
+        // Most timers are off. As a cold branch, each of those costs one comparison.
+        let mut or = |other: Option<Instant>| {
+            if let Some(other) = other {
+                cold_path();
+                first = first.min(other);
+            }
+        };
+        or(Some(self.keys.rewrap_at()).filter(|at| at.as_secs() < u64::MAX));
+        or(self.machine.exists().then(|| self.machine.deadline()));
         or(self.monitor.deadline());
         or(self.reads_deadline());
         or(self.reads.retry_deadline());

@@ -12,7 +12,7 @@ use super::layout::{
 };
 use super::verifier::nonce;
 use super::{
-    BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
+    Ack, BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
     PACKET_MAX, Packet, ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way,
 };
 
@@ -104,13 +104,7 @@ impl Encoder {
                 (Kind::Vote, RawHead { flags, ..of_term(term) })
             }
             Message::Ack { epoch, term, index, round } => {
-                let raw = RawHead {
-                    epoch: U64::new(epoch.to_wire()),
-                    previous_index: U64::new(index.to_wire()),
-                    round: U64::new(round.to_wire()),
-                    ..of_term(term)
-                };
-                (Kind::Ack, raw)
+                return self.ack(packet, head, Ack { epoch, term, index, round });
             }
             Message::Reject { term, previous_index, hint, round } => {
                 let raw = RawHead {
@@ -126,6 +120,20 @@ impl Encoder {
             Message::QuorumAck { .. } => panic!("only an aggregator sends a quorum's ack"),
         };
         self.begin(packet).finish(kind, head, raw)
+    }
+
+    /// An acknowledgement.
+    #[inline(always)]
+    pub(crate) fn ack(&self, packet: &mut Packet, head: &Head, ack: Ack) -> usize {
+        let raw = RawHead {
+            epoch: U64::new(ack.epoch.to_wire()),
+            previous_index: U64::new(ack.index.to_wire()),
+            round: U64::new(ack.round.to_wire()),
+            ..of_term(ack.term)
+        };
+        let mut writer = self.begin(packet);
+        writer.put_head(Kind::Ack, head, raw);
+        writer.seal()
     }
 
     /// An aggregator's commit notification. `voters` is as in [`super::Aggregate`], with one applied index per
@@ -316,70 +324,88 @@ impl Encoder {
         }
     }
 
+    #[inline(always)]
     pub(super) fn begin<'a>(&'a self, packet: &'a mut Packet) -> Writer<'a> {
         Writer { packet, version: self.version, len: HEAD_LEN, key: self.key.as_ref() }
     }
 }
 
 impl Writer<'_> {
+    #[inline(always)]
     pub(super) fn room(&self) -> usize {
         let mac = if self.key.is_some() { MAC_LEN } else { 0 };
         PACKET_MAX - mac - self.len
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, bytes: &[u8]) {
         self.take(bytes.len()).copy_from_slice(bytes);
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(&mut self, len: usize) -> &mut [u8] {
-        assert!(len <= self.room(), "{len} bytes in {} left", self.room());
+        assert!(len <= self.room(), "a message exceeds its packet");
         self.len += len;
         &mut self.packet[self.len - len..self.len]
     }
 
+    #[inline(always)]
     fn put_counted(&mut self, bytes: &[u8]) {
         let len = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
         self.put(&len.to_be_bytes());
         self.put(bytes);
     }
 
-    pub(super) fn finish(self, kind: Kind, head: &Head, raw: RawHead) -> usize {
-        let own = with_head(head);
+    pub(super) fn finish(mut self, kind: Kind, head: &Head, raw: RawHead) -> usize {
+        self.put_head(kind, head, raw);
+        self.seal()
+    }
+
+    /// Writes the header. `raw` has the fields that depend on the kind.
+    #[inline(always)]
+    fn put_head(&mut self, kind: Kind, head: &Head, raw: RawHead) {
         let raw = RawHead {
-            sender: own.sender,
-            cluster_id: own.cluster_id,
-            log_time: own.log_time,
-            incarnation: own.incarnation,
-            applied: own.applied,
-            state_hash: own.state_hash,
+            r2p2: kind.r2p2(),
+            version: self.version,
+            kind: kind as u8,
+            sender: head.sender.id.number(),
+            cluster_id: U64::new(head.cluster_id),
+            log_time: U64::new(head.log_time_us),
+            incarnation: U64::new(head.sender.incarnation.to_wire()),
+            applied: U64::new(head.applied.to_wire()),
+            state_hash: U64::new(head.state_hash),
             ..raw
         };
-        self.seal(kind, by_path(raw, head.way))
+        *self.head() = by_path(raw, head.way);
+        debug_assert_eq!(kind.check(self.head()), Ok(()), "a receiver would refuse this {kind:?}");
     }
 
-    /// Head and MAC.
-    fn seal(mut self, kind: Kind, raw: RawHead) -> usize {
-        let raw = RawHead { r2p2: kind.r2p2(), version: self.version, kind: kind as u8, ..raw };
-        debug_assert_eq!(kind.check(&raw), Ok(()), "a receiver would refuse this {kind:?}");
-        self.packet[..HEAD_LEN].copy_from_slice(raw.as_bytes());
-        if let Some(key) = self.key {
-            let mac = if self.version == ENCRYPTED_VERSION {
-                let (header, payload) = self.packet[..self.len].split_at_mut(HEAD_LEN);
-                key.cipher().encrypt(&nonce(header), header, payload)
-            } else {
-                key.of_version(self.version, &self.packet[..self.len])
-            };
-            self.put_mac(mac);
-        }
-        self.len
+    #[inline(always)]
+    fn head(&mut self) -> &mut RawHead {
+        let bytes = self.packet.first_chunk_mut::<HEAD_LEN>();
+        zerocopy::transmute_mut!(bytes.unwrap_or_else(|| unreachable!("a packet holds a header")))
     }
 
-    fn put_mac(&mut self, mac: [u8; MAC_LEN]) {
-        self.packet[self.len..self.len + MAC_LEN].copy_from_slice(&mac);
-        self.len += MAC_LEN;
+    /// Adds the MAC, or encrypts. Returns the length of the message.
+    #[inline(always)]
+    fn seal(self) -> usize {
+        let Some(key) = self.key else { return self.len };
+        let (message, rest) = self.packet.split_at_mut(self.len);
+        let mac = if self.version == ENCRYPTED_VERSION {
+            encrypt(key, message)
+        } else {
+            key.of_version(self.version, message)
+        };
+        rest[..MAC_LEN].copy_from_slice(&mac);
+        self.len + MAC_LEN
     }
+}
+
+/// Encrypts the payload in place, and returns the tag.
+#[inline(never)]
+fn encrypt(key: &MacKey, message: &mut [u8]) -> [u8; MAC_LEN] {
+    let (header, payload) = message.split_at_mut(HEAD_LEN);
+    key.cipher().encrypt(&nonce(header), header, payload)
 }
 
 pub(super) fn flag(set: bool, bit: u16) -> u16 {
@@ -399,6 +425,7 @@ pub(super) fn of_term(term: Term) -> RawHead {
 }
 
 /// A message through the switch has its ticket in the round field.
+#[inline(always)]
 fn by_path(raw: RawHead, way: Way) -> RawHead {
     match way {
         Way::Direct => raw,
@@ -412,16 +439,4 @@ fn by_path(raw: RawHead, way: Way) -> RawHead {
 /// Two numbers of 32 bits as one of 64.
 pub(super) fn halves(upper: u32, lower: u32) -> u64 {
     u64::from(upper) << 32 | u64::from(lower)
-}
-
-fn with_head(head: &Head) -> RawHead {
-    RawHead {
-        sender: head.sender.id.number(),
-        cluster_id: U64::new(head.cluster_id),
-        log_time: U64::new(head.log_time_us),
-        incarnation: U64::new(head.sender.incarnation.to_wire()),
-        applied: U64::new(head.applied.to_wire()),
-        state_hash: U64::new(head.state_hash),
-        ..RawHead::default()
-    }
 }

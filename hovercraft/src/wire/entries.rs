@@ -2,11 +2,13 @@
 //!
 //! [`Entries`] and [`Bodies`] are views into a packet that `parse` has checked whole: their iterators only slice.
 
+use core::hint::cold_path;
+
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{NodeId, Term};
-use zerocopy::FromBytes;
-use zerocopy::byteorder::network_endian::{U16, U64};
+use zerocopy::IntoBytes;
+use zerocopy::byteorder::network_endian::{U16, U32, U64};
 
 use super::layout::RawEntry;
 use super::{Field, NUMBER_MAX, WireError};
@@ -17,11 +19,29 @@ pub const BODY_LEN_MAX: u32 = (1 << 24) - 1;
 
 const NO_OP: u8 = 0;
 const CONFIGURATION: u8 = 1;
+const WRITE: u8 = 2;
+const READ: u8 = 3;
+const OPEN: u8 = 4;
+const CLOSE: u8 = 5;
 /// See [`Request::service_entry`].
 const SERVICE: u8 = 6;
 /// See [`Request::upgrade_level`].
 const UPGRADE: u8 = 7;
 const PLAIN_FORM: u8 = 8;
+
+// An entry's kind on the wire is its `EntryKind` counted from `WRITE`.
+const _: () = assert!(
+    WRITE + EntryKind::Write as u8 == WRITE
+        && WRITE + EntryKind::Read as u8 == READ
+        && WRITE + EntryKind::Open as u8 == OPEN
+        && WRITE + EntryKind::Close as u8 == CLOSE
+);
+
+/// Where kind and replier stand in an entry.
+const KIND_AT: usize = core::mem::offset_of!(RawEntry, kind_replier_len);
+
+/// What an entry is before it is read.
+const UNREAD: Entry<Request> = Entry { term: Term::ZERO, payload: Payload::NoOp };
 
 /// The entries of an append, checked.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -38,13 +58,37 @@ pub struct Bodies<'a> {
     bytes: &'a [u8],
 }
 
+/// What checking has found out about entries.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Shape {
+    /// All are writes or reads.
+    Requests,
+    Mixed,
+}
+
 impl<'a> Entries<'a> {
     /// Checks every entry of `bytes`, a multiple of [`ENTRY_LEN`] long.
-    pub(super) fn check(bytes: &'a [u8]) -> Result<Self, WireError> {
-        for entry in bytes.as_chunks::<ENTRY_LEN>().0 {
-            read(entry).ok_or(WireError::Field(Field::Entry))?;
+    pub(super) fn check(bytes: &'a [u8]) -> Result<(Self, Shape), WireError> {
+        let (mut entry, mut shape) = (UNREAD, Shape::Requests);
+        for bytes in bytes.as_chunks::<ENTRY_LEN>().0 {
+            if !read_into(bytes, &mut entry, &mut shape) {
+                return Err(WireError::Field(Field::Entry));
+            }
         }
-        Ok(Self { bytes })
+        Ok((Self { bytes }, shape))
+    }
+
+    /// Like [`Self::check`], and replaces the contents of `out` with the entries.
+    #[inline(always)]
+    pub(super) fn read_all(
+        bytes: &'a [u8],
+        out: &mut Vec<Entry<Request>>,
+    ) -> Result<(Self, Shape), WireError> {
+        let all = bytes.as_chunks::<ENTRY_LEN>().0;
+        if out.len() != all.len() {
+            out.resize(all.len(), UNREAD);
+        }
+        Ok((Self { bytes }, read_each(all, out).ok_or(WireError::Field(Field::Entry))?))
     }
 
     /// How many.
@@ -64,21 +108,19 @@ impl<'a> Entries<'a> {
         self.bytes.as_chunks::<ENTRY_LEN>().0.iter().filter_map(read)
     }
 
+    #[inline]
+    fn raw(&self) -> impl Iterator<Item = &'a RawEntry> + use<'a> {
+        self.bytes.as_chunks::<ENTRY_LEN>().0.iter().map(|bytes| zerocopy::transmute_ref!(bytes))
+    }
+
     /// Whether a configuration stands last; `None` when one stands anywhere else.
+    #[cold]
     pub(super) fn configuration_is_last(&self) -> Option<bool> {
         let mut kinds = self.bytes.as_chunks::<ENTRY_LEN>().0.iter().map(|entry| entry[KIND_AT]);
         match kinds.position(|kind| kind == CONFIGURATION << 4) {
             None => Some(false),
             Some(place) => (place + 1 == self.len()).then_some(true),
         }
-    }
-}
-
-impl Entries<'_> {
-    /// Behind what `out` has. As many as are known before go straight to their places.
-    pub(crate) fn append_to(&self, out: &mut Vec<Entry<Request>>) {
-        let checked = |entry| read(entry).unwrap_or_else(|| unreachable!("entries were checked"));
-        out.extend(self.bytes.as_chunks::<ENTRY_LEN>().0.iter().map(checked));
     }
 }
 
@@ -92,14 +134,15 @@ impl<'a> Bodies<'a> {
         let bad = WireError::Field(Field::Bodies);
         let mut left = bytes.len();
         let mut seen = 0u32;
-        for (place, entry) in entries.iter().enumerate() {
+        for (place, entry) in entries.raw().enumerate() {
             if present & (1 << place) == 0 {
                 continue;
             }
             seen |= 1 << place;
-            let Payload::Command(request) = entry.payload else { return Err(bad) };
-            let len = usize::try_from(request.len).map_err(|_| bad)?;
-            left = left.checked_sub(len).ok_or(bad)?;
+            if entry.kind() <= CONFIGURATION {
+                return Err(bad);
+            }
+            left = left.checked_sub(entry.len() as usize).ok_or(bad)?;
         }
         // W1: without any, an append has no place for them either.
         let exact = left == 0 && seen == present && present != 0;
@@ -107,16 +150,12 @@ impl<'a> Bodies<'a> {
     }
 
     /// For each entry in order its body, where it is here.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Option<&'a [u8]>> + use<'a> {
         let Self { entries, present, mut bytes } = *self;
-        entries.iter().enumerate().map(move |(place, entry)| {
-            let Payload::Command(request) = entry.payload else { return None };
-            if present & (1 << place) == 0 {
-                return None;
-            }
-            let (body, rest) = bytes.split_at_checked(usize::try_from(request.len).ok()?)?;
-            bytes = rest;
-            Some(body)
+        entries.raw().enumerate().map(move |(place, entry)| {
+            let is_here = present & (1 << place) != 0;
+            is_here.then(|| bytes.split_off(..entry.len() as usize))?
         })
     }
 
@@ -127,69 +166,108 @@ impl<'a> Bodies<'a> {
     }
 }
 
+impl RawEntry {
+    /// The kind, with the bit for the plain form.
+    #[inline(always)]
+    fn kind(&self) -> u8 {
+        self.kind_replier_len.to_bytes()[0] >> 4
+    }
+
+    #[inline(always)]
+    fn len(&self) -> u32 {
+        self.kind_replier_len.get() & BODY_LEN_MAX
+    }
+
+    #[inline(always)]
+    fn request(&self, kind: EntryKind, plain: bool) -> Request {
+        let client = ClientAddress { ip: self.ip, port: self.port.get() };
+        Request {
+            id: RequestId::new(client, self.session.get(), self.number.get()),
+            client,
+            plain,
+            kind,
+            hash: self.hash.get(),
+            len: self.len(),
+            above_floor: self.above_floor.get(),
+            stamp_us: self.stamp.get(),
+            replier: NodeId::new(self.kind_replier_len.to_bytes()[0] & 15).unwrap_or_default(),
+            inline: false,
+        }
+    }
+}
+
 /// An entry from its bytes, as the log's storage has them too; `None` when they are none.
-#[inline(always)]
 #[must_use]
 pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
-    let raw = RawEntry::read_from_bytes(bytes).ok()?;
-    let term = Term::from_wire(raw.term.get());
-    let (kind, replier) = (raw.kind_replier >> 4, raw.kind_replier & 15);
-    let kind = match kind & !PLAIN_FORM {
-        NO_OP | CONFIGURATION => {
-            let payload = match raw.kind_replier >> 4 {
-                NO_OP => Payload::NoOp,
-                CONFIGURATION => Payload::Configuration,
-                _ => return None,
-            };
-            let rest_is_zero = bytes[8..].iter().enumerate().all(|(at, &byte)| {
-                byte == if at == KIND_AT - 8 { raw.kind_replier & 0xF0 } else { 0 }
-            });
-            return rest_is_zero.then_some(Entry { term, payload });
+    let mut entry = UNREAD;
+    read_into(bytes, &mut entry, &mut Shape::Requests).then_some(entry)
+}
+
+#[inline(never)]
+fn read_each(all: &[[u8; ENTRY_LEN]], entries: &mut [Entry<Request>]) -> Option<Shape> {
+    let (mut shape, mut are_valid) = (Shape::Requests, true);
+    for (bytes, entry) in all.iter().zip(entries) {
+        are_valid &= read_into(bytes, entry, &mut shape);
+    }
+    are_valid.then_some(shape)
+}
+
+/// Builds the entry in place, because a copy of one that was just built stalls the CPU. Returns whether it is valid.
+#[inline(always)]
+fn read_into(bytes: &[u8; ENTRY_LEN], entry: &mut Entry<Request>, shape: &mut Shape) -> bool {
+    let raw: &RawEntry = zerocopy::transmute_ref!(bytes);
+    entry.term = Term::from_wire(raw.term.get());
+    let (kind, has_session) = (raw.kind(), raw.session != U64::ZERO);
+    let kind_of = |kind| if kind == WRITE { EntryKind::Write } else { EntryKind::Read };
+    if raw.stamp.get() >= NUMBER_MAX {
+        cold_path();
+        return false; // W2
+    }
+    if has_session && matches!(kind, WRITE | READ) {
+        entry.payload = Payload::Command(raw.request(kind_of(kind), false));
+    } else if !has_session && matches!(kind & !PLAIN_FORM, WRITE | READ) {
+        let plain = kind & PLAIN_FORM != 0;
+        entry.payload = Payload::Command(raw.request(kind_of(kind & !PLAIN_FORM), plain));
+    } else {
+        *shape = Shape::Mixed;
+        return read_other(raw, &mut entry.payload).is_some();
+    }
+    true
+}
+
+/// Reads an entry that is neither a write nor a read.
+#[cold]
+fn read_other(raw: &RawEntry, payload: &mut Payload<Request>) -> Option<()> {
+    let is_bare = || {
+        let RawEntry { term, .. } = *raw;
+        raw.as_bytes() == RawEntry { term, ..bare(raw.kind()) }.as_bytes()
+    };
+    *payload = match (raw.kind(), raw.session.get()) {
+        (NO_OP, _) if is_bare() => Payload::NoOp,
+        (CONFIGURATION, _) if is_bare() => Payload::Configuration,
+        (CLOSE, 1..) => Payload::Command(raw.request(EntryKind::Close, false)),
+        (OPEN | SERVICE | UPGRADE, 0) => {
+            let request = raw.request(EntryKind::Open, false);
+            // HC14: a level that this release does not know is unreadable, so the node never applies entries under it.
+            (kind_of_opening(&request) == raw.kind()).then_some(Payload::Command(request))?
         }
-        2 => EntryKind::Write,
-        3 => EntryKind::Read,
-        4 | SERVICE | UPGRADE => EntryKind::Open,
-        5 => EntryKind::Close,
         _ => return None,
     };
-    let plain = raw.kind_replier >> 4 & PLAIN_FORM != 0;
-    let session = raw.session.get();
-    let fits = match kind {
-        EntryKind::Open => session == 0 && !plain,
-        EntryKind::Close => session != 0 && !plain,
-        EntryKind::Write | EntryKind::Read => session == 0 || !plain,
-    };
-    if !fits || raw.stamp.get() >= NUMBER_MAX {
-        return None;
-    }
-    let client = ClientAddress { ip: raw.ip, port: raw.port.get() };
-    let [high, middle, low] = raw.len;
-    let request = Request {
-        id: RequestId::new(client, session, raw.number.get()),
-        client,
-        plain,
-        kind,
-        hash: raw.hash.get(),
-        len: u32::from_be_bytes([0, high, middle, low]),
-        above_floor: raw.above_floor.get(),
-        stamp_us: raw.stamp.get(),
-        replier: NodeId::new(replier)?,
-        inline: false,
-    };
-    // HC14: a level that this release does not know is unreadable, so the node never applies entries under it.
-    if kind == EntryKind::Open && kind_of_opening(&request) != raw.kind_replier >> 4 {
-        return None;
-    }
-    Some(Entry { term, payload: Payload::Command(request) })
+    Some(())
+}
+
+/// A no-op or configuration entry, without its term.
+fn bare(kind: u8) -> RawEntry {
+    RawEntry { kind_replier_len: U32::from_bytes([kind << 4, 0, 0, 0]), ..RawEntry::default() }
 }
 
 /// The kind on the wire of a session's opening, or of an entry that has its form.
-#[inline(never)]
+#[cold]
 fn kind_of_opening(request: &Request) -> u8 {
     match (request.service_entry(), request.upgrade_level()) {
         (Some(_), _) => SERVICE,
         (_, Some(_)) => UPGRADE,
-        _ => 4,
+        _ => OPEN,
     }
 }
 
@@ -206,33 +284,35 @@ pub fn write(entry: &Entry<Request>) -> [u8; ENTRY_LEN] {
     zerocopy::transmute!(raw)
 }
 
+/// [`write()`] for each of `entries`, into its place.
 #[inline(always)]
-pub(super) fn write_into(raw: &mut RawEntry, entry: &Entry<Request>) {
-    match &entry.payload {
-        Payload::NoOp => *raw = RawEntry { kind_replier: NO_OP << 4, ..RawEntry::default() },
-        Payload::Configuration => {
-            *raw = RawEntry { kind_replier: CONFIGURATION << 4, ..RawEntry::default() }
+pub(super) fn write_all(places: &mut [[u8; ENTRY_LEN]], entries: &[Entry<Request>]) {
+    for (place, entry) in places.iter_mut().zip(entries) {
+        write_into(zerocopy::transmute_mut!(place), entry);
+    }
+}
+
+#[inline(always)]
+fn write_into(raw: &mut RawEntry, entry: &Entry<Request>) {
+    if let Payload::Command(request) = &entry.payload {
+        assert!(request.len <= BODY_LEN_MAX, "a body of {} bytes was ordered", request.len);
+        let mut kind = WRITE + request.kind as u8;
+        if kind == OPEN {
+            kind = kind_of_opening(request);
         }
-        Payload::Command(request) => {
-            assert!(request.len <= BODY_LEN_MAX, "a body of {} bytes was ordered", request.len);
-            let kind = match request.kind {
-                EntryKind::Write => 2,
-                EntryKind::Read => 3,
-                EntryKind::Open => kind_of_opening(request),
-                EntryKind::Close => 5,
-            };
-            let form = if request.plain { PLAIN_FORM } else { 0 };
-            let [_, high, middle, low] = request.len.to_be_bytes();
-            raw.session = U64::new(request.id.session);
-            raw.number = U64::new(request.id.number);
-            raw.ip = request.client.ip;
-            raw.port = U16::new(request.client.port);
-            raw.hash = U64::new(request.hash);
-            raw.kind_replier = (kind | form) << 4 | request.replier.number();
-            raw.len = [high, middle, low];
-            raw.above_floor = U16::new(request.above_floor);
-            raw.stamp = U64::new(request.stamp_us);
-        }
+        let form = if request.plain { PLAIN_FORM } else { 0 };
+        let kind_replier = (kind | form) << 4 | request.replier.number();
+        raw.session = U64::new(request.id.session);
+        raw.number = U64::new(request.id.number);
+        raw.ip = request.client.ip;
+        raw.port = U16::new(request.client.port);
+        raw.hash = U64::new(request.hash);
+        raw.kind_replier_len = U32::new(u32::from(kind_replier) << 24 | request.len);
+        raw.above_floor = U16::new(request.above_floor);
+        raw.stamp = U64::new(request.stamp_us);
+    } else {
+        cold_path();
+        *raw = bare(if matches!(entry.payload, Payload::NoOp) { NO_OP } else { CONFIGURATION });
     }
     raw.term = U64::new(entry.term.to_wire());
     debug_assert_eq!(
@@ -248,30 +328,4 @@ fn as_read(mut entry: Entry<Request>) -> Entry<Request> {
         request.inline = false;
     }
     entry
-}
-
-/// Where kind and replier stand in an entry.
-const KIND_AT: usize = 50;
-
-/// Checks and reads entries in one go, in the place of `out`; false unless all are requests.
-#[inline(never)]
-pub(super) fn read_requests(bytes: &[u8], out: &mut Vec<Entry<Request>>) -> bool {
-    let all = bytes.as_chunks::<ENTRY_LEN>().0;
-    out.resize(all.len(), Entry { term: Term::ZERO, payload: Payload::NoOp });
-    all.iter().zip(out).all(|(bytes, place)| {
-        let is_request = bytes[KIND_AT] >> 4 & !PLAIN_FORM > CONFIGURATION;
-        is_request && read(bytes).map(|entry| *place = entry).is_some()
-    })
-}
-
-/// The bytes after the bitmap of bodies, if the bitmap lists all these requests and their lengths add up.
-pub(super) fn bodies_of_all<'a>(entries: &[Entry<Request>], rest: &'a [u8]) -> Option<&'a [u8]> {
-    let (present, bytes) = rest.split_first_chunk()?;
-    let all = 1_u32.checked_shl(u32::try_from(entries.len()).ok()?)? - 1;
-    let len = |entry: &Entry<Request>| match &entry.payload {
-        Payload::Command(request) => request.len as usize,
-        Payload::NoOp | Payload::Configuration => 0,
-    };
-    let are_all = all != 0 && u32::from_be_bytes(*present) == all;
-    (are_all && entries.iter().map(len).sum::<usize>() == bytes.len()).then_some(bytes)
 }

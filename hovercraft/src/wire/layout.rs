@@ -64,8 +64,8 @@ pub(super) struct RawEntry {
     pub(super) ip: [u8; 16],
     pub(super) port: U16,
     pub(super) hash: U64,
-    pub(super) kind_replier: u8,
-    pub(super) len: [u8; 3],
+    /// From the highest bit: the kind (4 bits), the replier (4 bits) and the body's length (24 bits).
+    pub(super) kind_replier_len: U32,
     pub(super) above_floor: U16,
     pub(super) stamp: U64,
 }
@@ -276,8 +276,11 @@ impl Kind {
         if raw.flags.get() & !flags != 0 {
             return Err(WireError::Field(Field::Flags));
         }
-        let unused = |field: u8, value: U64| if fields & field == 0 { value.get() } else { 0 };
-        let set = unused(uses::COUNT, raw.count.into())
+        // Zero is zero in any byte order.
+        let unused = |field: u8, value: U64| {
+            if fields & field == 0 { u64::from_le_bytes(value.to_bytes()) } else { 0 }
+        };
+        let set = u64::from(fields & uses::COUNT == 0 && raw.count != U16::ZERO)
             | unused(uses::EPOCH, raw.epoch)
             | unused(uses::TERM, raw.term)
             | unused(uses::PREVIOUS_INDEX, raw.previous_index)

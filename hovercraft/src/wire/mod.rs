@@ -59,7 +59,9 @@ pub use leave::{Leave, Word};
 pub(crate) use notice::{NOTICES, PROGRESS, READS, is_about_reads};
 pub use notice::{Notice, ReadReply, Rollback, parse_notice};
 pub use parse::parse;
-pub(crate) use parse::{parse_ack, parse_aggregate, parse_requests};
+pub(crate) use parse::{
+    AppendMessage, Frequent, head_of, parse_ack, parse_aggregate, parse_append,
+};
 pub use retries::{Occupancy, RetryQuery};
 pub(crate) use retries::{RETRY_CHECKS, ReadName};
 pub use slots::{
@@ -252,6 +254,21 @@ pub enum NodeMessage<'a> {
     },
     /// The reply to a request to stop.
     Leave(Leave),
+}
+
+/// The fields of a [`Message::Ack`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Ack {
+    pub(crate) epoch: LogIndex,
+    pub(crate) term: Term,
+    pub(crate) index: LogIndex,
+    pub(crate) round: Round,
+}
+
+impl From<Ack> for Message {
+    fn from(Ack { epoch, term, index, round }: Ack) -> Self {
+        Self::Ack { epoch, term, index, round }
+    }
 }
 
 /// See [`NodeMessage::RequestsWait`].

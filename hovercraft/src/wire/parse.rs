@@ -1,21 +1,23 @@
 //! Parses and validates messages, once, on arrival.
 
+use core::mem::offset_of;
+
 use raft_core::entry::Entry;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round, Term};
 use raft_core::message::{Append, Message};
 use zerocopy::FromBytes;
 
+use super::entries::Shape;
 use super::keys::are_equal;
 use super::layout::{
     ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, INCARNATION_LEN, Kind, LAST, MEMORY, PLAIN, PRE,
     RAFT, RawHead, TRANSFER, read_incarnation,
 };
 use super::{
-    Aggregate, AppliedList, Bodies, BodyQuestion, Chunk, Configure, Configured, Entries,
+    Ack, Aggregate, AppliedList, Bodies, BodyQuestion, Chunk, Configure, Configured, Entries,
     FAST_VERSION, Field, Forward, HEAD_LEN, Head, InSystem, Leave, Lives, MAC_LEN, MacKey,
     NoSnapshot, NodeMessage, OrderNumber, PACKET_MAX, Report, ReportHead, RequestsWait, SLOTS_MAX,
     SlotList, SnapshotChunk, SnapshotRequest, Ticket, VERSION, Wanted, WantedList, Way, WireError,
-    entries,
 };
 use crate::entry::{ENTRY_LEN, Request};
 
@@ -34,59 +36,94 @@ pub fn parse<'a>(
     read(kind, raw, tail)
 }
 
-/// The fast path of [`parse`] for a valid acknowledgement. `None` for any other packet.
-#[inline(always)]
-pub(crate) fn parse_ack(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Message)> {
-    let (head, raw, tail) = open_as(Kind::Ack, 0, packet, key)?;
-    tail.is_empty().then(|| (head, read_raft(Kind::Ack, raw)))
+/// The kinds of messages that every request causes. Each has its own entry point to the parser, which returns what
+/// [`parse`] does without building a [`NodeMessage`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Frequent {
+    Ack,
+    Append,
+    Aggregate,
 }
 
-/// The fast path of [`parse`] for a valid aggregate. `None` for any other packet.
-#[inline(always)]
-pub(crate) fn parse_aggregate(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Aggregate)> {
-    let (head, raw, tail) = open_as(Kind::Aggregate, 0, packet, key)?;
-    Some((head, read_aggregate(raw, tail).ok()?))
+impl Frequent {
+    /// The kind that a packet claims to be, before any check. `None` for any other kind.
+    #[inline(always)]
+    pub(crate) fn of(packet: &[u8]) -> Option<Self> {
+        match *packet.get(offset_of!(RawHead, kind))? {
+            kind if kind == Kind::Ack as u8 => Some(Self::Ack),
+            kind if kind == Kind::Append as u8 => Some(Self::Append),
+            kind if kind == Kind::Aggregate as u8 => Some(Self::Aggregate),
+            _ => None,
+        }
+    }
 }
 
-/// The fast path of [`parse`] for a valid append of requests. Its entries replace `entries`. It also returns their
-/// bodies in order, either all of them or none.
+/// The fields of a [`NodeMessage::Append`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AppendMessage<'a> {
+    pub(crate) append: Append,
+    pub(crate) entries: Entries<'a>,
+    pub(crate) configuration: Option<&'a [u8]>,
+    pub(crate) bodies: Bodies<'a>,
+}
+
+impl<'a> AppendMessage<'a> {
+    pub(super) fn into_message(self) -> NodeMessage<'a> {
+        let Self { append, entries, configuration, bodies } = self;
+        NodeMessage::Append { append, entries, configuration, bodies }
+    }
+}
+
+/// [`parse`] for a [`Frequent::Ack`].
 #[inline(always)]
-pub(crate) fn parse_requests<'a>(
+pub(crate) fn parse_ack(packet: &[u8], key: Option<&MacKey>) -> Result<(Head, Ack), WireError> {
+    let (head, raw, tail) = open_as(Kind::Ack, packet, key)?;
+    if !tail.is_empty() {
+        return Err(WireError::Length(HEAD_LEN + tail.len()));
+    }
+    Ok((head, read_ack(raw)))
+}
+
+/// [`parse`] for a [`Frequent::Aggregate`].
+#[inline(always)]
+pub(crate) fn parse_aggregate(
+    packet: &[u8],
+    key: Option<&MacKey>,
+) -> Result<(Head, Aggregate), WireError> {
+    let (head, raw, tail) = open_as(Kind::Aggregate, packet, key)?;
+    Ok((head, read_aggregate(raw, tail)?))
+}
+
+/// [`parse`] for a [`Frequent::Append`]. Its entries replace the contents of `entries`.
+#[inline(always)]
+pub(crate) fn parse_append<'a>(
     packet: &'a [u8],
     key: Option<&MacKey>,
     entries: &mut Vec<Entry<Request>>,
-) -> Option<(Head, Append, Option<&'a [u8]>)> {
-    let (head, raw, tail) = open_as(Kind::Append, ANSWER | BODIES, packet, key)?;
-    let append = append_of(raw);
-    let (listed, rest) = tail.split_at_checked(usize::from(append.count) * ENTRY_LEN)?;
-    entries::read_requests(listed, entries).then_some(())?;
-    if raw.flags.get() & BODIES == 0 {
-        return rest.is_empty().then_some((head, append, None));
-    }
-    Some((head, append, Some(entries::bodies_of_all(entries, rest)?)))
+) -> Result<(Head, AppendMessage<'a>), WireError> {
+    let (head, raw, tail) = open_as(Kind::Append, packet, key)?;
+    Ok((head, read_append(raw, tail, |bytes| Entries::read_all(bytes, entries))?))
 }
 
-/// A message of this kind, with none but these flags.
+/// The header of a packet that was parsed before. A rare branch reads it again, so that the common one can keep it in
+/// registers.
+pub(crate) fn head_of(packet: &[u8]) -> Option<Head> {
+    read_head(RawHead::ref_from_prefix(packet).ok()?.0).ok()
+}
+
+/// [`open`] and the checks of the header, for a message of this kind.
 #[inline(always)]
 fn open_as<'a>(
     kind: Kind,
-    flags: u16,
     packet: &'a [u8],
     key: Option<&MacKey>,
-) -> Option<(Head, &'a RawHead, &'a [u8])> {
-    let (raw, _) = RawHead::ref_from_prefix(packet).ok()?;
-    // Callers try one kind after the other.
-    if raw.kind != kind as u8 {
-        return None;
+) -> Result<(Head, &'a RawHead, &'a [u8]), WireError> {
+    let (raw, tail) = authenticate(packet, key)?;
+    if raw.kind != kind as u8 || raw.r2p2 != kind.r2p2() {
+        return Err(WireError::Kind(raw.kind));
     }
-    let is_known = raw.version == VERSION || (raw.version == FAST_VERSION && key.is_some());
-    let is_such = raw.r2p2 == kind.r2p2() && raw.flags.get() & !flags == 0;
-    if !is_such || !is_known || packet.len() > PACKET_MAX {
-        return None;
-    }
-    let tail = &authentic(packet, raw.version, key).ok()?[HEAD_LEN..];
-    kind.check(raw).ok()?;
-    Some((read_head(raw).ok()?, raw, tail))
+    kind.check(raw)?;
+    Ok((read_head(raw)?, raw, tail))
 }
 
 /// What was opened, whole.
@@ -96,12 +133,7 @@ pub(super) fn read<'a>(
     raw: &RawHead,
     tail: &'a [u8],
 ) -> Result<(Head, NodeMessage<'a>), WireError> {
-    // Where the kind is a constant, so is what it leaves unused.
-    match kind {
-        Kind::Append => Kind::Append.check(raw)?,
-        Kind::Ack => Kind::Ack.check(raw)?,
-        other => other.check(raw)?,
-    }
+    kind.check(raw)?;
     let head = read_head(raw)?;
     Ok((head, read_message(kind, raw, tail)?))
 }
@@ -112,23 +144,32 @@ pub(super) fn open<'a>(
     packet: &'a [u8],
     key: Option<&MacKey>,
 ) -> Result<(Kind, &'a RawHead, &'a [u8]), WireError> {
+    let (raw, tail) = authenticate(packet, key)?;
+    let kind = Kind::from_wire(raw.kind).filter(|kind| kind.r2p2() == raw.r2p2);
+    Ok((kind.ok_or(WireError::Kind(raw.kind))?, raw, tail))
+}
+
+/// Checks length, R2P2 header, version and MAC.
+#[inline(always)]
+fn authenticate<'a>(
+    packet: &'a [u8],
+    key: Option<&MacKey>,
+) -> Result<(&'a RawHead, &'a [u8]), WireError> {
     if packet.len() > PACKET_MAX {
         return Err(WireError::Length(packet.len()));
     }
     let Ok((raw, _)) = RawHead::ref_from_prefix(packet) else {
         return Err(WireError::Length(packet.len()));
     };
-    let [magic, header_len, type_policy, flags, rest @ ..] = raw.r2p2;
-    let ours = matches!(type_policy, 0x51 | 0x61 | 0x71);
-    if (magic, header_len, flags, rest) != (0xCC, 8, 0xC0, [0, 0, 0, 1]) || !ours {
+    // Only the type differs between kinds. It is 5, 6 or 7.
+    let (r2p2, type_bits) = (u64::from_le_bytes(raw.r2p2), 0x30 << 16);
+    if r2p2 | type_bits != u64::from_le_bytes(Kind::Aggregate.r2p2()) || r2p2 & type_bits == 0 {
         return Err(WireError::Header);
     }
     if raw.version != VERSION && (raw.version != FAST_VERSION || key.is_none()) {
         return Err(WireError::Version(raw.version));
     }
-    let tail = &authentic(packet, raw.version, key)?[HEAD_LEN..];
-    let kind = Kind::from_wire(raw.kind).filter(|kind| kind.r2p2() == raw.r2p2);
-    Ok((kind.ok_or(WireError::Kind(raw.kind))?, raw, tail))
+    Ok((raw, &authentic(packet, raw.version, key)?[HEAD_LEN..]))
 }
 
 /// What the MAC vouches for; everything, when there is no key.
@@ -196,7 +237,7 @@ fn read_message<'a>(
 ) -> Result<NodeMessage<'a>, WireError> {
     let plain = raw.flags.get() & PLAIN != 0;
     Ok(match kind {
-        Kind::Append => read_append(raw, tail)?,
+        Kind::Append => read_append(raw, tail, Entries::check)?.into_message(),
         Kind::SnapshotPending
         | Kind::CatchingUp
         | Kind::Counted
@@ -287,15 +328,22 @@ fn read_raft(kind: Kind, raw: &RawHead) -> Message {
             last_term: Term::from_wire(raw.previous_term.get()),
         },
         Kind::Vote => Message::Vote { term, pre: flag(PRE), granted: flag(GRANTED) },
-        Kind::Ack => {
-            let epoch = LogIndex::from_wire(raw.epoch.get());
-            Message::Ack { epoch, term, index: previous_index, round }
-        }
+        Kind::Ack => read_ack(raw).into(),
         Kind::Reject => {
             let hint = LogIndex::from_wire(raw.commit.get());
             Message::Reject { term, previous_index, hint, round }
         }
         _ => Message::TimeoutNow { term },
+    }
+}
+
+#[inline(always)]
+fn read_ack(raw: &RawHead) -> Ack {
+    Ack {
+        epoch: LogIndex::from_wire(raw.epoch.get()),
+        term: Term::from_wire(raw.term.get()),
+        index: LogIndex::from_wire(raw.previous_index.get()),
+        round: read_round(raw),
     }
 }
 
@@ -314,7 +362,12 @@ fn append_of(raw: &RawHead) -> Append {
     }
 }
 
-fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, WireError> {
+#[inline(always)]
+fn read_append<'a>(
+    raw: &RawHead,
+    tail: &'a [u8],
+    check_entries: impl FnOnce(&'a [u8]) -> Result<(Entries<'a>, Shape), WireError>,
+) -> Result<AppendMessage<'a>, WireError> {
     let (count, flags) = (raw.count.get(), raw.flags.get());
     let append = append_of(raw);
     let len = usize::from(count) * ENTRY_LEN;
@@ -322,9 +375,11 @@ fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, Wir
         return Err(WireError::Field(Field::Count));
     }
     let (bytes, rest) = tail.split_at(len);
-    let entries = Entries::check(bytes)?;
+    let (entries, shape) = check_entries(bytes)?;
     let (configuration, rest) = read_configuration(flags & CONFIGURATION != 0, rest)?;
-    if entries.configuration_is_last() != Some(configuration.is_some()) {
+    let is_last =
+        if shape == Shape::Requests { Some(false) } else { entries.configuration_is_last() };
+    if is_last != Some(configuration.is_some()) {
         return Err(WireError::Field(Field::Configuration));
     }
     let bodies = match rest.split_first_chunk() {
@@ -334,10 +389,11 @@ fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, Wir
         }
         _ => return Err(WireError::Field(Field::Bodies)),
     };
-    Ok(NodeMessage::Append { append, entries, configuration, bodies })
+    Ok(AppendMessage { append, entries, configuration, bodies })
 }
 
 /// The configuration at the front of `bytes`, when there is one, and what follows.
+#[inline(always)]
 fn read_configuration(present: bool, bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), WireError> {
     if !present {
         return Ok((None, bytes));

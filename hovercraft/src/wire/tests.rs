@@ -10,7 +10,7 @@ use raft_core::message::{Append, Message};
 use super::*;
 use crate::entry::{EntryKind, Request};
 
-mod fast_path;
+mod by_kind;
 mod refusals;
 
 fn hex(text: &str) -> Vec<u8> {

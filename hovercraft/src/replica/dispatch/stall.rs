@@ -24,13 +24,15 @@ impl Stall {
     /// Whether the application has stayed below `due` without progress for [`STALL_MAX`] election timeouts. A gap
     /// between two checks counts for at most a quarter of a timeout, because the whole process may have been paused.
     #[inline]
-    fn look(&mut self, now: Instant, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
-        let stands = applied == self.at && applied < due;
-        let (now, timeout) = (nanoseconds(now), nanoseconds(timeout));
-        let passed = now.saturating_sub(self.looked).min(timeout / 4);
-        self.lasts = if stands { self.lasts + passed } else { 0 };
-        (self.at, self.looked) = (applied, now);
-        stands && self.lasts >= timeout.saturating_mul(STALL_MAX)
+    fn look(&mut self, now_ns: u64, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
+        let looked = core::mem::replace(&mut self.looked, now_ns);
+        if applied != self.at || applied >= due {
+            (self.at, self.lasts) = (applied, 0);
+            return false;
+        }
+        let timeout = nanoseconds(timeout);
+        self.lasts += now_ns.saturating_sub(looked).min(timeout / 4);
+        self.lasts >= timeout.saturating_mul(STALL_MAX)
     }
 }
 
@@ -38,6 +40,7 @@ impl Replica {
     /// Delays this node's candidacy if its log is full of unapplied entries, or if its application has stalled (HC12).
     /// A leader in that state transfers leadership to a voter that has applied more, once it has led for an election
     /// timeout.
+    #[inline(always)]
     pub(in crate::replica) fn check_stall(&mut self, now: Instant) {
         let diverged = self.has_diverged();
         if diverged && self.leads() {
@@ -55,18 +58,22 @@ impl Replica {
         } else {
             core.commit()
         };
-        let is_stalled = self.dispatch.stall.look(now, applied, due, timeout);
+        let is_stalled = self.dispatch.stall.look(self.trace.now_ns(), applied, due, timeout);
         let is_full = (room <= reserve || refuses || is_stalled) && applied < core.commit();
         core.set_campaign_delay(is_full || disk_trouble || diverged);
-        if !is_leader(core) || !is_full || core.is_transferring() {
-            return;
+        if is_full && is_leader(core) && !core.is_transferring() {
+            self.transfer_from_full(now);
         }
+    }
+
+    #[cold]
+    fn transfer_from_full(&mut self, now: Instant) {
         // A new leader first has to answer the members that want to stop (HC11e). Otherwise it could return leadership
         // to such a member forever.
-        if now < self.ordering.elected_at() + timeout {
+        if now < self.ordering.elected_at() + self.settings.election_timeout_max {
             return;
         }
-        let last = core.last_index();
+        let (applied, last) = (self.dispatch.applied, self.core.last_index());
         let better = |id: &NodeId| {
             self.core.match_index(*id) == Some(last)
                 && self.ordering.repliers().applied(*id).is_some_and(|theirs| theirs > applied)

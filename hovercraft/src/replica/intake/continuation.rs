@@ -1,5 +1,4 @@
-//! The fast path of intake for the later packets of a long request. The invariants U1 and U2 of the replica's
-//! `fast_path.rs` hold.
+//! The fast path of intake for the later packets of a long request. The invariants U1 and U2 of `mod.rs` hold.
 
 use r2p2::Instant;
 use r2p2::extension::{EXTENDED_LEN, Extension};

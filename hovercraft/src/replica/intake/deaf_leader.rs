@@ -112,9 +112,13 @@ impl Replica {
         let oldest = self.store.next_waiting(None);
         let oldest = oldest.map(|at| (at, self.store.origin(at).age_from));
         let Some((since, heard)) = self.waits_since(now, oldest) else { return };
-        if now < since + PATIENCE || self.settings.mode != Mode::Hovercraft {
-            return;
+        if now >= since + PATIENCE && self.settings.mode == Mode::Hovercraft {
+            self.report_waiting(now, oldest, heard);
         }
+    }
+
+    #[cold]
+    fn report_waiting(&mut self, now: Instant, oldest: Option<(BodyRef, Instant)>, heard: Instant) {
         (self.intake.deaf_leader.oldest_waiting, self.intake.deaf_leader.long_plain) =
             ((oldest, now), None);
         // A unicast request reached no other node, so it is no evidence about the leader.

@@ -13,6 +13,13 @@
 //! | `discovery.rs` | member lists for clients (HC13) |
 //! | `announce.rs` | notifications of a new leader for clients (HC19d) |
 //! | `deaf_leader.rs` | leadership transfer when client multicast does not reach the leader |
+//!
+//! The fast path stores a new request without building a message. It works on the same data as the general path.
+//!
+//! Invariants:
+//! - U1. If the fast path declines a packet, the general path can process it from the start with the same result.
+//! - U2. A replica without the fast path ([`Replica::take_no_short_way`]) sends the same packets, and has the same
+//!   protocol state after every burst. The simulator runs both side by side.
 
 use core::net::SocketAddr;
 
@@ -176,6 +183,11 @@ impl Intake {
 }
 
 impl Replica {
+    /// Disables the fast path of intake, so that every request takes the general path. The results are the same (U2).
+    pub fn take_no_short_way(&mut self) {
+        self.fast_path = false;
+    }
+
     /// Passes each deadline of intake to `or`.
     #[inline(always)]
     pub(super) fn intake_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {

@@ -104,12 +104,12 @@ impl Overload {
 }
 
 impl Replica {
-    /// At the end of a burst.
-    #[inline]
-    pub(in crate::replica) fn watch_queue(&mut self, now: Instant) {
+    /// Takes a sample if one is due. Returns when the next one is.
+    pub(in crate::replica) fn watch_queue(&mut self, now: Instant) -> Instant {
         if now >= self.intake.overload.next {
             self.sample_queue(now);
         }
+        self.intake.overload.next
     }
 
     #[inline(never)]

@@ -69,6 +69,7 @@ impl Senders {
 impl Replica {
     /// Changes whenever an address changes. The driver must then call [`Self::address_of`] again.
     #[must_use]
+    #[inline]
     pub fn addresses_version(&self) -> AddressesVersion {
         let (awaits, moves) =
             (self.membership.roster.awaited().is_some(), self.membership.senders.moves);

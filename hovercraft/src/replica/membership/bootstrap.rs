@@ -233,6 +233,9 @@ impl Replica {
         self.membership.is_founder = birth.is_voter(me);
         self.keys.derive_hash_key(&self.settings, cluster_id);
         self.core = Core::new(me, config, birth, start, seed, now);
+        self.core.set_volatile(!self.storage.is_on_disk());
+        self.core.omit_commit_outputs();
+        self.samples_at = Instant::ZERO;
         self.membership.stage = Stage::Member;
     }
 

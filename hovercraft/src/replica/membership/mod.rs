@@ -219,7 +219,7 @@ impl Membership {
         self.roster.heard(now, member);
     }
 
-    /// The sender of the last message on the general path, and its source address.
+    /// The sender of the current message of an election, and its source address.
     #[inline]
     pub(super) fn sender(&self) -> Option<(NodeId, SocketAddr)> {
         self.senders.current

@@ -127,6 +127,11 @@ impl Monitor {
         self.service.0 == applied && self.service.1 > SAMPLES
     }
 
+    /// When the next burst takes a sample.
+    pub(super) fn sample_at(&self) -> Instant {
+        self.sample_at
+    }
+
     /// When a sample is needed even without any packet.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {

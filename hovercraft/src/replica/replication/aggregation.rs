@@ -32,11 +32,12 @@ use core::time::Duration;
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
-use raft_core::message::Append;
+use raft_core::message::{Append, Message};
 
+use super::messages::Verified;
 use crate::parked::Came;
-use crate::replica::{Replica, Settings, is_leader, planted_bugs};
-use crate::wire::{Aggregate, Configured, Ticket};
+use crate::replica::{Arrival, Replica, Settings, is_leader, planted_bugs};
+use crate::wire::{self, Aggregate, Configured, Ticket};
 
 mod orders;
 
@@ -241,7 +242,7 @@ impl Replica {
         self.settings.raft.election_timeout_min() / 3
     }
 
-    /// Chooses the routes of an append for `to` (G1).
+    /// Chooses the routes of an append for `to`, while the aggregator takes appends (G1).
     pub(super) fn append_routes(
         &mut self,
         now: Instant,
@@ -250,9 +251,6 @@ impl Replica {
     ) -> AppendRoutes {
         let all = AppendRoutes { direct: to, switch: None };
         let used = matches!(self.replication.aggregation.state, State::Used(_));
-        if !self.replication.aggregation.takes_appends() {
-            return all;
-        }
         let core = &self.core;
         let order = self.replication.aggregation.order;
         if append.count == 0 || (append.epoch, append.term) != (order.epoch, order.term) {
@@ -317,17 +315,34 @@ impl Replica {
         self.replication.aggregation.apart = (apart, now);
     }
 
+    /// Handles a packet that claims to be an aggregate.
+    #[inline(never)]
+    pub(super) fn receive_aggregate(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        verified: Verified,
+    ) {
+        match wire::parse_aggregate(arrival.bytes, self.parser_key(verified)) {
+            Ok((head, said)) if self.hear_member(&head, arrival).is_some() => {
+                self.on_aggregate(now, &said);
+            }
+            Ok(_) => self.on_stranger(now, arrival),
+            Err(error) => self.on_wire_error(now, arrival, verified, error),
+        }
+    }
+
     /// Handles an aggregator's report that a majority has acknowledged (HC2b, HC9a). A leader also learns each
     /// follower's progress from it (HC4).
-    pub(super) fn on_aggregate(&mut self, now: Instant, said: &Aggregate) {
+    fn on_aggregate(&mut self, now: Instant, said: &Aggregate) {
         self.counters.aggregates_received += 1;
         let configuration = self.core.configuration();
         let set = said.set_among(&configuration.voters);
         let Some(set) = set.filter(|_| said.epoch == configuration.epoch) else {
             return self.counters.unexpected_packets += 1;
         };
-        self.hear_quorum(now, said, set);
-        let (core, Aggregate { term, index, .. }) = (&mut self.core, *said);
+        let (core, Aggregate { epoch, term, index, .. }) = (&mut self.core, *said);
+        core.receive(now, core.me(), Message::QuorumAck { epoch, term, index, set });
         if is_leader(core) && core.term() == term && index <= core.last_index() {
             core.heard_by(self.replication.aggregation.served(now), index.min(core.commit()));
             self.replication.aggregation.answered(now, index);
@@ -383,6 +398,7 @@ impl Replica {
 
     /// The aggregator and ticket for an acknowledgement up to `index` (HC9c). `None` unless an aggregator relayed the
     /// current append, and this incarnation is a voter in the order's configuration.
+    #[inline]
     pub(super) fn answers_aggregator(
         &self,
         epoch: LogIndex,

@@ -1,60 +1,133 @@
 //! A follower's handling of appends. An entry enters the log only with its body, so the rest of an append is parked
 //! until the body arrives (design HC1a).
 
+use core::hint::cold_path;
+
 use planted::Plant;
 use r2p2::Instant;
-use raft_core::entry::{Configuration, Entry, Payload};
-use raft_core::ids::{LogIndex, Member, Term};
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Term};
 use raft_core::message::Append;
 
-use super::{CHUNK_BYTES_PER_TURN, Replication};
+use super::CHUNK_BYTES_PER_TURN;
+use super::messages::Verified;
 use crate::access::CLUSTER;
 use crate::entry::Request;
-use crate::parked::ParkedAppend;
+use crate::parked::{Came, ParkedAppend};
 use crate::replica::log::key_of;
-use crate::replica::{Replica, body_hashes};
+use crate::replica::{Arrival, Replica, body_hashes};
 use crate::store::BodyKey;
-use crate::wire::{Bodies, GroupConfig};
+use crate::wire::{self, AppendMessage, Bodies, GroupConfig, Head};
 
 /// The interval at which parked appends are retried.
 const CHECK_PARKED_EVERY: Instant = Instant::from_millis(10);
 
 impl Replica {
-    /// Handles a new or a parked append. Returns its vector of entries for reuse.
-    pub(super) fn on_append(
+    /// Handles a packet that claims to be an append.
+    #[inline(never)]
+    pub(super) fn receive_append(
         &mut self,
         now: Instant,
-        arrived: ParkedAppend<GroupConfig>,
-    ) -> Vec<Entry<Request>> {
-        self.replication.aggregation.came = arrived.came;
-        let entries = self.take_append(now, arrived);
-        self.replication.aggregation.came = None;
-        entries
+        arrival: &Arrival<'_>,
+        verified: Verified,
+    ) {
+        let mut entries = core::mem::take(&mut self.replication.scratch);
+        match wire::parse_append(arrival.bytes, self.parser_key(verified), &mut entries) {
+            Ok((head, message)) if self.hear_member(&head, arrival).is_some() => {
+                entries = self.on_append_message(now, arrival, &head, &message, entries);
+            }
+            Ok(_) => self.on_stranger(now, arrival),
+            Err(error) => {
+                // The packet may come back here under another key.
+                self.replication.scratch = entries;
+                return self.on_wire_error(now, arrival, verified, error);
+            }
+        }
+        self.replication.scratch = entries;
     }
 
-    fn take_append(
+    /// Stores the bodies that a member's append carries, and handles it. Returns `entries` for reuse.
+    #[inline(always)]
+    fn on_append_message(
         &mut self,
         now: Instant,
-        arrived: ParkedAppend<GroupConfig>,
+        arrival: &Arrival<'_>,
+        head: &Head,
+        message: &AppendMessage<'_>,
+        mut entries: Vec<Entry<Request>>,
     ) -> Vec<Entry<Request>> {
-        let ParkedAppend { from, append, arrived: at, entries, configuration, .. } = arrived;
-        let core = &self.core;
-        if append.term < core.term() {
-            self.feed(now, at, from, Append { count: 0, ..append }, &[], None);
-            return entries;
+        let AppendMessage { append, configuration, bodies, .. } = *message;
+        self.heard.hear_leader(append.term, head.log_time_us);
+        self.membership.hear_leader(head, arrival.from, &append);
+        let mut arrived = ParkedAppend {
+            from: head.sender,
+            append,
+            came: Came::of(arrival.from, head.way, &append),
+            // HC3c: if this process was paused, the packet arrived long before it was read.
+            arrived: arrival.not_before.min(now),
+            entries: Vec::new(),
+            configuration: None,
+        };
+        if let Some(bytes) = configuration {
+            cold_path();
+            let Ok(configuration) = wire::configuration::decode(bytes) else {
+                self.counters.bad_packets += 1;
+                return entries;
+            };
+            arrived.configuration = Some(configuration);
         }
-        let beyond = append.previous_index > core.last_index();
-        let last = core.last_index();
-        if beyond && self.replication.parked.covers(append.term, last, append.previous_index) {
-            // The append continues a parked one, so it is not a mismatch (HC1a). Acknowledge the verified prefix.
-            let rest = entries.iter().copied();
-            let came = self.replication.aggregation.came;
-            self.replication.parked.park(from, append, came, at, rest, configuration);
-            self.answer_with_verified(now, at, from, append);
-            self.want_missing(now, from, append.previous_index, &entries);
-            return entries;
+        self.mark_inline(&mut entries);
+        if !bodies.is_empty() {
+            self.take_inline(now, &entries, bodies);
         }
-        let mut present = self.present(append.previous_index, &entries);
+        arrived.entries = entries;
+        self.on_append(now, &arrived);
+        arrived.entries
+    }
+
+    /// Handles a new or a parked append.
+    #[inline(never)]
+    fn on_append(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
+        self.replication.aggregation.came = arrived.came;
+        let ParkedAppend { append, entries, .. } = arrived;
+        let last = self.core.last_index();
+        if append.term < self.core.term() {
+            self.feed_part(now, arrived, Append { count: 0, ..*append });
+        } else if append.previous_index > last
+            && self.replication.parked.covers(append.term, last, append.previous_index)
+        {
+            self.park_behind(now, arrived);
+        } else {
+            let present = self.present(append.previous_index, entries);
+            if present == entries.len() {
+                self.feed(now, arrived, *append);
+            } else {
+                self.cut_at_missing_body(now, arrived, present);
+            }
+        }
+        self.replication.found.clear();
+        self.replication.aggregation.came = None;
+    }
+
+    /// Parks an append that continues a parked one, and is therefore not a mismatch (HC1a). Acknowledges the verified
+    /// prefix.
+    #[cold]
+    fn park_behind(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
+        let ParkedAppend { from, append, ref entries, .. } = *arrived;
+        self.park(arrived, append, entries);
+        self.answer_with_verified(now, arrived);
+        self.want_missing(now, from, append.previous_index, entries);
+    }
+
+    /// Appends the `present` entries before the first missing body, and parks the rest.
+    #[cold]
+    fn cut_at_missing_body(
+        &mut self,
+        now: Instant,
+        arrived: &ParkedAppend<GroupConfig>,
+        mut present: usize,
+    ) {
+        let ParkedAppend { from, append, ref entries, .. } = *arrived;
         while let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
             && (request.client, request.len) == (CLUSTER, 0)
             && self.log_matches(append.previous_index, append.previous_term)
@@ -63,23 +136,20 @@ impl Replica {
             // rejected append it would only take the place of a request until it expires (HC12).
             self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, &[]);
             let before =
-                core::mem::replace(&mut present, self.present(append.previous_index, &entries));
+                core::mem::replace(&mut present, self.present(append.previous_index, entries));
             if present <= before {
                 break;
             }
         }
-        let cut = Append { count: u16::try_from(present).unwrap_or(u16::MAX), ..append };
-        let whole = present == entries.len();
-        let carried = if whole { configuration.as_ref() } else { None };
-        self.feed(now, at, from, cut, &entries[..present], carried);
-        if !whole {
+        let count = u16::try_from(present).unwrap_or(u16::MAX);
+        self.feed_part(now, arrived, Append { count, ..append });
+        if present < entries.len() {
             if planted::is(Plant::H2) {
                 self.core.append_parked(now, from, append);
-                self.drain_core(now, at);
+                self.drain_core(now, arrived.arrived);
             }
-            self.park_rest(now, at, from, append, present, &entries, configuration);
+            self.park_rest(now, arrived, present);
         }
-        entries
     }
 
     /// Whether the core accepts an append that follows the entry at `index` of `term`.
@@ -87,43 +157,45 @@ impl Replica {
         index <= self.core.commit() || self.core.term_at(index) == Some(term)
     }
 
-    /// The number of leading entries that are already in the log or whose bodies are in the store (HC1a).
-    pub(super) fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
+    /// The number of leading entries that are already in the log or whose bodies are in the store (HC1a). Notes those
+    /// bodies for the entries that are new.
+    #[inline(never)]
+    fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
         if planted::is(Plant::H27) {
             return entries.len();
         }
-        let Self { core, store, replication: Replication { found, .. }, .. } = self;
-        found.clear();
-        let (mut index, mut agrees) = (previous, true);
+        let held =
+            if previous < self.core.last_index() { self.count_held(previous, entries) } else { 0 };
+        let (store, new) = (&self.store, &entries[held..]);
+        let found = self.replication.found.begin(previous.plus(held as u64));
         // Requests mostly arrive here in the same order as at the leader.
         let mut next = store.next_waiting(None);
-        let missing = entries.iter().position(|entry| {
-            index = index.next();
-            // The log will be truncated at the first entry that differs, whatever a forged append claims after it.
-            agrees = index <= core.commit() || (agrees && core.term_at(index) == Some(entry.term));
-            let (Payload::Command(request), false) = (&entry.payload, agrees) else { return false };
+        let missing = new.iter().position(|entry| {
+            let Payload::Command(request) = &entry.payload else { return false };
             let expected = next.filter(|&at| store.is_of(at, request));
             let Some(body) = expected.or_else(|| store.find_to_bind(&key_of(entry)?)) else {
                 return true;
             };
             next = store.waiting_behind(body);
-            found.push((index, body));
+            found.push(body);
             false
         });
-        missing.unwrap_or(entries.len())
+        held + missing.unwrap_or(new.len())
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the parts of one append")]
-    fn park_rest(
-        &mut self,
-        now: Instant,
-        arrived: Instant,
-        from: Member,
-        append: Append,
-        present: usize,
-        entries: &[Entry<Request>],
-        configuration: Option<Configuration<GroupConfig>>,
-    ) {
+    /// The number of leading entries that are already in the log. It will be truncated at the first entry that
+    /// differs, whatever a forged append claims after it.
+    #[cold]
+    fn count_held(&self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
+        let is_held = |&(offset, entry): &(u64, &Entry<Request>)| {
+            self.log_matches(previous.plus(offset), entry.term)
+        };
+        (1..).zip(entries).take_while(is_held).count()
+    }
+
+    /// Parks the entries after the first `present`, and asks for their missing bodies.
+    fn park_rest(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, present: usize) {
+        let ParkedAppend { from, append, ref entries, .. } = *arrived;
         let cut_at = append.previous_index.plus(present as u64);
         let cut_term = present.checked_sub(1).map_or(append.previous_term, |at| entries[at].term);
         // A rejected append is not parked, because its entries may belong to another history.
@@ -138,68 +210,72 @@ impl Replica {
             ..append
         };
         self.counters.appends_parked += 1;
-        let came = self.replication.aggregation.came;
-        self.replication.parked.park(
-            from,
-            append,
-            came,
-            arrived,
-            rest.iter().copied(),
-            configuration,
-        );
+        self.park(arrived, append, rest);
         self.want_missing(now, from, cut_at, rest);
+    }
+
+    /// Parks the end of `whole`, which has the header `append` and the entries `rest`.
+    fn park(&mut self, whole: &ParkedAppend<GroupConfig>, append: Append, rest: &[Entry<Request>]) {
+        let ParkedAppend { from, came, arrived, ref configuration, .. } = *whole;
+        let rest = rest.iter().copied();
+        self.replication.parked.park(from, append, came, arrived, rest, configuration.clone());
     }
 
     /// Passes the round, commit index and epoch of a parked append to the core, as an empty append at the verified
     /// index.
-    fn answer_with_verified(&mut self, now: Instant, at: Instant, from: Member, append: Append) {
-        let core = &self.core;
+    fn answer_with_verified(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
+        let (core, append) = (&self.core, arrived.append);
         if core.term() != append.term {
             return;
         }
         let verified = core.verified();
         let Some(term) = core.term_at(verified) else { return };
         let head = Append { previous_index: verified, previous_term: term, count: 0, ..append };
-        self.feed(now, at, from, head, &[], None);
+        self.feed_part(now, arrived, head);
     }
 
-    pub(super) fn feed(
-        &mut self,
-        now: Instant,
-        arrived: Instant,
-        from: Member,
-        mut append: Append,
-        mut entries: &[Entry<Request>],
-        configuration: Option<&Configuration<GroupConfig>>,
-    ) {
+    /// [`Self::feed`] for the rare callers, which share one copy of its code.
+    #[cold]
+    fn feed_part(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, append: Append) {
+        self.feed(now, arrived, append);
+    }
+
+    /// Passes the first `append.count` entries of `arrived` to the core, under the header `append`.
+    #[inline(always)]
+    fn feed(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, mut append: Append) {
+        let mut entries = &arrived.entries[..append.count.into()];
+        let is_whole = entries.len() == arrived.entries.len();
+        let configuration = arrived.configuration.as_ref().filter(|_| is_whole);
         if self.storage.is_on_disk() {
-            if self.stops_at_conflict(from, &append, entries) {
+            if self.stops_at_conflict(arrived.from, &append, entries) {
                 return;
             }
             entries = &entries[..self.disk_takes(entries)];
             append.count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
         }
         self.enter_term(append.term);
-        let core = &mut self.core;
-        core.append(now, from, append, entries, configuration);
-        for entry in entries {
-            if let Payload::Command(request) = &entry.payload {
-                self.heard.hear(request.stamp_us);
-            }
-        }
-        self.drain_core(now, arrived);
+        self.core.append(now, arrived.from, append, entries, configuration);
+        // Timestamps in a log never decrease.
+        let last_stamp = entries.iter().rev().find_map(|entry| match &entry.payload {
+            Payload::Command(request) => Some(request.stamp_us),
+            Payload::NoOp | Payload::Configuration => None,
+        });
+        self.heard.hear(last_stamp.unwrap_or(0));
+        self.drain_core(now, arrived.arrived);
     }
 
     /// Renews the budget for body chunks, and resumes the parked appends whose bodies arrived in this burst.
     #[inline(always)]
     pub(in crate::replica) fn end_recovery_burst(&mut self, now: Instant) {
         self.replication.chunk_bytes_left = CHUNK_BYTES_PER_TURN;
-        if core::mem::take(&mut self.replication.unpark_due) {
+        if self.replication.unpark_due {
+            self.replication.unpark_due = false;
             self.unpark(now);
         }
     }
 
     /// Resumes the parked appends whose bodies have arrived, as if they had just been received (HC1a).
+    #[cold]
     fn unpark(&mut self, now: Instant) {
         while let Some(parked) = self.replication.parked.take_ready(self.core.last_index()) {
             let previous = parked.append.previous_index;
@@ -208,8 +284,8 @@ impl Replica {
                 self.want_missing(now, parked.from, previous, &parked.entries);
                 return self.replication.parked.put_back(parked);
             }
-            let entries = self.on_append(now, parked);
-            self.replication.parked.done(entries);
+            self.on_append(now, &parked);
+            self.replication.parked.done(parked.entries);
         }
     }
 
@@ -225,12 +301,8 @@ impl Replica {
     }
 
     /// Stores the bodies that an append carries in mode `raft`.
-    pub(super) fn take_inline(
-        &mut self,
-        now: Instant,
-        entries: &[Entry<Request>],
-        bodies: &Bodies<'_>,
-    ) {
+    #[inline(never)]
+    fn take_inline(&mut self, now: Instant, entries: &[Entry<Request>], bodies: Bodies<'_>) {
         for (entry, body) in entries.iter().zip(bodies.iter()) {
             let (Some(key), Some(body)) = (key_of(entry), body) else { continue };
             self.take_inline_body(now, key, body);
@@ -239,7 +311,7 @@ impl Replica {
 
     /// Stores one inline body, if it is new and matches its hash.
     #[inline(always)]
-    pub(super) fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
+    fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
         if self.store.find(&key).is_some() || !body_hashes::names(&key, self.keys.hasher(), body) {
             return;
         }

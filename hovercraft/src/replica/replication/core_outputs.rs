@@ -1,7 +1,9 @@
 //! Performs the outputs of the Raft core: messages, appended and truncated entries, and role changes.
 
+use core::hint::cold_path;
 use core::net::SocketAddr;
 
+use planted::Plant;
 use r2p2::Instant;
 use r2p2::request_id::RequestId;
 use raft_core::entry::Payload;
@@ -13,7 +15,7 @@ use crate::log_meta::EntryMeta;
 use crate::replica::log::{bind, key_of};
 use crate::replica::{Mode, Replica, is_leader};
 use crate::trace::Phase;
-use crate::wire::{Head, Ticket, Way};
+use crate::wire::{Ack, Head, Ticket, Way};
 
 /// The destination of a message from the core.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -28,41 +30,71 @@ impl Replica {
     /// entries.
     #[inline(always)]
     pub(in crate::replica) fn drain_core(&mut self, now: Instant, arrived: Instant) {
-        let is_drained = !self.core.has_output()
-            && !self.storage.is_on_disk()
-            && !self.replication.wants_configuration
-            && now < self.keys.rewrap_at()
-            && self.meta.last() >= self.core.last_index();
-        if !is_drained {
+        if self.core.has_output()
+            || self.meta.last() < self.core.last_index()
+            || self.storage.has_requests()
+            || self.is_rewrap_due(now)
+        {
             self.drain_outputs(now, arrived);
+        }
+        self.follow_commit();
+    }
+
+    /// Traces a new commit index, and dispatches the committed entries.
+    #[inline(always)]
+    pub(super) fn follow_commit(&mut self) {
+        let commit = self.core.commit();
+        if commit > self.replication.commit_traced {
+            self.replication.commit_traced = commit;
+            self.trace.record(Phase::Committed, commit, &RequestId::default());
         }
         self.dispatch_committed();
     }
 
     #[inline(never)]
-    fn drain_outputs(&mut self, now: Instant, arrived: Instant) {
+    pub(super) fn drain_outputs(&mut self, now: Instant, arrived: Instant) {
         loop {
-            let wants = self.core.has_output();
-            let durable = if wants { self.perform_outputs(now, arrived) } else { Seq::ZERO };
+            let durable = self.perform_outputs(now, arrived);
             self.sync_meta(now, arrived);
-            if self.storage.is_on_disk() {
+            if self.storage.has_requests() {
                 self.hand_to_disk();
             }
-            let core = &mut self.core;
-            if durable > Seq::ZERO {
-                // In memory mode, a write counts as durable at once (HC1c).
-                core.persisted(now, durable);
-            } else if core::mem::take(&mut self.replication.wants_configuration) {
-                self.propose_configuration(now);
-            } else if self.keys.rewrap_at() <= now {
-                self.rewrap(now);
-            } else {
-                break;
+            let is_drained = durable == Seq::ZERO
+                && !self.replication.wants_configuration
+                && !self.is_rewrap_due(now);
+            if is_drained {
+                return;
             }
+            self.give_follow_up(now, durable);
         }
     }
 
+    /// Gives the core one input that has waited until its outputs were drained.
+    #[cold]
+    fn give_follow_up(&mut self, now: Instant, durable: Seq) {
+        if durable > Seq::ZERO {
+            // In memory mode, a write counts as durable at once (HC1c).
+            self.core.persisted(now, durable);
+        } else if core::mem::take(&mut self.replication.wants_configuration) {
+            self.propose_configuration(now);
+        } else {
+            self.rewrap(now);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn is_rewrap_due(&self, now: Instant) -> bool {
+        // Most turns have no such timer, and the seconds show that with one comparison.
+        let at = self.keys.rewrap_at();
+        if at.as_secs() > now.as_secs() {
+            return false;
+        }
+        cold_path();
+        at <= now
+    }
+
     /// Performs the core's current outputs. In memory mode, returns the last sequence number that it wants persisted.
+    #[inline(always)]
     pub(in crate::replica) fn perform_outputs(&mut self, now: Instant, arrived: Instant) -> Seq {
         let mut durable = Seq::ZERO;
         while let Some(output) = self.core.poll_output() {
@@ -74,29 +106,15 @@ impl Replica {
                 }
                 CoreOutput::Truncated { from } => self.on_truncated(from),
                 CoreOutput::BecameLeader { .. } => self.on_became_leader(now),
-                CoreOutput::BecameFollower { term, .. } => {
-                    self.planted_at_new_role();
-                    self.ordering.reset_repliers();
-                    self.replication.tail_probe.reset();
-                    self.enter_term(term);
-                }
-                CoreOutput::Committed(index) => {
-                    self.trace.record(Phase::Committed, index, &RequestId::default());
-                }
+                CoreOutput::BecameFollower { term, .. } => self.on_became_follower(term),
+                // `follow_commit` reads the index.
+                CoreOutput::Committed(_) => {}
                 CoreOutput::Send { to, message, needs } => {
-                    let route = self.route_of(to, &message);
-                    if self.storage.is_on_disk() {
-                        self.send_when_durable(now, route, message, needs);
-                    } else {
-                        self.send_message(route, self.head(now), &message, needs);
-                    }
-                    if matches!(message, Message::Ack { .. } | Message::Reject { .. }) {
-                        self.replication.applied_sent = (self.dispatch.applied(), now);
-                    }
+                    self.route_message(now, to, message, needs)
                 }
                 CoreOutput::Append { to, append, needs } => {
                     self.sync_meta(now, arrived);
-                    if self.storage.is_on_disk() {
+                    if self.storage.is_on_disk() && self.replication.uses_aggregator() {
                         self.append_when_durable(now, to, append);
                     } else {
                         self.route_append(now, to, append, needs);
@@ -107,19 +125,32 @@ impl Replica {
         durable
     }
 
-    #[inline]
-    pub(super) fn route_of(&self, to: NodeId, message: &Message) -> Route {
-        match (*message, self.membership.sender()) {
-            (Message::Ack { epoch, index, .. }, _) => {
+    /// Sends a message of the core, or holds it until the write `needs` is durable.
+    #[inline(never)]
+    fn route_message(&mut self, now: Instant, to: NodeId, message: Message, needs: Seq) {
+        let route = self.route_of(to, &message);
+        if self.storage.is_on_disk() {
+            self.send_when_durable(now, route, message, needs);
+        } else {
+            self.send_message(route, self.head(now), &message, needs);
+        }
+        if matches!(message, Message::Ack { .. } | Message::Reject { .. }) {
+            self.replication.applied_sent = (self.dispatch.applied(), now);
+        }
+    }
+
+    #[inline(always)]
+    fn route_of(&self, to: NodeId, message: &Message) -> Route {
+        match *message {
+            Message::Ack { epoch, index, .. } => {
                 let switch = self.answers_aggregator(epoch, index);
                 switch.map_or(Route::Node(to), |(at, ticket)| Route::Switch(at, ticket))
             }
             // A candidate that joined while this voter was partitioned has no known address, and may need this vote.
-            (Message::Vote { .. }, Some((id, at)))
-                if id == to && self.address_of(id) != Some(at) =>
-            {
-                Route::Address(at)
-            }
+            Message::Vote { .. } => match self.membership.sender() {
+                Some((id, at)) if id == to && self.address_of(id) != Some(at) => Route::Address(at),
+                _ => Route::Node(to),
+            },
             _ => Route::Node(to),
         }
     }
@@ -135,12 +166,16 @@ impl Replica {
         if let Route::Switch(_, ticket) = route {
             head.way = Way::Switch(ticket);
         }
-        // Only acknowledgements use the faster MAC, so that an election does not depend on earlier messages.
-        let is_fast = |to| self.membership.understand_fast_mac(NodeSet::only(to));
-        let fast =
-            matches!((route, message), (Route::Node(to), Message::Ack { .. }) if is_fast(to));
-        let encoder = if fast { self.keys.fast() } else { &self.encoder };
-        let len = encoder.raft(self.outbox.next_message(), &head, message);
+        let len = if let Message::Ack { epoch, term, index, round } = *message {
+            // Only acknowledgements use the faster MAC, so that an election does not depend on earlier messages.
+            let is_fast = |to| self.membership.understand_fast_mac(NodeSet::only(to));
+            let fast = matches!(route, Route::Node(to) if is_fast(to));
+            let encoder = if fast { self.keys.fast() } else { &self.encoder };
+            encoder.ack(self.outbox.next_message(), &head, Ack { epoch, term, index, round })
+        } else {
+            cold_path();
+            self.encoder.raft(self.outbox.next_message(), &head, message)
+        };
         match route {
             Route::Node(to) => self.outbox.written_to_nodes(NodeSet::only(to), len, needs),
             Route::Address(at) | Route::Switch(at, _) => self.outbox.written_to(at, len),
@@ -148,7 +183,7 @@ impl Replica {
     }
 
     /// Sends an append through the aggregator, directly, or both.
-    #[inline]
+    #[inline(always)]
     pub(in crate::replica) fn route_append(
         &mut self,
         now: Instant,
@@ -156,6 +191,15 @@ impl Replica {
         append: Append,
         needs: Seq,
     ) {
+        if self.replication.uses_aggregator() {
+            self.route_with_aggregator(now, to, append, needs);
+        } else {
+            self.send_append(now, to, append, needs);
+        }
+    }
+
+    #[inline(never)]
+    fn route_with_aggregator(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
         let routes = self.append_routes(now, to, &append);
         if let Some((switch, ticket)) = routes.switch {
             let len = self.write_append(now, Way::Switch(ticket), false, &append);
@@ -178,35 +222,61 @@ impl Replica {
 
     #[inline(never)]
     fn bind_appended(&mut self, now: Instant, arrived: Instant) {
-        let Self { core, meta, store, unapplied, trace, replication, .. } = self;
-        let mut found = replication.found.iter();
-        let phase = if is_leader(core) { Phase::Ordered } else { Phase::Appended };
-        let mut configured = false;
-        let mut index = meta.last();
-        let (older, newer) = core.entries(index.next(), core.last_index());
-        for entry in older.iter().chain(newer) {
-            index = index.next();
-            if let Payload::Command(request) = &entry.payload {
-                let body = found.find(|(at, _)| *at >= index).filter(|(at, _)| *at == index);
-                let body = body.map(|(_, body)| *body).filter(|body| store.is_of(*body, request));
-                let body = body.or_else(|| store.find_to_bind(&key_of(entry)?));
+        let Self { core, meta, store, unapplied, replication, .. } = self;
+        let (before, term) = (meta.last(), core.term());
+        let mut found = replication.found.after(before).iter().copied();
+        let (mut index, mut are_all_requests) = (before, true);
+        let (older, newer) = core.entries(before.next(), core.last_index());
+        for run in [older, newer] {
+            for entry in run {
+                index = index.next();
+                let Payload::Command(request) = &entry.payload else {
+                    cold_path();
+                    are_all_requests = false;
+                    let stamp = *meta.last_stamp();
+                    meta.push(EntryMeta { arrived, stamp, ..EntryMeta::default() });
+                    continue;
+                };
+                let body = found.next().or_else(|| store.find_to_bind(&key_of(entry)?));
                 let body = body.expect("HC1a: no entry without its body");
-                trace.record_more(phase, index, &request.id, request.replier, 0);
+                debug_assert!(store.is_of(body, request) || planted::is(Plant::H8), "F1");
                 store.pin(body, index);
-                bind(meta, unapplied, request, body, core.term(), (now, arrived));
-            } else {
-                configured |= entry.payload == Payload::Configuration;
-                let stamp = *meta.last_stamp();
-                meta.push(EntryMeta { arrived, stamp, ..EntryMeta::default() });
+                bind(meta, unapplied, request, body, term, (now, arrived));
             }
         }
-        if configured {
+        replication.found.clear();
+        let phase = if is_leader(core) { Phase::Ordered } else { Phase::Appended };
+        if are_all_requests {
+            self.trace_entries(phase, before);
+        } else {
+            self.on_mixed_entries(phase, before, arrived);
+        }
+    }
+
+    /// Traces the requests among the new entries after `before`, and follows a configuration among them.
+    #[cold]
+    fn on_mixed_entries(&mut self, phase: Phase, before: LogIndex, arrived: Instant) {
+        let (mut index, mut is_configured) = (before, false);
+        let (older, newer) = self.core.entries(before.next(), self.core.last_index());
+        for entry in older.iter().chain(newer) {
+            index = index.next();
+            match &entry.payload {
+                Payload::Command(request) => {
+                    self.trace.record_more(phase, index, &request.id, request.replier, 0);
+                }
+                Payload::Configuration => is_configured = true,
+                Payload::NoOp => {}
+            }
+        }
+        if is_configured {
             self.follow_configuration(arrived);
         }
     }
 
     /// Returns the bodies of truncated entries to the unordered set. They keep their age (HC8).
+    #[cold]
     fn on_truncated(&mut self, from: LogIndex) {
+        self.replication.found.clear();
         while let Some(meta) = self.meta.pop_from(from) {
             self.unapplied.subtract(meta.adds);
             if let Some(body) = meta.body {
@@ -215,6 +285,15 @@ impl Replica {
         }
     }
 
+    #[cold]
+    fn on_became_follower(&mut self, term: Term) {
+        self.planted_at_new_role();
+        self.ordering.reset_repliers();
+        self.replication.tail_probe.reset();
+        self.enter_term(term);
+    }
+
+    #[cold]
     fn on_became_leader(&mut self, now: Instant) {
         self.counters.elections_won += 1;
         self.ordering.set_elected_at(now);
@@ -231,6 +310,7 @@ impl Replica {
         self.announce_leadership();
     }
 
+    #[inline(never)]
     pub(in crate::replica) fn send_append(
         &mut self,
         now: Instant,
@@ -250,6 +330,7 @@ impl Replica {
     }
 
     /// Encodes an append as the outbox's next message, and returns its length.
+    #[inline(always)]
     pub(super) fn write_append(
         &mut self,
         now: Instant,
@@ -263,14 +344,14 @@ impl Replica {
         let mut writer = encoder.append(self.outbox.next_message(), &head, append);
         let (older, newer) = core.entries(append.previous_index.next(), append.last_index());
         writer.entries(older);
+        let mut last = older.last();
         if !newer.is_empty() {
+            cold_path();
             writer.entries(newer);
+            last = newer.last();
         }
-        let configures = newer
-            .last()
-            .or(older.last())
-            .is_some_and(|last| matches!(last.payload, Payload::Configuration));
-        if configures {
+        if last.is_some_and(|last| matches!(last.payload, Payload::Configuration)) {
+            cold_path();
             let configuration = core.configuration_at(append.last_index());
             self.replication.configuration_bytes.clear();
             let encoded = crate::wire::configuration::encode(

@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `messages.rs` | parsing and routing of messages from other nodes (HC13) |
 //! | `notices.rs` | the same for notices, and for messages that arrive in halves (HC27d) |
-//! | `fast_path.rs` | appends, acknowledgements and aggregates in the steady state |
+//! | `acks.rs` | acknowledgements, rejections and votes |
 //! | `appends.rs` | a follower's appends, parked while a body is missing (HC1a) |
+//! | `found.rs` | the bodies that were looked up for the current append |
 //! | `bodies.rs` | body recovery (HC1d, HC6c) |
 //! | `core_outputs.rs` | outputs of the Raft core: messages, log changes and role changes (HC1a, HC8) |
 //! | `progress.rs` | reports of applied and fully replicated indexes (HC1d, HC4) |
@@ -25,14 +26,14 @@ use super::{Replica, Settings};
 use crate::entry::Request;
 use crate::parked::Parked;
 use crate::recovery::{LostBody, Recovery};
-use crate::store::BodyRef;
-use crate::wire::{CHUNK_LEN, ENTRIES_MAX, GroupConfig, Joiner};
+use crate::wire::{CHUNK_LEN, ENTRIES_MAX, GroupConfig, Joiner, PACKET_MAX, Packet};
 
+mod acks;
 mod aggregation;
 mod appends;
 mod bodies;
 mod core_outputs;
-mod fast_path;
+mod found;
 mod messages;
 mod notices;
 mod offload;
@@ -44,6 +45,7 @@ pub(super) mod test_hooks;
 use aggregation::Aggregation;
 pub(super) use aggregation::AggregationState;
 pub(super) use core_outputs::Route;
+use found::Found;
 use tail_probe::TailProbe;
 
 /// Bytes of bodies sent to other nodes per turn. This bounds the cost of recovery for a leader (HC6c).
@@ -66,17 +68,20 @@ pub(super) struct Replication {
     applied_sent: (LogIndex, Instant),
     /// Every member has acknowledged the log up to here. A follower has the value that its leader last reported.
     held_by_all: LogIndex,
-    /// The `held_by_all` that this leader last reported, and when.
+    /// The `held_by_all` that this leader last reported, and when any news is next worth a report.
     held_by_all_sent: (LogIndex, Instant),
     /// Set when this node becomes leader of a log without a configuration (HC7a).
     wants_configuration: bool,
+    /// The commit index that was last traced.
+    commit_traced: LogIndex,
     tail_probe: TailProbe,
     joiner: Joiner,
     aggregation: Aggregation,
     /// A reusable buffer for the entries of an append.
     scratch: Vec<Entry<Request>>,
-    /// The bodies that were found for the current append, by index. This saves a second lookup.
-    found: Vec<(LogIndex, BodyRef)>,
+    found: Found,
+    /// A reusable buffer for a decrypted message. `None` while it is in use.
+    clear_text: Option<Box<Packet>>,
     /// A reusable buffer for an encoded configuration.
     configuration_bytes: Vec<u8>,
     /// The last peer that used another message version, and that version.
@@ -106,13 +111,15 @@ impl Replication {
             chunk_bytes_left: CHUNK_BYTES_PER_TURN,
             applied_sent: (LogIndex::ZERO, now),
             held_by_all: LogIndex::ZERO,
-            held_by_all_sent: (LogIndex::ZERO, now),
+            held_by_all_sent: (LogIndex::ZERO, now + progress::HELD_AFTER),
             wants_configuration: false,
+            commit_traced: LogIndex::ZERO,
             tail_probe: TailProbe::default(),
             joiner: Joiner::default(),
             aggregation: Aggregation::new(settings, now),
             scratch: Vec::with_capacity(ENTRIES_MAX),
-            found: Vec::with_capacity(ENTRIES_MAX),
+            found: Found::new(),
+            clear_text: Some(Box::new([0; PACKET_MAX])),
             configuration_bytes: Vec::new(),
             other_version: None,
             other_leader: None,

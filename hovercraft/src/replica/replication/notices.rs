@@ -7,7 +7,7 @@ use raft_core::ids::{NodeId, NodeSet};
 
 use super::messages::Verified;
 use crate::log_time::micros;
-use crate::replica::{Arrival, Replica, Stage};
+use crate::replica::{Arrival, Replica};
 use crate::wire::{self, Half, Head, Notice, PACKET_MAX};
 
 /// HC13: a notice that is older than this may be a replay.
@@ -38,7 +38,7 @@ impl Replica {
     ) -> bool {
         let (bytes, key) = (arrival.bytes, self.parser_key(verified));
         if let Some((head, notice)) = wire::parse_notice(bytes, key) {
-            if !self.is_from_member(&head, arrival) || !self.on_notice(now, &head, notice) {
+            if self.hear_member(&head, arrival).is_none() || !self.on_notice(now, &head, notice) {
                 self.counters.unexpected_packets += 1;
             }
             return true;
@@ -46,16 +46,12 @@ impl Replica {
         let Some((head, half)) = wire::parse_half(bytes, key) else {
             return false;
         };
-        if self.is_from_member(&head, arrival) {
+        if self.hear_member(&head, arrival).is_some() {
             self.on_half(now, arrival, &head, &half);
         } else {
             self.counters.unexpected_packets += 1;
         }
         true
-    }
-
-    fn is_from_member(&mut self, head: &Head, arrival: &Arrival<'_>) -> bool {
-        self.membership.stage() == Stage::Member && self.hear_member(head, arrival).is_some()
     }
 
     /// Returns whether the notice was expected.

@@ -9,13 +9,14 @@ use crate::wire::{Head, PACKET_MAX};
 
 /// The leader reports `held_by_all` after this many new entries, or at the latest after this time.
 const HELD_ENTRIES: u64 = 512;
-const HELD_AFTER: Instant = Instant::from_millis(100);
+pub(super) const HELD_AFTER: Instant = Instant::from_millis(100);
 
 /// How long a new applied index may wait for an acknowledgement to carry it.
 const REPORT_AFTER: Instant = Instant::from_millis(2);
 
 impl Replica {
     /// Releases the bodies of entries that every member has acknowledged and this node has applied (HC1d).
+    #[inline(always)]
     pub(in crate::replica) fn release_bodies(&mut self) {
         if is_leader(&self.core) {
             self.replication.held_by_all =
@@ -27,24 +28,24 @@ impl Replica {
 
     /// Reports the index that every member has acknowledged (HC1d). Followers also retain bodies for lagging members,
     /// and only the leader knows when they can stop. The next report makes up for a lost one.
+    #[inline(always)]
     pub(in crate::replica) fn send_held_by_all(&mut self, now: Instant) {
-        let core = &self.core;
-        if !is_leader(core) {
-            return;
+        let (held, (told, due)) = (self.replication.held_by_all, self.replication.held_by_all_sent);
+        if is_leader(&self.core) && held > told && (held.since(told) >= HELD_ENTRIES || now >= due)
+        {
+            self.report_held_by_all(now);
         }
-        let (told, at) = self.replication.held_by_all_sent;
-        let news = self.replication.held_by_all.since(told);
-        let waited = now.saturating_sub(at) >= HELD_AFTER;
-        if news < HELD_ENTRIES && (news == 0 || !waited) {
-            return;
-        }
-        let mut others = core.configuration().everybody();
+    }
+
+    #[cold]
+    fn report_held_by_all(&mut self, now: Instant) {
+        let mut others = self.core.configuration().everybody();
         others.remove(self.settings.me);
-        let (term, index) = (core.term(), self.replication.held_by_all);
+        let (term, index) = (self.core.term(), self.replication.held_by_all);
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.held_by_all(&mut packet, &self.head(now), term, index);
         self.outbox.to_nodes(others, &packet[..len], Seq::ZERO);
-        self.replication.held_by_all_sent = (index, now);
+        self.replication.held_by_all_sent = (index, now + HELD_AFTER);
     }
 
     /// Notes the leader's report. An entry that all members hold and this node has applied is final under any later
@@ -60,28 +61,33 @@ impl Replica {
 
     /// As follower, sends a separate report when the applied index is far ahead of the last reported one, or has waited
     /// too long (HC4).
+    #[inline(always)]
     pub(in crate::replica) fn send_applied(&mut self, now: Instant) {
-        let core = &self.core;
-        if is_leader(core) || self.dispatch.applied() <= self.replication.applied_sent.0 {
+        let (applied, (told, at)) = (self.dispatch.applied(), self.replication.applied_sent);
+        if is_leader(&self.core) || applied <= told {
             return;
         }
-        let behind = self.dispatch.applied().since(self.replication.applied_sent.0);
-        let waited = now.saturating_sub(self.replication.applied_sent.1) >= REPORT_AFTER;
-        let due = behind >= u64::from(self.settings.bound / 4).max(1) || waited;
-        let Some(leader) = core.leader().filter(|_| due) else { return };
+        if applied.since(told) >= u64::from(self.settings.bound / 4) || now >= at + REPORT_AFTER {
+            self.report_applied_to_leader(now);
+        }
+    }
+
+    #[inline(never)]
+    fn report_applied_to_leader(&mut self, now: Instant) {
+        let Some(leader) = self.core.leader() else { return };
         let mut packet = [0; PACKET_MAX];
-        let len = self.encoder.applied(&mut packet, &self.head(now), core.term());
+        let len = self.encoder.applied(&mut packet, &self.head(now), self.core.term());
         self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);
         self.counters.reports_sent += 1;
         self.replication.applied_sent = (self.dispatch.applied(), now);
     }
 
     /// When a separate report of the applied index is due.
+    #[inline(always)]
     pub(super) fn applied_deadline(&self) -> Option<Instant> {
-        let core = &self.core;
-        let follows = core.leader().is_some() && !is_leader(core);
-        (follows && self.dispatch.applied() > self.replication.applied_sent.0)
-            .then_some(self.replication.applied_sent.1 + REPORT_AFTER)
+        let (core, (told, at)) = (&self.core, self.replication.applied_sent);
+        let follows = !is_leader(core) && core.leader().is_some();
+        (follows && self.dispatch.applied() > told).then(|| at + REPORT_AFTER)
     }
 
     pub(super) fn on_applied(&mut self, head: &Head, term: Term) {

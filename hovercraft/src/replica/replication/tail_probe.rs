@@ -25,6 +25,8 @@ pub(super) struct TailProbe {
     /// When it was appended, in nanoseconds.
     since: u64,
     probes: u32,
+    /// When the next probe is due. It follows from the other fields.
+    due: Option<Instant>,
     /// The time from an append to its commit.
     pub(super) rtt: Rtt,
     /// Appends sent again. Total.
@@ -34,17 +36,27 @@ pub(super) struct TailProbe {
 impl TailProbe {
     /// A new term has begun.
     pub(super) fn reset(&mut self) {
-        self.index = LogIndex::ZERO;
+        (self.index, self.due) = (LogIndex::ZERO, None);
     }
 
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let is_armed =
-            self.index > LogIndex::ZERO && self.probes < PROBES_MAX && self.rtt.is_known();
-        is_armed.then(|| {
-            let wait = self.rtt.timeout_ns(MARGIN) * ((2 << self.probes) - 1);
+        self.due
+    }
+
+    /// Sets the number of probes that were sent for the timed entry, and when the next one is due.
+    #[inline(always)]
+    fn set_probes(&mut self, probes: u32) {
+        self.probes = probes;
+        let is_armed = self.index > LogIndex::ZERO && probes < PROBES_MAX && self.rtt.is_known();
+        self.due = is_armed.then(|| {
+            let wait = self.rtt.timeout_ns(MARGIN) * ((2 << probes) - 1);
             Duration::from_nanos(self.since.saturating_add(wait))
-        })
+        });
+    }
+
+    fn count_probe(&mut self) {
+        self.set_probes(self.probes + 1);
     }
 }
 
@@ -65,7 +77,8 @@ impl Replica {
             probe.rtt.sample_ns(took.min(most));
         }
         probe.index = if last > commit { last } else { LogIndex::ZERO };
-        (probe.since, probe.probes) = (now, 0);
+        probe.since = now;
+        probe.set_probes(0);
     }
 
     /// Sends overdue appends again.
@@ -73,7 +86,7 @@ impl Replica {
         if self.replication.tail_probe.deadline().is_none_or(|due| due > now) {
             return;
         }
-        self.replication.tail_probe.probes += 1;
+        self.replication.tail_probe.count_probe();
         // An aggregator has probes of its own, and the leader does not see the acknowledgements that it has collected.
         if self.leads() && !sent_heartbeat && !self.replication.aggregation.takes_appends() {
             self.replication.tail_probe.retransmitted +=
@@ -82,7 +95,7 @@ impl Replica {
         }
         // After a stall, one probe is enough.
         while self.replication.tail_probe.deadline().is_some_and(|due| due <= now) {
-            self.replication.tail_probe.probes += 1;
+            self.replication.tail_probe.count_probe();
         }
     }
 }

@@ -18,7 +18,6 @@ use crate::disk::Room;
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
 use crate::replica::membership::{answered_recently, has_yet_to_answer};
-use crate::wire::Head;
 
 /// The number of writes that may be queued for the driver before T2 applies.
 const WAITING_MAX: usize = 4_096;
@@ -54,10 +53,9 @@ impl Replica {
     }
 
     /// Notes the free space that a follower reports in its answer to a new round.
-    pub(in crate::replica) fn hear_space(&mut self, head: &Head) {
+    pub(in crate::replica) fn hear_space(&mut self, from: NodeId, state_hash: u64) {
         if let Some(disk) = &mut self.storage.disk {
-            disk.free_space[head.sender.id.place()] =
-                Room::from_wire(head.state_hash.to_be_bytes()[0]);
+            disk.free_space[from.place()] = Room::from_wire(state_hash.to_be_bytes()[0]);
         }
     }
 

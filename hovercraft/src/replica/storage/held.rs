@@ -108,7 +108,7 @@ impl Replica {
         self.send_message(route, head, message, Seq::ZERO);
     }
 
-    /// Sends an append, at once or when its entries are durable (H3).
+    /// Sends an append while an aggregator is in use: at once, or when its entries are durable (H3).
     #[inline(never)]
     pub(in crate::replica) fn append_when_durable(
         &mut self,
@@ -117,9 +117,7 @@ impl Replica {
         append: Append,
     ) {
         let needs = self.core.needs(append.last_index());
-        let waits = needs > Seq::ZERO
-            && self.replication.uses_aggregator()
-            && !planted::is(Plant::Hc1cSwitch);
+        let waits = needs > Seq::ZERO && !planted::is(Plant::Hc1cSwitch);
         let stalls = self.disk_stalls(now);
         match self.storage.disk.as_mut().filter(|_| waits) {
             None => self.route_append(now, to, append, Seq::ZERO),

@@ -48,6 +48,12 @@ impl Storage {
         self.resumed_to
     }
 
+    /// Whether a request of the core has yet to be turned into writes.
+    #[inline(always)]
+    pub(super) fn has_requests(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| !disk.asked.is_empty())
+    }
+
     /// Queues the core's request to make something durable. Returns false in memory mode.
     #[inline]
     pub(super) fn persist(&mut self, now: Instant, seq: Seq, what: Persist) -> bool {
@@ -72,6 +78,7 @@ struct Disk {
 }
 
 impl Disk {
+    #[inline(never)]
     fn ask(&mut self, now: Instant, seq: Seq, what: Persist) {
         self.owed = Some((seq, self.owed.map_or(now, |(_, since)| since)));
         self.asked.push_back((seq, what));

@@ -11,15 +11,19 @@
 //! - D2. Entries are written together with the commit index of the earlier ones, if it has changed. The entries that an
 //!   earlier run had not released therefore fit the log's ring again, however long the log on disk is.
 
+use core::hint::cold_path;
+use std::collections::VecDeque;
+
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::Body;
-use raft_core::entry::Payload;
+use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, Seq, Term};
 use raft_core::output::Persist;
 
 use super::Disk;
 use crate::disk::{CHECKPOINT, Membership, Record, Write};
+use crate::entry::Request;
 use crate::replica::{Replica, Stage};
 use crate::wire::{self, NoSnapshot};
 
@@ -28,6 +32,7 @@ impl Replica {
     /// `starts` must increase with each run of an incarnation.
     pub fn keep_on_disk(&mut self, starts: u64) {
         self.storage.resumed_to = self.core.last_index();
+        self.core.set_volatile(false);
         self.encoder.keep_on_disk();
         self.catch_up.count_streams_from(starts);
         let mut disk = Box::new(Disk { committed: self.core.commit(), ..Disk::default() });
@@ -40,6 +45,7 @@ impl Replica {
 
     /// The number of writes that [`Self::poll_write`] has queued.
     #[must_use]
+    #[inline]
     pub fn writes_waiting(&self) -> usize {
         self.storage.disk.as_ref().map_or(0, |disk| disk.writes.len())
     }
@@ -54,6 +60,14 @@ impl Replica {
     #[inline]
     pub fn poll_write(&mut self) -> Option<Write> {
         self.storage.disk.as_mut()?.writes.pop_front()
+    }
+
+    /// The next records to write, like at most `count` calls of [`Self::poll_write`]. They are removed even if the
+    /// caller does not take them all. `None` in memory mode.
+    #[inline]
+    pub fn drain_writes(&mut self, count: usize) -> Option<impl Iterator<Item = Write>> {
+        let writes = &mut self.storage.disk.as_mut()?.writes;
+        Some(writes.drain(..count.min(writes.len())))
     }
 
     /// Reports that all writes up to this sequence number are durable.
@@ -88,9 +102,9 @@ impl Replica {
     /// mode.
     #[must_use]
     pub fn unapplied_entries(&self) -> Vec<Record> {
-        let indexes =
-            self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();
-        indexes.map(|index| self.logged(LogIndex::from_wire(index))).collect()
+        let mut writes = VecDeque::new();
+        self.write_entries(self.dispatch.dispatched().next(), self.core.last_index(), &mut writes);
+        writes.into_iter().map(|write| write.what).collect()
     }
 
     /// Queues a membership record, after this incarnation has joined a cluster or adopted a configuration (D1).
@@ -124,31 +138,47 @@ impl Replica {
                         disk.committed = committed;
                         disk.write(Seq::ZERO, Record::Committed(committed));
                     }
-                    for index in (from.to_wire()..=to.to_wire()).map(LogIndex::from_wire) {
-                        disk.write(if index == to { seq } else { Seq::ZERO }, self.logged(index));
-                    }
+                    self.write_entries(from, to, &mut disk.writes);
+                    disk.writes.back_mut().expect("a request names at least one entry").seq = seq;
                 }
             }
         }
         self.storage.disk = Some(disk);
     }
 
-    fn logged(&self, index: LogIndex) -> Record {
-        let entry = self.core.entry(index).expect("an entry to be written is in the log");
-        let bytes = match entry.payload {
-            Payload::NoOp => Body::default(),
-            Payload::Command(_) => {
-                let bound = self.meta.get(index).and_then(|meta| meta.body);
-                self.store.body(bound.expect("HC1a: no entry without its body")).clone()
-            }
-            Payload::Configuration => {
-                let mut bytes = Vec::new();
-                let encoded =
-                    wire::configuration::encode(self.core.configuration_at(index), &mut bytes);
-                encoded.expect("a configuration in the log was checked");
-                Body::copy_from(&bytes)
-            }
-        };
-        Record::Entry { index, entry: wire::entries::write(entry), bytes }
+    /// Adds a write for each entry from `from` to `to`, without a sequence number.
+    fn write_entries(&self, from: LogIndex, to: LogIndex, writes: &mut VecDeque<Write>) {
+        let (older, newer) = self.core.entries(from, to);
+        let count = (older.len() + newer.len()) as u64;
+        assert!(count == to.next().since(from), "an entry to be written is not in the log");
+        let mut index = from.prev();
+        for run in [older, newer] {
+            writes.extend(run.iter().map(
+                #[inline(always)]
+                |entry| {
+                    index = index.next();
+                    let bytes = self.stored_bytes(index, entry);
+                    let what = Record::Entry { index, entry: wire::entries::write(entry), bytes };
+                    Write { seq: Seq::ZERO, what }
+                },
+            ));
+        }
+    }
+
+    /// What is stored with an entry: a request's body, or a configuration.
+    #[inline(always)]
+    fn stored_bytes(&self, index: LogIndex, entry: &Entry<Request>) -> Body {
+        if let Payload::Command(_) = entry.payload {
+            let bound = self.meta.get(index).and_then(|meta| meta.body);
+            return self.store.body(bound.expect("HC1a: no entry without its body")).clone();
+        }
+        cold_path();
+        let mut bytes = Vec::new();
+        if entry.payload == Payload::Configuration {
+            let encoded =
+                wire::configuration::encode(self.core.configuration_at(index), &mut bytes);
+            encoded.expect("a configuration in the log was checked");
+        }
+        Body::copy_from(&bytes)
     }
 }

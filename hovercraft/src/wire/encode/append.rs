@@ -4,7 +4,7 @@ use raft_core::entry::Entry;
 use raft_core::message::Append;
 use zerocopy::byteorder::network_endian::{U16, U64};
 
-use super::{Encoder, Writer, by_path, flag, with_head};
+use super::{Encoder, Writer, flag};
 use crate::entry::{ENTRY_LEN, Request};
 use crate::wire::layout::{ANSWER, BODIES, CONFIGURATION, Kind, RawHead};
 use crate::wire::{Head, Packet, entries};
@@ -14,7 +14,6 @@ use crate::wire::{Head, Packet, entries};
 #[derive(Debug)]
 pub struct AppendWriter<'a> {
     writer: Writer<'a>,
-    raw: RawHead,
     /// Entries still to come.
     missing: u16,
     /// Where the bitmap of bodies stands, once there is one.
@@ -24,6 +23,7 @@ pub struct AppendWriter<'a> {
 
 impl Encoder {
     /// Begins an append; `append.count` entries are to follow.
+    #[inline(always)]
     pub fn append<'a>(
         &'a self,
         packet: &'a mut Packet,
@@ -40,11 +40,11 @@ impl Encoder {
             first_of_term: U64::new(append.first_of_term.to_wire()),
             commit: U64::new(append.commit.to_wire()),
             round: U64::new(append.round.to_wire()),
-            ..with_head(head)
+            ..RawHead::default()
         };
-        let raw = by_path(raw, head.way);
-        let (missing, writer) = (append.count, self.begin(packet));
-        AppendWriter { writer, raw, missing, bodies_at: None, present: 0 }
+        let mut writer = self.begin(packet);
+        writer.put_head(Kind::Append, head, raw);
+        AppendWriter { writer, missing: append.count, bodies_at: None, present: 0 }
     }
 }
 
@@ -60,14 +60,12 @@ impl AppendWriter<'_> {
     }
 
     /// [`Self::entry`] for each.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn entries(&mut self, run: &[Entry<Request>]) {
         let missing = u16::try_from(run.len()).ok().and_then(|len| self.missing.checked_sub(len));
         self.missing = missing.unwrap_or_else(|| panic!("more entries than the append counts"));
         let places = self.writer.take(run.len() * ENTRY_LEN).as_chunks_mut::<ENTRY_LEN>().0;
-        for (place, entry) in places.iter_mut().zip(run) {
-            entries::write_into(zerocopy::transmute_mut!(place), entry);
-        }
+        entries::write_all(places, run);
     }
 
     /// The configuration whose entry was the last one.
@@ -75,14 +73,16 @@ impl AppendWriter<'_> {
     /// # Panics
     ///
     /// When it does not fit: an append with a configuration of the largest size has room for one entry.
+    #[inline(always)]
     pub fn configuration(&mut self, bytes: &[u8]) {
         assert!(self.missing == 0 && self.bodies_at.is_none(), "entries, configuration, bodies");
         self.writer.put_counted(bytes);
-        self.raw.flags = U16::new(self.raw.flags.get() | CONFIGURATION);
+        self.writer.head().flags |= CONFIGURATION;
     }
 
     /// Puts the body of entry `place` (0 = the first one carried) into the append; places ascend. False when it does
     /// not fit: it has to be there before the append.
+    #[inline(always)]
     pub fn body(&mut self, place: usize, body: &[u8]) -> bool {
         assert!(self.missing == 0 && self.present >> place == 0, "bodies follow entries, in order");
         let bitmap_len = if self.bodies_at.is_none() { size_of::<u32>() } else { 0 };
@@ -92,7 +92,7 @@ impl AppendWriter<'_> {
         if self.bodies_at.is_none() {
             self.bodies_at = Some(self.writer.len);
             self.writer.put(&[0; size_of::<u32>()]);
-            self.raw.flags = U16::new(self.raw.flags.get() | BODIES);
+            self.writer.head().flags |= BODIES;
         }
         self.present |= 1 << place;
         self.writer.put(body);
@@ -110,11 +110,12 @@ impl AppendWriter<'_> {
     /// # Panics
     ///
     /// When entries are missing.
+    #[inline(always)]
     pub fn finish(self) -> usize {
-        assert_eq!(self.missing, 0, "the append counts more entries");
+        assert!(self.missing == 0, "the append counts more entries");
         if let Some(at) = self.bodies_at {
             self.writer.packet[at..at + 4].copy_from_slice(&self.present.to_be_bytes());
         }
-        self.writer.seal(Kind::Append, self.raw)
+        self.writer.seal()
     }
 }

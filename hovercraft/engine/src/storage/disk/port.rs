@@ -46,6 +46,7 @@ pub(crate) struct DiskPort {
 
 impl DiskPort {
     /// Passes updates to the replica. Returns whether more writes have become durable.
+    #[inline]
     pub(crate) fn tell(&mut self, now: Instant, replica: &mut Replica) -> bool {
         let News { durable, room, wanted, .. } = &*self.news;
         replica.set_room(Room::from_wire(room.load(Ordering::Relaxed)));
@@ -63,11 +64,13 @@ impl DiskPort {
     }
 
     /// Passes the replica's pending writes to the writer.
+    #[inline]
     pub(crate) fn take_writes(&mut self, replica: &mut Replica) {
         if let count @ 1.. = replica.writes_waiting()
             && let Ok(room) = self.writes.write_chunk_uninit(count.min(self.writes.slots()))
+            && let Some(writes) = replica.drain_writes(room.len())
         {
-            room.fill_from_iter(core::iter::from_fn(|| replica.poll_write()));
+            room.fill_from_iter(writes);
             self.threads[0].thread().unpark();
         }
     }
@@ -84,6 +87,7 @@ impl DiskPort {
     }
 
     /// Whether the disk has failed permanently (HC15c).
+    #[inline]
     pub(crate) fn has_failed(&self) -> bool {
         self.news.ends.load(Ordering::Relaxed)
     }

@@ -72,10 +72,13 @@ impl Replica {
 
     /// When [`Self::check_aggregator`] next has something to do.
     #[must_use]
+    #[inline]
     pub fn aggregator_deadline(&self) -> Option<Instant> {
-        if self.settings.aggregators.is_empty() {
-            return None;
-        }
+        if self.settings.aggregators.is_empty() { None } else { self.next_aggregator_check() }
+    }
+
+    #[inline(never)]
+    fn next_aggregator_check(&self) -> Option<Instant> {
         // Nothing is due while the aggregator cannot be used. Only a packet can change that.
         Some(&self.core).filter(|core| is_leader(core)).and_then(aggregated)?;
         match self.replication.aggregation.state {

@@ -1,5 +1,5 @@
 //! A replica, and beside it one that takes every request by the long way: fed alike, both must say the same and be in the same state (U2 of
-//! `hovercraft::replica`'s `fast_path.rs`).
+//! `hovercraft::replica`'s `intake/mod.rs`).
 //!
 //! What is fed to one alone, by way of [`DerefMut`], ends the comparison for that life of the node.
 

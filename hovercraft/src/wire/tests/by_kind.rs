@@ -1,27 +1,31 @@
-//! The short parsers take nothing that [`parse`] would refuse, or read otherwise.
+//! The parser's entry points for frequent kinds return exactly what [`parse`] does.
 
 use super::*;
 
-/// Whether one of them takes it.
+/// Whether one of them accepts the packet.
 fn is_taken(bytes: &[u8], key: Option<&MacKey>) -> bool {
     let (whole, mut read) = (parse(bytes, key), Vec::new());
-    if let Some((head, ack)) = parse_ack(bytes, key) {
-        assert_eq!(whole, Ok((head, NodeMessage::Raft(ack))));
-        return true;
-    }
-    if let Some((head, said)) = parse_aggregate(bytes, key) {
-        assert_eq!(whole, Ok((head, NodeMessage::Aggregate(said))));
-        return true;
-    }
-    let Some(short) = parse_requests(bytes, key, &mut read) else { return false };
-    let Ok((head, NodeMessage::Append { append, entries, configuration: None, bodies })) = whole
-    else {
-        panic!("{whole:?} is taken for {short:?}");
+    let by_kind = match Frequent::of(bytes) {
+        Some(Frequent::Ack) => {
+            parse_ack(bytes, key).map(|(head, ack)| (head, NodeMessage::Raft(ack.into())))
+        }
+        Some(Frequent::Aggregate) => {
+            parse_aggregate(bytes, key).map(|(head, said)| (head, NodeMessage::Aggregate(said)))
+        }
+        Some(Frequent::Append) => parse_append(bytes, key, &mut read).map(|(head, message)| {
+            assert!(message.entries.iter().eq(read));
+            (head, message.into_message())
+        }),
+        None => {
+            use NodeMessage::{Aggregate, Append, Raft};
+            let is_frequent =
+                matches!(whole, Ok((_, Raft(Message::Ack { .. }) | Append { .. } | Aggregate(_))));
+            assert!(!is_frequent, "{whole:?}");
+            return false;
+        }
     };
-    let all: Option<Vec<&[u8]>> = bodies.iter().collect();
-    let all = (!bodies.is_empty()).then(|| all.expect("all bodies, or none").concat());
-    assert!(short == (head, append, all.as_deref()) && entries.iter().eq(read));
-    true
+    assert_eq!(by_kind, whole);
+    by_kind.is_ok()
 }
 
 #[test]
