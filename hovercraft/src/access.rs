@@ -56,8 +56,12 @@ impl Signer {
             return Some((to, parts));
         };
         let grant = self.lists.iter().flatten().find_map(|list| list.key(id))?;
-        let protect = if client.encrypts() { ClientKey::encrypt } else { ClientKey::sign };
-        let signed = protect(&grant.key, Sender::Server, parts, self.packet.as_mut()?)?;
+        let out = self.packet.as_mut()?;
+        let signed = if client.encrypts() {
+            grant.key.encrypt(Sender::Server, parts, out)
+        } else {
+            grant.key.sign(Sender::Server, parts, out)
+        }?;
         Some((client.without_key_near(self.own_ipv6).socket(), [signed, &[]]))
     }
 }

@@ -21,6 +21,7 @@ use r2p2_mac::FastMac;
 use r2p2_mac::cipher::Cipher;
 use siphasher::sip128::SipHasher24;
 
+use crate::buffer::copy_short;
 use crate::extension::{EXTENDED_LEN, Extension, Flags};
 use crate::fragment::{EXTENDED_RESPONSE_PAYLOAD, Head, low_16};
 use crate::header::{DATAGRAM_MAX, Header, MessageKind, PACKETS_MAX, Policy};
@@ -93,6 +94,7 @@ struct Expanded {
 
 impl KeyId {
     /// The key ID that a packet claims, not yet verified.
+    #[inline]
     #[must_use]
     pub fn of_packet(datagram: &[u8]) -> Option<Self> {
         let head = datagram.first_chunk::<EXTENDED_LEN>()?;
@@ -192,16 +194,26 @@ impl Eq for ClientKey {}
 
 impl ClientAddress {
     /// This address, marked as authenticated with `key`. An IPv6 address loses its first 32 bits.
+    #[inline]
     #[must_use]
-    pub fn with_key(mut self, key: KeyId) -> Self {
+    pub fn with_key(self, key: KeyId) -> Self {
         let [high, low] = key.0.get().to_be_bytes();
-        let has_prefix = if self.key().is_some() {
-            self.ip[1] & HAS_PREFIX != 0
-        } else {
-            self.ip[..4] != [0; 4]
-        };
-        self.ip[..4].copy_from_slice(&[KEYED, has_prefix.into(), high, low]);
-        self
+        let has_prefix =
+            if self.key().is_some() { self.ip[1] & HAS_PREFIX != 0 } else { self.prefix() != 0 };
+        self.with_prefix(u32::from_le_bytes([KEYED, has_prefix.into(), high, low]))
+    }
+
+    /// The first four bytes, as a little-endian number.
+    #[inline(always)]
+    fn prefix(&self) -> u32 {
+        self.ip.first_chunk().map_or(0, |first| u32::from_le_bytes(*first))
+    }
+
+    /// Replaces [`Self::prefix`]. A number stays in two registers, whereas the compiler would split an array.
+    #[inline(always)]
+    fn with_prefix(self, prefix: u32) -> Self {
+        let ip = u128::from_le_bytes(self.ip) & !u128::from(u32::MAX) | u128::from(prefix);
+        Self { ip: ip.to_le_bytes(), port: self.port }
     }
 
     /// The key with which the client authenticated.
@@ -218,25 +230,22 @@ impl ClientAddress {
     }
 
     /// The network address without the key. An IPv6 address gets its first 32 bits from the server's address.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn without_key_near(self, server: Option<Ipv6Addr>) -> Self {
-        let mut client = self.without_key();
         if let (Some(server), [KEYED, bits, ..]) = (server, self.ip)
             && bits & !ENCRYPTS == HAS_PREFIX
         {
-            client.ip[..4].copy_from_slice(&server.octets()[..4]);
+            return self.with_prefix(Self { ip: server.octets(), port: 0 }.prefix());
         }
-        client
+        self.without_key()
     }
 
     /// The network address without the key. The first 32 bits of an IPv6 address are zero if it had a key.
+    #[inline]
     #[must_use]
-    pub fn without_key(mut self) -> Self {
-        if self.key().is_some() {
-            self.ip[..4].fill(0);
-        }
-        self
+    pub fn without_key(self) -> Self {
+        if self.key().is_some() { self.with_prefix(0) } else { self }
     }
 
     /// This address, which has a key, as a log entry records it for an operator (design HC16f). The other methods need
@@ -300,7 +309,7 @@ pub fn challenge(nonce: u64) -> Head {
 fn join<'a>([head, tail]: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a mut [u8]> {
     let len = head.len() + tail.len();
     let out = out.get_mut(..len + MAC_LEN)?;
-    out[..head.len()].copy_from_slice(head);
+    copy_short(&mut out[..head.len()], head);
     out[head.len()..len].copy_from_slice(tail);
     Some(out)
 }

@@ -159,9 +159,13 @@ impl AccessList {
     #[must_use]
     #[inline]
     pub fn right_of(&self, client: ClientAddress) -> Option<Right> {
-        if let Some(id) = client.key() {
-            return self.key(id).map(|one| one.may);
+        match client.key() {
+            Some(id) => self.key(id).map(|one| one.may),
+            None => self.right_of_address(client),
         }
+    }
+
+    fn right_of_address(&self, client: ClientAddress) -> Option<Right> {
         let IpAddr::V4(ip) = client.socket().ip() else { return None };
         let has = |one: &&AddressGrant| {
             (one.network.to_bits() ^ ip.to_bits()).leading_zeros() >= one.prefix.into()

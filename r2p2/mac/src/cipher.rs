@@ -8,7 +8,7 @@ use core::fmt;
 
 use aes::Aes128Enc;
 use aes_gcm_siv::aead::inout::InOutBuf;
-use aes_gcm_siv::{AeadInOut as _, AesGcmSiv, KeyInit as _};
+use aes_gcm_siv::{AeadInOut as _, AesGcmSiv, Error, KeyInit as _, Tag};
 
 #[cfg(target_arch = "x86_64")]
 #[allow(unsafe_code, reason = "AES instructions: see the header of the module")]
@@ -48,12 +48,12 @@ impl Cipher {
     ///
     /// If a part is longer than 64 GiB.
     #[must_use]
-    #[inline(never)]
+    #[inline]
     pub fn encrypt(&self, nonce: &Nonce, header: &[u8], payload: &mut [u8]) -> [u8; 16] {
         let tag = match &self.0 {
             #[cfg(target_arch = "x86_64")]
             Key::Native(key) => key.encrypt(nonce, header, payload.into()),
-            Key::Portable(key) => key.encrypt_inout_detached(nonce.into(), header, payload.into()),
+            Key::Portable(key) => encrypt_portably(key, nonce, header, payload.into()),
         };
         tag.unwrap_or_else(|_| panic!("a message exceeds the cipher's limit")).into()
     }
@@ -61,7 +61,7 @@ impl Cipher {
     /// Decrypts `payload` into `out`, which has the same length. Returns whether the message is authentic. If not, `out`
     /// holds no plaintext.
     #[must_use]
-    #[inline(never)]
+    #[inline]
     pub fn decrypt(
         &self,
         nonce: &Nonce,
@@ -72,7 +72,7 @@ impl Cipher {
         let result = match &self.0 {
             #[cfg(target_arch = "x86_64")]
             Key::Native(key) => key.decrypt(nonce, header, buffers, tag),
-            Key::Portable(key) => key.decrypt_inout_detached(nonce.into(), header, buffers, tag),
+            Key::Portable(key) => decrypt_portably(key, nonce, header, buffers, tag),
         };
         if result.is_err() {
             // The library encrypts a refused message again only if it decrypts in place.
@@ -80,6 +80,27 @@ impl Cipher {
         }
         result.is_ok()
     }
+}
+
+#[inline(never)]
+fn encrypt_portably(
+    key: &AesGcmSiv<Aes128Enc>,
+    nonce: &Nonce,
+    header: &[u8],
+    payload: InOutBuf<'_, '_, u8>,
+) -> Result<Tag, Error> {
+    key.encrypt_inout_detached(nonce.into(), header, payload)
+}
+
+#[inline(never)]
+fn decrypt_portably(
+    key: &AesGcmSiv<Aes128Enc>,
+    nonce: &Nonce,
+    header: &[u8],
+    payload: InOutBuf<'_, '_, u8>,
+    tag: &Tag,
+) -> Result<(), Error> {
+    key.decrypt_inout_detached(nonce.into(), header, payload, tag)
 }
 
 impl fmt::Debug for Cipher {

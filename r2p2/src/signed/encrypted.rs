@@ -10,6 +10,7 @@
 use r2p2_mac::cipher::Nonce;
 
 use super::{Buffer, ClientKey, ENCRYPTS, ID, KeyId, MAC_LEN, Sender, join};
+use crate::buffer::copy_short;
 use crate::extension::{EXTENDED_LEN, VERSION, VERSION_AT};
 use crate::header::{DATAGRAM_MAX, HEADER_LEN};
 use crate::request_id::ClientAddress;
@@ -52,6 +53,7 @@ impl ClientKey {
 
     /// Like [`Self::sign`], but also encrypts the payload.
     #[doc(hidden)]
+    #[inline(always)]
     pub fn encrypt<'a>(
         &self,
         by: Sender,
@@ -71,6 +73,7 @@ impl ClientKey {
 
     /// Like [`Self::check`], for an encrypted packet.
     #[doc(hidden)]
+    #[inline(always)]
     pub fn decrypt<'a>(
         &self,
         by: Sender,
@@ -82,12 +85,13 @@ impl ClientKey {
         let (header_len, nonce) = layout(packet).filter(|_| named && is_encrypted(packet))?;
         let (header, payload) = packet.split_at(header_len);
         let out = &mut out[..packet.len()];
+        // The header is written first. A parser that reads it right after these stores would stall.
+        let (clear_header, clear_payload) = out.split_at_mut(header_len);
+        copy_short(clear_header, header);
+        clear_header[ID].fill(0);
+        clear_header[VERSION_AT] = VERSION;
         let cipher = &self.expanded.ciphers[by as usize];
-        cipher.decrypt(&nonce, (header, payload, tag), &mut out[header_len..]).then_some(())?;
-        out[..header_len].copy_from_slice(header);
-        out[ID].fill(0);
-        out[VERSION_AT] = VERSION;
-        Some(out)
+        cipher.decrypt(&nonce, (header, payload, tag), clear_payload).then_some(out)
     }
 }
 
@@ -96,10 +100,9 @@ impl ClientAddress {
     #[doc(hidden)]
     #[inline]
     #[must_use]
-    pub fn encrypting(mut self) -> Self {
+    pub fn encrypting(self) -> Self {
         debug_assert!(self.key().is_some());
-        self.ip[1] |= ENCRYPTS;
-        self
+        self.with_prefix(self.prefix() | u32::from_le_bytes([0, ENCRYPTS, 0, 0]))
     }
 
     /// Whether packets to this client are encrypted.

@@ -6,6 +6,7 @@
 //! - G2. The leader checks a request's rights when it orders the request, against the last access list before its
 //!   entry. It orders nothing while a new list is in flight.
 
+use core::net::SocketAddr;
 use std::sync::Arc;
 
 use hovercraft_types::keys::Encryption;
@@ -14,7 +15,7 @@ use r2p2::header::{MessageKind, Place};
 use r2p2::packet::Packet;
 use r2p2::refusal::Refusal;
 use r2p2::request_id::ClientAddress;
-use r2p2::signed::{self, Buffer, ClientKey, KeyId, Sender};
+use r2p2::signed::{self, Buffer, KeyId, Sender};
 use raft_core::ids::LogIndex;
 
 use super::packets::{Arrival, form_of};
@@ -108,43 +109,77 @@ impl Replica {
     /// Authenticates a client packet, in a cluster with an access list (G1).
     #[inline(never)]
     pub(in crate::replica) fn receive_checked(&mut self, now: Instant, arrival: &Arrival<'_>) {
-        let client = ClientAddress::from(arrival.from);
         let Some(id) = KeyId::of_packet(arrival.bytes) else {
-            let is_listed = self.intake.access.list.right_of(client).is_some();
-            if self.encryption() != Encryption::Required && (arrival.from.is_ipv6() || !is_listed) {
-                return self.intake.access.counters.clients_without_key += 1;
-            }
-            return self.receive_clear_text(now, arrival);
+            return self.receive_without_key(now, arrival);
         };
-        let mut packet = self.intake.access.packet.take();
-        // The reply could not reach an IPv6 client whose first 32 bits differ from this node's.
-        let is_near = arrival.from.is_ipv4()
-            || client.with_key(id).without_key_near(self.outbox.signer.own_ipv6) == client;
         // An earlier release would apply the entries of a client that encrypts differently, also after a rollback.
         let is_encrypted =
             signed::is_encrypted(arrival.bytes) && self.dispatch.table().level() >= FAST_HASHES;
-        let open = if is_encrypted { ClientKey::decrypt } else { ClientKey::check };
-        let known = self.intake.access.list.key(id).filter(|_| is_near).zip(packet.as_mut());
-        match known.and_then(|(grant, out)| open(&grant.key, Sender::Client, arrival.bytes, out)) {
-            // Until its state has a list, the node cannot tell a right key from a wrong one.
-            None if self.dispatch.table().access.is_none() => self.counters.not_standing += 1,
-            None if self.intake.access.logged.is_none() => {
-                self.intake.access.counters.clients_without_list += 1;
+        let Some(client) = self.address_with_key(&arrival.from, id) else {
+            return self.count_unauthentic(arrival, is_encrypted);
+        };
+        let from = if is_encrypted { client.encrypting() } else { client }.socket();
+        let mut packet = self.intake.access.packet.take();
+        let mut keyed = Arrival { from, ..*arrival };
+        let opened = match (self.intake.access.list.key(id), &mut packet) {
+            (Some(grant), Some(out)) => {
+                if is_encrypted {
+                    grant.key.decrypt(Sender::Client, arrival.bytes, out)
+                } else {
+                    grant.key.check(Sender::Client, arrival.bytes, out)
+                }
             }
-            None if !is_encrypted && signed::is_encrypted(arrival.bytes) => {
-                self.intake.access.counters.clients_before_upgrade += 1;
+            _ => None,
+        };
+        if let Some(bytes) = opened {
+            keyed.bytes = bytes;
+            if is_encrypted {
+                self.receive_admitted(now, &keyed);
+            } else {
+                self.receive_clear_text(now, &keyed);
             }
-            None => self.intake.access.counters.clients_wrong_key += 1,
-            Some(bytes) if is_encrypted => {
-                let from = client.with_key(id).encrypting().socket();
-                self.receive_admitted(now, &Arrival { from, bytes, ..*arrival });
-            }
-            Some(bytes) => {
-                let from = client.with_key(id).socket();
-                self.receive_clear_text(now, &Arrival { from, bytes, ..*arrival });
-            }
+        } else {
+            self.count_unauthentic(arrival, is_encrypted);
         }
         self.intake.access.packet = packet;
+    }
+
+    /// A client's address with its key. `None` for an IPv6 client whose first 32 bits differ from this node's, because
+    /// no reply could reach it.
+    #[inline(always)]
+    fn address_with_key(&self, from: &SocketAddr, id: KeyId) -> Option<ClientAddress> {
+        if from.is_ipv4() {
+            return Some(ClientAddress::from(*from).with_key(id));
+        }
+        let client = ClientAddress::from(*from);
+        let keyed = client.with_key(id);
+        (keyed.without_key_near(self.outbox.signer.own_ipv6) == client).then_some(keyed)
+    }
+
+    /// Counts a packet that names a key and was not accepted, by its cause.
+    #[cold]
+    fn count_unauthentic(&mut self, arrival: &Arrival<'_>, is_encrypted: bool) {
+        let access = &mut self.intake.access;
+        if self.dispatch.table().access.is_none() {
+            // Until its state has a list, the node cannot tell a right key from a wrong one.
+            self.counters.not_standing += 1;
+        } else if access.logged.is_none() {
+            access.counters.clients_without_list += 1;
+        } else if !is_encrypted && signed::is_encrypted(arrival.bytes) {
+            access.counters.clients_before_upgrade += 1;
+        } else {
+            access.counters.clients_wrong_key += 1;
+        }
+    }
+
+    /// Handles a packet that names no key. Only a listed IPv4 address may send one (G1).
+    #[inline(never)]
+    fn receive_without_key(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        let is_listed = self.intake.access.list.right_of(arrival.from.into()).is_some();
+        if self.encryption() != Encryption::Required && (arrival.from.is_ipv6() || !is_listed) {
+            return self.intake.access.counters.clients_without_key += 1;
+        }
+        self.receive_clear_text(now, arrival);
     }
 
     /// Handles a packet that was not encrypted, and passed all other checks of its sender (G1).
@@ -224,9 +259,9 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
         let origin = self.store.get(at).origin();
-        let opens = origin.kind == EntryKind::Open && origin.client.key().is_some();
+        let opens = || origin.kind == EntryKind::Open && origin.client.key().is_some();
         let right = self.intake.access.list.right_of(origin.client);
-        match right.filter(|_| !opens || self.is_fresh(now, self.store.body(at))) {
+        match right.filter(|_| !opens() || self.is_fresh(now, self.store.body(at))) {
             None => {
                 self.intake.access.counters.clients_too_late += 1;
                 self.store.drop_waiting(at, &mut self.pool);
@@ -237,7 +272,9 @@ impl Replica {
                 Some(EntryKind::Read)
             }
             Some(Right::Write)
-                if origin.kind == EntryKind::Write && self.needs_operator(self.store.body(at)) =>
+                if !self.machine.operator_requests().is_empty()
+                    && origin.kind == EntryKind::Write
+                    && self.needs_operator(self.store.body(at)) =>
             {
                 Some(EntryKind::Read)
             }
@@ -251,7 +288,7 @@ mod tests {
     use core::time::Duration;
 
     use super::*;
-    use crate::access::KeyGrant;
+    use crate::access::{ClientKey, KeyGrant};
     use crate::replica::fixtures::settings;
 
     #[test]

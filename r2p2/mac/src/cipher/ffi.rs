@@ -35,6 +35,7 @@ impl Native {
         })
     }
 
+    #[inline]
     pub(super) fn encrypt(
         &self,
         nonce: &Nonce,
@@ -42,11 +43,10 @@ impl Native {
         payload: InOutBuf<'_, '_, u8>,
     ) -> Result<Tag, Error> {
         // SAFETY: `new` has checked the CPU.
-        unsafe {
-            with_aes(|| self.encrypting.encrypt_inout_detached(nonce.into(), header, payload))
-        }
+        unsafe { self.encrypt_with_aes(nonce, header, payload) }
     }
 
+    #[inline]
     pub(super) fn decrypt(
         &self,
         nonce: &Nonce,
@@ -55,9 +55,29 @@ impl Native {
         tag: &Tag,
     ) -> Result<(), Error> {
         // SAFETY: `new` has checked the CPU.
-        unsafe {
-            with_aes(|| self.decrypting.decrypt_inout_detached(nonce.into(), header, payload, tag))
-        }
+        unsafe { self.decrypt_with_aes(nonce, header, payload, tag) }
+    }
+
+    /// Unlike a closure for [`with_aes`], a function gets its arguments in registers.
+    #[target_feature(enable = "aes,avx")]
+    fn encrypt_with_aes(
+        &self,
+        nonce: &Nonce,
+        header: &[u8],
+        payload: InOutBuf<'_, '_, u8>,
+    ) -> Result<Tag, Error> {
+        self.encrypting.encrypt_inout_detached(nonce.into(), header, payload)
+    }
+
+    #[target_feature(enable = "aes,avx")]
+    fn decrypt_with_aes(
+        &self,
+        nonce: &Nonce,
+        header: &[u8],
+        payload: InOutBuf<'_, '_, u8>,
+        tag: &Tag,
+    ) -> Result<(), Error> {
+        self.decrypting.decrypt_inout_detached(nonce.into(), header, payload, tag)
     }
 }
 
