@@ -210,8 +210,8 @@ impl<Q: Queue> Coalescing<Q> {
     }
 
     /// Whether a packet may be coalesced (S1, S3).
-    #[inline]
-    fn may_share(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+    #[inline(always)]
+    fn may_share(&mut self, to: &SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         let fits = (PACKET_MIN..=SHORT_MAX).contains(&(head.len() + tail.len()));
         let now = || *self.now.get_or_insert_with(|| self.queue.now());
         fits && !is_standard_r2p2(head) && self.takes.is_set(to, FORGET, now)
@@ -219,7 +219,7 @@ impl<Q: Queue> Coalescing<Q> {
 
     /// Whether a packet goes into a jumbo datagram.
     #[inline]
-    fn is_for_jumbo(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+    fn is_for_jumbo(&mut self, to: &SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         let now = || *self.now.get_or_insert_with(|| self.queue.now());
         self.jumbo.as_ref().is_some_and(|jumbo| jumbo.accepts(to, [head, tail], now))
     }
@@ -228,20 +228,20 @@ impl<Q: Queue> Coalescing<Q> {
     #[inline(never)]
     fn send_jumbo(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
         let send = |to: &&SocketAddr| {
-            let is_for_jumbo = self.is_for_jumbo(**to, head, tail);
+            let is_for_jumbo = self.is_for_jumbo(to, head, tail);
             let Some(jumbo) = self.jumbo.as_mut().filter(|_| is_for_jumbo) else {
-                return self.send_ordinary(**to, head, tail);
+                return self.send_ordinary(to, head, tail);
             };
-            jumbo.filling.put(&mut self.queue, **to, head, tail);
+            jumbo.filling.put(&mut self.queue, to, head, tail);
             true
         };
         to.iter().filter(send).count()
     }
 
-    #[inline]
-    fn send_ordinary(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+    #[inline(always)]
+    fn send_ordinary(&mut self, to: &SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         if !self.may_share(to, head, tail) {
-            return self.queue.send(to, head, tail);
+            return self.queue.send(*to, head, tail);
         }
         self.filling.put(&mut self.queue, to, head, tail);
         true
@@ -289,14 +289,15 @@ impl Unpacking {
     #[inline(always)]
     fn unpack(&mut self, arrival: &Arrival<'_>, take: &mut impl FnMut(&Arrival<'_>)) {
         if is_shared(arrival.bytes) {
-            return self.unpack_shared(*arrival, take);
+            return self.unpack_shared(arrival, take);
         }
         self.packets = self.packets.wrapping_add(1);
         take(arrival);
     }
 
     #[inline(never)]
-    fn unpack_shared(&mut self, mut arrival: Arrival<'_>, take: &mut impl FnMut(&Arrival<'_>)) {
+    fn unpack_shared(&mut self, arrival: &Arrival<'_>, take: &mut impl FnMut(&Arrival<'_>)) {
+        let mut arrival = *arrival;
         if let Some(probe) = Probe::parse(arrival.bytes).filter(|_| arrival.to == ArrivedAt::Own) {
             if self.came.len() < PROBES_MAX {
                 self.came.push((arrival.from, probe));
@@ -331,37 +332,44 @@ impl<Q: Queue> Queue for Coalescing<Q> {
 
     #[inline]
     fn receive_each(&mut self, mut take: impl FnMut(&Arrival<'_>)) -> usize {
-        self.queue.receive_each(|it| self.unpacking.unpack(it, &mut take));
+        self.queue.receive_each(
+            #[inline(always)]
+            |it| self.unpacking.unpack(it, &mut take),
+        );
         self.end_burst()
     }
 
     /// Also probes the [pinned peers](Queue::pin_peers) for jumbo datagrams.
     #[inline]
     fn receive_at(&mut self, now: Instant, mut take: impl FnMut(&Arrival<'_>)) -> usize {
-        self.queue.receive_at(now, |it| self.unpacking.unpack(it, &mut take));
+        self.queue.receive_at(
+            now,
+            #[inline(always)]
+            |it| self.unpacking.unpack(it, &mut take),
+        );
         if let Some(jumbo) = self.jumbo.as_mut().filter(|jumbo| now >= jumbo.look_at) {
             jumbo.look(now, None, &mut self.probes, &mut self.queue);
         }
         self.end_burst()
     }
 
-    #[inline]
+    #[inline(always)]
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         if self.jumbo.is_some() {
-            return self.send_jumbo(&[to], head, tail) == 1;
+            return self.send_jumbo(core::slice::from_ref(&to), head, tail) == 1;
         }
-        self.send_ordinary(to, head, tail)
+        self.send_ordinary(&to, head, tail)
     }
 
     #[inline]
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
-        if self.jumbo.is_some() && to.iter().any(|&to| self.is_for_jumbo(to, head, tail)) {
+        if self.jumbo.is_some() && to.iter().any(|to| self.is_for_jumbo(to, head, tail)) {
             return self.send_jumbo(to, head, tail);
         }
-        if !to.iter().all(|&to| self.may_share(to, head, tail)) {
+        if !to.iter().all(|to| self.may_share(to, head, tail)) {
             return self.queue.send_all(to, head, tail);
         }
-        to.iter().for_each(|&to| self.filling.put(&mut self.queue, to, head, tail));
+        to.iter().for_each(|to| self.filling.put(&mut self.queue, to, head, tail));
         to.len()
     }
 

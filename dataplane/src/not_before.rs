@@ -43,8 +43,8 @@ pub(crate) enum Short {
 /// Tracks the arrival time bound of one receive queue.
 #[derive(Debug)]
 pub(crate) struct NotBefore {
-    /// The latest time at which the queue is known to have been empty.
-    empty_at: Instant,
+    /// The latest time that either rule has given. All unread packets arrived after it.
+    bound: Instant,
     /// The time of a short burst. It counts once the next read shows no error (N2).
     short_at: Option<Instant>,
     short: Short,
@@ -56,8 +56,6 @@ pub(crate) struct NotBefore {
     begun: usize,
     /// The packets in the current group, while they are fewer than [`BURST`].
     in_group: usize,
-    /// The start of the group that is one full queue before the current one, or zero if there is none.
-    one_queue_ago: Instant,
 }
 
 /// The result of one read.
@@ -76,62 +74,68 @@ impl NotBefore {
     pub(crate) fn new(now: Instant, packets: usize, short: Short) -> Self {
         let groups = packets.div_ceil(BURST).max(1);
         Self {
-            empty_at: now,
+            bound: now,
             short_at: None,
             short,
             groups: vec![Instant::ZERO; groups].into_boxed_slice(),
             begun: 0,
             in_group: 0,
-            one_queue_ago: Instant::ZERO,
         }
     }
 
     /// Records a read, and returns the bound for its packets. `before` is a time from before the read.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of_burst(&mut self, before: Instant, read: Read) -> Instant {
-        let short_at = self.short_at.take();
-        if read != Read::Failed {
-            self.empty_at = short_at.unwrap_or(self.empty_at);
-        }
         match read {
-            Read::Failed => self.empty_at,
+            Read::Failed => self.short_at = None,
             Read::Empty => {
-                self.empty_at = before;
+                (self.bound, self.short_at) = (before, None);
                 self.forget_groups();
-                before
             }
-            Read::Packets(count) => {
-                let moment = self.empty_at.max(self.group(before, count));
-                if count < BURST && self.short == Short::Emptied {
-                    self.short_at = Some(before);
-                    self.forget_groups();
-                }
-                moment
-            }
+            Read::Packets(count) => self.add_burst(before, count),
+        }
+        self.bound
+    }
+
+    /// Adds a burst to the current group, or starts a new group.
+    #[inline(always)]
+    fn add_burst(&mut self, before: Instant, count: usize) {
+        if self.in_group == 0 {
+            self.begin_group(before);
+        }
+        self.in_group += count;
+        if count < BURST && self.short == Short::Emptied {
+            self.short_at = Some(before);
+            self.forget_groups();
+        } else if self.in_group >= BURST {
+            self.in_group = 0;
         }
     }
 
-    /// Adds a burst to the current group, or starts a new group. Returns the time one full queue earlier.
+    /// Applies both rules. A short burst that emptied the queue is always followed by a new group.
     #[inline]
-    fn group(&mut self, before: Instant, count: usize) -> Instant {
-        if self.in_group == 0 {
-            let len = self.groups.len();
-            let replaced = core::mem::replace(&mut self.groups[self.begun % len], before);
-            if self.begun >= len {
-                self.one_queue_ago = replaced;
-            }
-            self.begun += 1;
+    fn begin_group(&mut self, before: Instant) {
+        if let Some(short_at) = self.short_at.take() {
+            self.bound = short_at;
         }
-        self.in_group += count;
-        if self.in_group >= BURST {
-            self.in_group = 0;
+        let len = self.groups.len();
+        let one_queue_ago = core::mem::replace(&mut self.groups[self.begun % len], before);
+        if self.begun >= len {
+            self.bound = self.bound.max(one_queue_ago);
         }
-        self.one_queue_ago
+        self.begun += 1;
     }
 
     #[inline]
     fn forget_groups(&mut self) {
-        (self.begun, self.in_group, self.one_queue_ago) = (0, 0, Instant::ZERO);
+        (self.begun, self.in_group) = (0, 0);
+    }
+
+    /// The bound for the packets of the last read.
+    #[cfg(feature = "dpdk")]
+    #[inline]
+    pub(crate) fn bound(&self) -> Instant {
+        self.bound
     }
 
     /// The queue capacity that the second rule assumes.

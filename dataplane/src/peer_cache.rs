@@ -34,7 +34,7 @@ impl PeerCache {
     /// The flag of an address, and its age in seconds.
     #[inline]
     pub(crate) fn of(&self, now: Instant, address: SocketAddr) -> Option<(bool, u64)> {
-        let (place, name) = self.place(address);
+        let (place, name) = self.place(&address);
         let found = place.load(Ordering::Relaxed);
         let age = second(now).wrapping_sub(found) & SECONDS;
         (found >> 16 == name).then_some((found & BIT != 0, age))
@@ -44,7 +44,7 @@ impl PeerCache {
     #[inline]
     pub(crate) fn is_set(
         &self,
-        address: SocketAddr,
+        address: &SocketAddr,
         seconds: u64,
         now: impl FnOnce() -> Instant,
     ) -> bool {
@@ -54,12 +54,12 @@ impl PeerCache {
     }
 
     pub(crate) fn set(&self, now: Instant, address: SocketAddr, bit: bool) {
-        let (place, name) = self.place(address);
+        let (place, name) = self.place(&address);
         place.store(name << 16 | if bit { BIT } else { 0 } | second(now), Ordering::Relaxed);
     }
 
     #[inline]
-    fn place(&self, address: SocketAddr) -> (&AtomicU64, u64) {
+    fn place(&self, address: &SocketAddr) -> (&AtomicU64, u64) {
         let name = match address {
             SocketAddr::V4(v4) => u64::from(v4.ip().to_bits()) << 16 | u64::from(v4.port()),
             SocketAddr::V6(v6) => self.name_of(v6),
@@ -71,7 +71,7 @@ impl PeerCache {
 
     /// Not inlined, because the compiler would compute it for IPv4 addresses too.
     #[inline(never)]
-    fn name_of(&self, address: SocketAddrV6) -> u64 {
+    fn name_of(&self, address: &SocketAddrV6) -> u64 {
         let [high, low] = halves(address.ip().to_bits());
         let ip = mix(high ^ self.key[0], low ^ self.key[1]);
         0xF << 44 | mix(ip ^ u64::from(address.port()), self.key[2] | 1) >> 20

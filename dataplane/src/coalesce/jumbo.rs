@@ -72,7 +72,7 @@ impl Jumbo {
         self.look_at = now + ASK_SOON;
         let (mut all, mut has_asked) = ((1..PROBED_MAX).contains(&self.probed.len()), false);
         for Probed { address, ask_at, in_vain } in &mut self.probed {
-            let takes = self.takes.is_set(*address, VALID, || now);
+            let takes = self.takes.is_set(address, VALID, || now);
             all &= takes;
             if takes {
                 (*ask_at, *in_vain) = ((*ask_at).min(now + RENEW), 0);
@@ -97,7 +97,7 @@ impl Jumbo {
     #[inline]
     pub(super) fn accepts(
         &self,
-        to: SocketAddr,
+        to: &SocketAddr,
         [head, tail]: [&[u8]; 2],
         now: impl FnOnce() -> Instant,
     ) -> bool {

@@ -83,17 +83,18 @@ impl<const N: usize> Shared<N> {
     }
 
     /// Adds a packet, if it fits.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, head: &[u8], tail: &[u8]) -> bool {
         let len = head.len() + tail.len();
-        let Some(space) = self.bytes.get_mut(self.len..self.len + 2 + len) else { return false };
-        let (length, packet) = space.split_at_mut(2);
-        length.copy_from_slice(&u16::try_from(len).unwrap_or(0).to_be_bytes());
-        let (first, second) = packet.split_at_mut(head.len());
-        first.copy_from_slice(head);
-        second.copy_from_slice(tail);
+        let free = self.bytes.get_mut(self.len..).and_then(<[u8]>::split_first_chunk_mut);
+        let Some((length, free)) = free.filter(|(_, free)| len <= free.len()) else { return false };
+        *length = u16::try_from(len).unwrap_or(0).to_be_bytes();
         self.len += 2 + len;
         self.count += 1;
+        free[..head.len()].copy_from_slice(head);
+        if !tail.is_empty() {
+            free[head.len()..len].copy_from_slice(tail);
+        }
         true
     }
 
@@ -130,28 +131,38 @@ impl<const N: usize> Filling<N> {
     }
 
     #[inline]
-    pub(super) fn place_of(&self, to: SocketAddr) -> Option<usize> {
-        self.datagrams[..self.filled].iter().position(|shared| shared.to == to)
+    pub(super) fn place_of(&self, to: &SocketAddr) -> Option<usize> {
+        self.datagrams[..self.filled].iter().position(|shared| shared.to == *to)
     }
 
     /// Adds a packet to the datagram for its destination.
-    pub(super) fn put(&mut self, queue: &mut impl Queue, to: SocketAddr, head: &[u8], tail: &[u8]) {
-        let begun = self.place_of(to);
-        let place = match begun {
-            Some(place) => place,
+    pub(super) fn put(
+        &mut self,
+        queue: &mut impl Queue,
+        to: &SocketAddr,
+        head: &[u8],
+        tail: &[u8],
+    ) {
+        let place = match self.place_of(to) {
+            Some(place) if self.datagrams[place].put(head, tail) => return,
             None if self.filled < FILLING => {
                 self.filled += 1;
                 self.filled - 1
             }
-            None => {
-                self.turn = (self.turn + 1) % FILLING;
-                self.turn
-            }
+            full => self.evict(queue, full),
         };
-        if begun.is_none() || !self.datagrams[place].put(head, tail) {
-            self.send(queue, place);
-            self.datagrams[place].begin(to, head, tail);
-        }
+        self.datagrams[place].begin(*to, head, tail);
+    }
+
+    /// Sends the datagram at `full`, or else the next one in turn. Returns its place.
+    #[inline(never)]
+    fn evict(&mut self, queue: &mut impl Queue, full: Option<usize>) -> usize {
+        let place = full.unwrap_or_else(|| {
+            self.turn = (self.turn + 1) % FILLING;
+            self.turn
+        });
+        self.send(queue, place);
+        place
     }
 
     /// Passes all datagrams to the back end.

@@ -1,6 +1,6 @@
 //! Writes the Ethernet, VLAN, IPv4 and UDP headers of outgoing packets.
 //!
-//! A [`Template`] holds the fields and partial checksums that do not depend on the destination or the payload. A
+//! A `Template` holds the fields and partial checksums that do not depend on the destination or the payload. A
 //! payload's length and sum are computed once for all its destinations ([`Addressing::payload`]). Each destination then
 //! costs a next-hop lookup, a copy of 42 or 46 bytes, and two sums of a few words.
 //!
@@ -10,19 +10,14 @@
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use zerocopy::byteorder::network_endian::{U16, U32};
-use zerocopy::{FromBytes, IntoBytes};
-
 use super::MacAddress;
-use super::checksum::{Sum, udp_pseudo_header};
+use super::checksum::Sum;
 use super::config::{StackConfig, Subnet, is_one_host};
 use super::counters::{AddressingCounters, AddressingEvent};
 use super::held::Held;
 use super::table::TableReader;
-use super::wire::{
-    DO_NOT_FRAGMENT, ETHERNET_LEN, Ethernet, IPV4_LEN, Ipv4, PROTOCOL_UDP, TYPE_IPV4, TYPE_VLAN,
-    UDP_LEN, Udp, VLAN_LEN, Vlan,
-};
+use super::template::Template;
+use super::wire::{ETHERNET_LEN, IPV4_LEN, UDP_LEN, VLAN_LEN};
 use crate::backend::Instant;
 
 /// The maximum length of all headers, including a VLAN tag.
@@ -30,9 +25,6 @@ pub const HEADERS_MAX: usize = ETHERNET_LEN + VLAN_LEN + IPV4_LEN + UDP_LEN;
 
 /// The length of the IPv4 header in outgoing packets. Checksum offload needs it.
 pub const IPV4_HEADER_LEN: usize = IPV4_LEN;
-
-const IPV4_LEN_U16: u16 = 20;
-const _: () = assert!(IPV4_LEN_U16 as usize == IPV4_LEN);
 
 /// Time to live of unicast packets (RFC 1700).
 pub(super) const TTL: u8 = 64;
@@ -79,19 +71,6 @@ pub struct Addressing {
     payload_max: usize,
     held: Held<Ipv4Addr>,
     counters: AddressingCounters,
-}
-
-/// All headers, without the destination, lengths and checksums.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Template {
-    bytes: [u8; HEADERS_MAX],
-    /// Where the IPv4 header begins.
-    ipv4_at: usize,
-    /// The sum of that IPv4 header.
-    ipv4_sum: Sum,
-    /// The sum of the UDP pseudo-header, without the destination and length.
-    pseudo_sum: Sum,
-    source_port: u16,
 }
 
 impl Addressing {
@@ -159,20 +138,49 @@ impl Addressing {
         payload: Payload,
         out: &mut [u8; HEADERS_MAX],
     ) -> Result<usize, Refused> {
-        // The table has neither this host nor a broadcast address, so a hit needs no check for them.
         if let (None, SocketAddr::V4(to)) = (from, to)
-            && to.port() != 0
-            && is_one_host(*to.ip())
-            && let Some(hop) = self.subnet.fast_hop(*to.ip())
-            && let Some(mac) = self.neighbours.find(hop)
+            && let Some((mac, template)) = self.resolved(&to)
         {
+            let len = template.write(mac, &to, payload, out);
             self.counters.count(AddressingEvent::Addressed);
-            return Ok(self.unicast.write(mac, to, payload, self.offload, out));
+            return Ok(len);
         }
         self.write_general(from, to, payload, out)
     }
 
-    /// Like [`Self::write_as`], also for groups, other sources and refusals.
+    /// Writes a whole frame, and returns its length. For a short payload, this is cheaper than [`Self::payload`],
+    /// [`Self::write`] and a copy. The payload must not exceed [`Self::payload_max`].
+    ///
+    /// Returns `None` and counts nothing if [`Self::write`] would refuse the destination, or if `out` is too short.
+    #[cfg_attr(not(feature = "dpdk"), allow(dead_code, reason = "only DPDK uses it"))]
+    #[inline(always)]
+    pub(crate) fn write_frame(
+        &mut self,
+        to: &SocketAddrV4,
+        payload: [&[u8]; 2],
+        out: &mut [u8],
+    ) -> Option<usize> {
+        let (mac, template) = self.resolved(to)?;
+        let len = template.write_frame(mac, to, payload, out)?;
+        self.counters.count(AddressingEvent::Addressed);
+        Some(len)
+    }
+
+    /// The next hop and the template for a destination that is valid and resolved.
+    #[inline(always)]
+    fn resolved(&self, to: &SocketAddrV4) -> Option<(MacAddress, &Template)> {
+        let ip = *to.ip();
+        if to.port() == 0 {
+            return None;
+        }
+        if !is_one_host(ip) {
+            return Some((group_mac(to.ip())?, &self.multicast));
+        }
+        // The table has neither this host nor a broadcast address, so a hit needs no check for them.
+        Some((self.neighbours.find(self.subnet.next_hop(ip)?)?, &self.unicast))
+    }
+
+    /// Like [`Self::write_as`], also for other sources and refusals.
     #[inline(never)]
     fn write_general(
         &mut self,
@@ -186,8 +194,8 @@ impl Addressing {
                 self.counters.count(AddressingEvent::Addressed);
                 let template = if mac.is_group() { &self.multicast } else { &self.unicast };
                 Ok(match from {
-                    None => template.write(mac, to, payload, self.offload, out),
-                    Some(from) => template.of(from).write(mac, to, payload, self.offload, out),
+                    None => template.write(mac, &to, payload, out),
+                    Some(from) => template.of(from).write(mac, &to, payload, out),
                 })
             }
             Ok(Hop::Unknown(_)) => {
@@ -252,7 +260,7 @@ impl Addressing {
                 (SocketAddrV4::new(packet.to.0, packet.to.1), Payload::of(packet.payload()));
             let mut headers = [0; HEADERS_MAX];
             let template = packet.from.map_or(*in_software, |from| in_software.of(from));
-            let len = template.write(mac, to, payload, Offload::default(), &mut headers);
+            let len = template.write(mac, &to, payload, &mut headers);
             emit(packet.frame(&headers[..len]));
         });
     }
@@ -273,7 +281,7 @@ impl Addressing {
     /// it.
     #[must_use]
     pub fn ethernet_len(&self) -> usize {
-        self.unicast.ipv4_at
+        self.unicast.ethernet_len()
     }
 
     /// The maximum payload of one packet, in bytes.
@@ -320,10 +328,23 @@ impl Payload {
         Self::new(bytes.len(), Sum::of(bytes))
     }
 
-    /// `len` is limited by the MTU, so it fits in 16 bits.
     pub(super) fn new(len: usize, sum: Sum) -> Self {
-        Self { len: u16::try_from(len.wrapping_add(UDP_LEN)).unwrap_or(u16::MAX), sum }
+        Self { len: Self::udp_len(len), sum }
     }
+
+    /// The length of a payload with the UDP header.
+    #[inline(always)]
+    #[expect(clippy::cast_possible_truncation, reason = "the MTU limits it")]
+    pub(super) fn udp_len(len: usize) -> u16 {
+        len.wrapping_add(UDP_LEN) as u16
+    }
+}
+
+/// Not inlined, because the compiler would split every destination into its octets.
+#[cold]
+#[inline(never)]
+fn group_mac(ip: &Ipv4Addr) -> Option<MacAddress> {
+    ip.is_multicast().then(|| MacAddress::of_group(*ip))
 }
 
 /// The result of a next-hop lookup.
@@ -332,115 +353,5 @@ enum Hop {
     Unknown(Ipv4Addr),
 }
 
-impl Template {
-    pub(super) fn new(config: &StackConfig, offload: Offload, ttl: u8) -> Self {
-        let vlan = config.vlan.filter(|_| !offload.vlan);
-        let kind = if vlan.is_some() { TYPE_VLAN } else { TYPE_IPV4 };
-        let ethernet = Ethernet { to: MacAddress::NOBODY, from: config.mac, kind: U16::new(kind) };
-        let vlan = vlan.map(|vlan| Vlan { tag: U16::new(vlan), kind: U16::new(TYPE_IPV4) });
-        let ipv4 = Ipv4 {
-            version_len: 0x45,
-            service: 0,
-            len: U16::ZERO,
-            // A packet that may not be fragmented needs no ID (RFC 6864).
-            identification: U16::ZERO,
-            fragment: U16::new(DO_NOT_FRAGMENT),
-            ttl,
-            protocol: PROTOCOL_UDP,
-            checksum: U16::ZERO,
-            from: U32::new(config.own.ip().to_bits()),
-            to: U32::ZERO,
-        };
-        let source_port = config.own.port();
-        let nothing = U16::ZERO;
-        let udp = Udp { from: U16::new(source_port), to: nothing, len: nothing, checksum: nothing };
-        let tag = vlan.as_ref().map_or(&[][..], IntoBytes::as_bytes);
-        let mut bytes = [0; HEADERS_MAX];
-        let mut at = 0;
-        for part in [ethernet.as_bytes(), tag, ipv4.as_bytes(), udp.as_bytes()] {
-            bytes[at..at + part.len()].copy_from_slice(part);
-            at += part.len();
-        }
-        Self {
-            bytes,
-            ipv4_at: ETHERNET_LEN + tag.len(),
-            ipv4_sum: Sum::of(ipv4.as_bytes()),
-            pseudo_sum: udp_pseudo_header(*config.own.ip(), Ipv4Addr::UNSPECIFIED, 0),
-            source_port,
-        }
-    }
-
-    /// A copy of the template with another source address and port.
-    fn of(&self, from: SocketAddrV4) -> Self {
-        let mut other = *self;
-        let (ip, port) = (from.ip(), from.port());
-        if let Ok((ipv4, rest)) = Ipv4::mut_from_prefix(&mut other.bytes[self.ipv4_at..]) {
-            ipv4.from = U32::new(ip.to_bits());
-            other.ipv4_sum = Sum::of(ipv4.as_bytes());
-            if let Ok((udp, _)) = Udp::mut_from_prefix(rest) {
-                udp.from = U16::new(port);
-            }
-        }
-        other.pseudo_sum = udp_pseudo_header(*ip, Ipv4Addr::UNSPECIFIED, 0);
-        other.source_port = port;
-        other
-    }
-
-    /// Copies the template to `out` and patches it there. Copying a header that was just assembled elsewhere would
-    /// stall on its stores.
-    #[inline(always)]
-    pub(super) fn write(
-        &self,
-        mac: MacAddress,
-        to: SocketAddrV4,
-        payload: Payload,
-        offload: Offload,
-        out: &mut [u8; HEADERS_MAX],
-    ) -> usize {
-        *out = self.bytes;
-        if self.ipv4_at == ETHERNET_LEN {
-            self.patch::<ETHERNET_LEN>(mac, to, payload, offload, out)
-        } else {
-            self.patch::<{ ETHERNET_LEN + VLAN_LEN }>(mac, to, payload, offload, out)
-        }
-    }
-
-    /// Fills in the variable fields of a copy whose IPv4 header is at a constant offset.
-    #[inline(always)]
-    fn patch<const IPV4_AT: usize>(
-        &self,
-        mac: MacAddress,
-        to: SocketAddrV4,
-        payload: Payload,
-        offload: Offload,
-        out: &mut [u8; HEADERS_MAX],
-    ) -> usize {
-        let (front, rest) = out.split_at_mut(IPV4_AT);
-        front[..6].copy_from_slice(&mac.0);
-        let parts = Ipv4::mut_from_prefix(rest).ok().and_then(|(ipv4, rest)| {
-            let (udp, _) = Udp::mut_from_prefix(rest).ok()?;
-            Some((ipv4, udp))
-        });
-        let Some((ipv4, udp)) = parts else { unreachable!("all headers fit in HEADERS_MAX") };
-        let ip_len = payload.len + IPV4_LEN_U16;
-        let destination = Sum::ZERO.and_address(*to.ip());
-        ipv4.len = U16::new(ip_len);
-        ipv4.to = U32::new(to.ip().to_bits());
-        if !offload.ipv4 {
-            let sum = self.ipv4_sum.and(destination).and_word(ip_len);
-            ipv4.checksum = U16::new(sum.checksum());
-        }
-        let pseudo = self.pseudo_sum.and(destination).and_word(payload.len);
-        let checksum = if offload.udp {
-            pseudo.value()
-        } else {
-            let header = pseudo.and_word(self.source_port).and_word(to.port());
-            // The length appears in both the pseudo-header and the header.
-            header.and_word(payload.len).and(payload.sum).udp_checksum()
-        };
-        udp.to = U16::new(to.port());
-        udp.len = U16::new(payload.len);
-        udp.checksum = U16::new(checksum);
-        IPV4_AT + IPV4_LEN + UDP_LEN
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -14,12 +14,13 @@ use core::time::Duration;
 use zerocopy::FromBytes;
 
 use super::MacAddress;
-use super::addressing::{HEADERS_MAX, Offload, Payload, TTL, Template};
+use super::addressing::{HEADERS_MAX, Offload, Payload, TTL};
 use super::checksum::{Sum, udp_pseudo_header};
 use super::config::{StackConfig, is_one_host};
 use super::ipv6;
 use super::receive::Checksum;
 use super::table::{Address, Pinned, TableReader, TableWriter};
+use super::template::Template;
 use super::wire::{ETHERNET_LEN, Ethernet, IPV4_LEN, Ipv4, UDP_LEN, Udp};
 use crate::backend::Instant;
 
@@ -217,7 +218,7 @@ impl Headers {
         out: &mut [u8; HEADERS_MAX],
     ) -> usize {
         let template = if mac.is_group() { &self.multicast } else { &self.unicast };
-        template.write(mac, to, payload, Offload::default(), out)
+        template.write(mac, &to, payload, out)
     }
 }
 

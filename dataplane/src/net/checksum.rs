@@ -18,7 +18,7 @@ const VECTOR_MIN: usize = 256;
 
 /// An uncomplemented sum of 16-bit words. Partial sums can be added.
 ///
-/// Carries accumulate in the upper bits until the value is read. That is enough for 2^30 partial sums.
+/// It is kept as a ones' complement sum of little-endian 64-bit words, which folds to the same value.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum(u64);
 
@@ -30,22 +30,97 @@ impl Sum {
     #[inline]
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        Self::of_inlined(bytes)
+        Self::ZERO.and_bytes(bytes)
     }
 
-    /// Like [`Self::of`], without a call unless there are many bytes.
+    /// Adds bytes that start at an even offset. This makes no call unless there are many.
     #[inline(always)]
-    pub(super) fn of_inlined(bytes: &[u8]) -> Self {
-        Self::of_words(sum_words(bytes))
+    pub(super) fn and_bytes(self, bytes: &[u8]) -> Self {
+        if bytes.len() >= VECTOR_MIN { self.and_many(bytes) } else { self.and_few(bytes) }
     }
 
-    /// Converts a sum of little-endian 64-bit words.
+    #[inline(never)]
+    fn and_many(self, bytes: &[u8]) -> Self {
+        let (blocks, rest) = bytes.as_chunks();
+        self.and_few(rest).and(ffi::sum_widest(blocks))
+    }
+
     #[inline(always)]
-    #[expect(clippy::cast_possible_truncation, reason = "the casts select the halves")]
-    fn of_words(sum: u128) -> Self {
-        let (sum, carries) = (sum as u64).overflowing_add((sum >> 64) as u64);
-        let sum = sum.wrapping_add(carries.into()).swap_bytes();
-        Self((sum >> 32) + (sum & 0xffff_ffff))
+    fn and_few(mut self, mut bytes: &[u8]) -> Self {
+        // Pieces of a fixed size need no loop and no variable-length copy.
+        while self.add_piece::<64>(&mut bytes) {}
+        self.add_piece::<32>(&mut bytes);
+        self.add_piece::<16>(&mut bytes);
+        self.add_piece::<8>(&mut bytes);
+        if !bytes.is_empty() {
+            self.add_piece::<4>(&mut bytes);
+            self.add_piece::<2>(&mut bytes);
+            self.add_piece::<1>(&mut bytes);
+        }
+        self
+    }
+
+    /// Copies short byte strings to `out`, one after the other, and sums their concatenation. They must fit.
+    #[inline(always)]
+    pub(super) fn of_copies(head: &[u8], tail: &[u8], out: &mut [u8]) -> Self {
+        let (for_head, for_tail) = out[..head.len() + tail.len()].split_at_mut(head.len());
+        let sum = Self::of_copy(head, for_head);
+        if tail.is_empty() {
+            return sum;
+        }
+        sum.and(Self::of_copy(tail, for_tail).at(head.len()))
+    }
+
+    /// Copies and sums in one pass, without a call. Both slices have the same length.
+    #[inline(always)]
+    fn of_copy(mut bytes: &[u8], mut out: &mut [u8]) -> Self {
+        let mut sum = Self::ZERO;
+        while sum.copy_piece::<64>(&mut bytes, &mut out) {}
+        sum.copy_piece::<32>(&mut bytes, &mut out);
+        sum.copy_piece::<16>(&mut bytes, &mut out);
+        sum.copy_piece::<8>(&mut bytes, &mut out);
+        if !bytes.is_empty() {
+            sum.copy_piece::<4>(&mut bytes, &mut out);
+            sum.copy_piece::<2>(&mut bytes, &mut out);
+            sum.copy_piece::<1>(&mut bytes, &mut out);
+        }
+        sum
+    }
+
+    /// Moves the first `N` bytes of `rest` into the sum. Returns false if there are fewer.
+    #[inline(always)]
+    fn add_piece<const N: usize>(&mut self, rest: &mut &[u8]) -> bool {
+        let Some((piece, behind)) = rest.split_first_chunk::<N>() else { return false };
+        (*self, *rest) = (self.and_words(piece), behind);
+        true
+    }
+
+    /// Like [`Self::add_piece`], and also writes the bytes to the front of `out`, which it then advances.
+    #[inline(always)]
+    fn copy_piece<const N: usize>(&mut self, rest: &mut &[u8], out: &mut &mut [u8]) -> bool {
+        let Some((piece, behind)) = rest.split_first_chunk::<N>() else { return false };
+        (*self, *rest) = (self.and_words(piece), behind);
+        let (copy, behind) = core::mem::take(out).split_at_mut(N);
+        copy.copy_from_slice(piece);
+        *out = behind;
+        true
+    }
+
+    /// Adds bytes whose number is a constant, with one instruction for each eight.
+    #[inline(always)]
+    pub(super) fn and_words(self, bytes: &[u8]) -> Self {
+        let (words, short) = bytes.as_chunks::<8>();
+        let (mut sum, mut carry) = (self.0, false);
+        for &word in words {
+            (sum, carry) = sum.carrying_add(u64::from_le_bytes(word), carry);
+        }
+        if !short.is_empty() {
+            let mut word = [0; 8];
+            word[..short.len()].copy_from_slice(short);
+            (sum, carry) = sum.carrying_add(u64::from_le_bytes(word), carry);
+        }
+        // The first addition cannot give all ones with a carry, so no later one can, and this does not wrap.
+        Self(sum.wrapping_add(carry.into()))
     }
 
     /// Sums the concatenation of two byte strings.
@@ -55,42 +130,43 @@ impl Sum {
         if tail.is_empty() {
             return Self::of(head);
         }
-        let behind = Self::of(tail);
-        let behind = if head.len().is_multiple_of(2) {
-            behind
-        } else {
-            // At an odd offset, each byte is in the other half of its word (RFC 1071, 2 B).
-            Self(u64::from(behind.value().swap_bytes()))
-        };
-        Self::of(head).and(behind)
+        Self::of(tail).at(head.len()).and_bytes(head)
+    }
+
+    /// The sum of the same bytes if they start at `offset`. At an odd offset, each byte is in the other half of its
+    /// word (RFC 1071, 2 B).
+    #[inline(always)]
+    fn at(self, offset: usize) -> Self {
+        if offset.is_multiple_of(2) { self } else { Self(self.0.rotate_left(8)) }
     }
 
     /// Adds another sum.
     #[inline]
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        Self(self.0.wrapping_add(other.0))
+        let (sum, carry) = self.0.overflowing_add(other.0);
+        Self(sum.wrapping_add(carry.into()))
     }
 
     /// Adds a word.
     #[inline]
     #[must_use]
     pub fn and_word(self, word: u16) -> Self {
-        self.and(Self(u64::from(word)))
+        self.and(Self(word.swap_bytes().into()))
     }
 
     /// Adds an IPv4 address.
     #[inline]
     #[must_use]
     pub fn and_address(self, address: Ipv4Addr) -> Self {
-        self.and(Self(address.to_bits().into()))
+        self.and(Self(u32::from_le_bytes(address.octets()).into()))
     }
 
     /// The folded, uncomplemented sum. Checksum offload expects it in the checksum field.
     #[inline]
     #[must_use]
     pub fn value(self) -> u16 {
-        fold(self.0)
+        fold(self.0).swap_bytes()
     }
 
     /// The checksum.
@@ -114,8 +190,11 @@ impl Sum {
     #[inline]
     #[must_use]
     pub fn is_intact(self) -> bool {
-        // Folding keeps the remainder by 0xffff, and gives zero only for zero.
-        self.0 != 0 && self.0.is_multiple_of(0xffff)
+        // Folding keeps the remainder by 0xffff, and gives zero only for zero. Multiplying by the inverse modulo 2^64
+        // divides a multiple exactly, and maps any other number above the largest quotient.
+        const INVERSE: u64 = 0xfffe_fffe_fffe_ffff;
+        const _: () = assert!(INVERSE.wrapping_mul(0xffff) == 1);
+        (1..=u64::MAX / 0xffff).contains(&self.0.wrapping_mul(INVERSE))
     }
 }
 
@@ -124,48 +203,9 @@ pub(super) fn udp_pseudo_header(from: Ipv4Addr, to: Ipv4Addr, len: u16) -> Sum {
     Sum::ZERO.and_address(from).and_address(to).and_word(u16::from(PROTOCOL_UDP)).and_word(len)
 }
 
-/// The sum of the little-endian 64-bit words, or of their halves. Both fold to the same value.
-#[inline(always)]
-fn sum_words(bytes: &[u8]) -> u128 {
-    let (mut sum, mut rest) = (0, bytes);
-    if rest.len() >= VECTOR_MIN {
-        let blocks;
-        (blocks, rest) = rest.as_chunks();
-        sum = ffi::sum_widest(blocks);
-    }
-    // Pieces of a fixed size need no loop and no variable-length copy.
-    while add_piece::<64>(&mut sum, &mut rest) {}
-    add_piece::<32>(&mut sum, &mut rest);
-    add_piece::<16>(&mut sum, &mut rest);
-    add_piece::<8>(&mut sum, &mut rest);
-    if !rest.is_empty() {
-        add_piece::<4>(&mut sum, &mut rest);
-        add_piece::<2>(&mut sum, &mut rest);
-        add_piece::<1>(&mut sum, &mut rest);
-    }
-    sum
-}
-
-/// Moves the first `N` bytes of `rest` into the sum. Returns false if there are fewer.
-#[inline(always)]
-fn add_piece<const N: usize>(sum: &mut u128, rest: &mut &[u8]) -> bool {
-    let Some((piece, behind)) = rest.split_first_chunk::<N>() else { return false };
-    let (words, short) = piece.as_chunks::<8>();
-    for &word in words {
-        *sum = sum.wrapping_add(u64::from_le_bytes(word).into());
-    }
-    if N < 8 {
-        let mut word = [0; 8];
-        word[..short.len()].copy_from_slice(short);
-        *sum = sum.wrapping_add(u64::from_le_bytes(word).into());
-    }
-    *rest = behind;
-    true
-}
-
 /// The sum of the 32-bit words, for up to 32 GiB. The compiler vectorizes the loop.
 #[inline(always)]
-fn sum_blocks(blocks: &[Block]) -> u128 {
+fn sum_blocks(blocks: &[Block]) -> Sum {
     let (mut whole, mut high) = (0_u64, 0_u64);
     for &word in blocks.as_flattened().as_chunks::<8>().0 {
         let word = u64::from_le_bytes(word);
@@ -173,17 +213,15 @@ fn sum_blocks(blocks: &[Block]) -> u128 {
         high = high.wrapping_add(word >> 32);
     }
     // Subtracting the high halves once is cheaper than masking each word.
-    u128::from(whole.wrapping_sub(high << 32)) + u128::from(high)
+    Sum(whole.wrapping_sub(high << 32)).and(Sum(high))
 }
 
 /// Folds a sum to 16 bits. Adding a value to its own rotation by half puts the sum of both halves, including the
 /// end-around carry, into the upper half.
 #[inline]
 fn fold(sum: u64) -> u16 {
-    let [a, b, c, d, ..] = sum.wrapping_add(sum.rotate_left(32)).to_be_bytes();
-    let sum = u32::from_be_bytes([a, b, c, d]);
-    let [a, b, ..] = sum.wrapping_add(sum.rotate_left(16)).to_be_bytes();
-    u16::from_be_bytes([a, b])
+    let sum = (sum.wrapping_add(sum.rotate_left(32)) >> 32) as u32;
+    (sum.wrapping_add(sum.rotate_left(16)) >> 16) as u16
 }
 
 #[cfg(test)]
@@ -231,6 +269,14 @@ mod tests {
             prop_assert!(Sum::of(&bytes).and_word(!slow(&bytes)).is_intact());
             prop_assert_eq!(Sum::of(&bytes).is_intact(), slow(&bytes) == 0xffff);
             prop_assert_eq!(Sum::of_both(&bytes[..cut], &bytes[cut..]).value(), slow(&bytes));
+        }
+
+        #[test]
+        fn a_copy_has_the_same_bytes_and_sum(bytes in proptest::collection::vec(any::<u8>(), 1..300), cut in 0_usize..300) {
+            let (head, tail) = bytes.split_at(cut.min(bytes.len()));
+            let mut out = vec![7; bytes.len() + 9];
+            prop_assert_eq!(Sum::of_copies(head, tail, &mut out).value(), slow(&bytes));
+            prop_assert_eq!(&out, &[&bytes[..], &[7; 9]].concat());
         }
 
         #[test]

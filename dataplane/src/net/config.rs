@@ -226,19 +226,18 @@ impl Subnet {
         self.routes = routes;
     }
 
-    /// The next hop for `to`, if that needs no search of the routes.
-    #[inline]
-    pub(super) fn fast_hop(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
-        if self.contains(to) { Some(to) } else { self.only_gateway }
-    }
-
     /// The next hop for `to`, or `None` if there is no route.
     #[inline]
     pub(super) fn next_hop(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
-        self.fast_hop(to).or_else(|| match self.routes.next_hop(to.into()) {
+        if self.contains(to) { Some(to) } else { self.only_gateway.or_else(|| self.route(to)) }
+    }
+
+    #[cold]
+    fn route(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
+        match self.routes.next_hop(to.into()) {
             Some(IpAddr::V4(hop)) => Some(hop),
             _ => self.gateway,
-        })
+        }
     }
 
     /// Whether the address is directly reachable.
@@ -273,6 +272,6 @@ impl Subnet {
 /// Whether this is a valid unicast address of a remote host (RFC 1122, 3.2.1.3).
 #[inline]
 pub(super) fn is_one_host(address: Ipv4Addr) -> bool {
-    let first = address.octets()[0];
+    let first = address.to_bits() >> 24;
     first != 0 && first != 127 && first < 224
 }

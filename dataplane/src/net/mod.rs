@@ -82,6 +82,7 @@ mod receive;
 mod routes;
 mod stack;
 mod table;
+mod template;
 mod wire;
 
 pub use addressing::{Addressing, HEADERS_MAX, IPV4_HEADER_LEN, Offload, Payload, Refused};

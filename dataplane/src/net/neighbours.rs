@@ -33,13 +33,16 @@
 //!   `Heard` also leaves it whenever its entry is due, so that its next datagram renews the entry.
 
 mod eviction;
+mod senders;
 
 use core::time::Duration;
 
+use self::senders::Senders;
 use super::MacAddress;
 use super::counters::{StackCounters, StackEvent};
 use super::outbox::{Outbox, Resolvable};
 use super::table::{Address, Pinned, TableReader, TableWriter};
+use super::wire::MacWord;
 use crate::backend::Instant;
 
 /// The time between ARP requests for one neighbour.
@@ -63,8 +66,6 @@ const REQUESTS_MAX: u32 = 16;
 /// A scan pauses after this many entries, for at least this long.
 const STEP_ENTRIES: usize = 256;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// The number of senders whose datagrams skip validation. All hosts of a /20 fit.
-const AGREED: usize = 4_096;
 
 /// The table's writer and its private state.
 #[derive(Debug)]
@@ -86,8 +87,8 @@ pub(super) struct Neighbours<A: Address> {
     next_step: Instant,
     /// The slot at which an unfinished scan continues.
     cursor: Option<usize>,
-    /// A cache of senders that match the table, indexed by address (B4).
-    agreed: Box<[Option<(A, MacAddress)>; AGREED]>,
+    /// The senders that match the table (B4).
+    agreed: Senders<A>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,12 +118,6 @@ enum Next {
     Forget(Option<StackEvent>),
 }
 
-/// Indexes by the low bits, because neighbours' addresses are usually consecutive.
-#[inline]
-fn agreed_at(ip: impl Address) -> usize {
-    ip.folded() as usize % AGREED
-}
-
 impl<A: Resolvable> Neighbours<A> {
     pub(super) fn new(own: A, prefix: u8, gateway: Option<A>) -> Self {
         let table = TableWriter::new(prefix);
@@ -145,7 +140,7 @@ impl<A: Resolvable> Neighbours<A> {
             next_due: None,
             next_step: Instant::ZERO,
             cursor: None,
-            agreed: Box::new([None; AGREED]),
+            agreed: Senders::new(),
         };
         neighbours.pin(core::iter::empty());
         if let Some(gateway) = gateway {
@@ -178,24 +173,30 @@ impl<A: Resolvable> Neighbours<A> {
     }
 
     /// Whether this sender is known to match the table, so that its datagrams can skip validation.
+    #[inline]
+    pub(super) fn agrees(&self, (ip, mac): (A, MacAddress)) -> bool {
+        self.agrees_word(ip, MacWord::of(mac))
+    }
+
+    /// Like [`Self::agrees`], for an address that was read as a word.
     #[inline(always)]
-    pub(super) fn agrees(&self, from: (A, MacAddress)) -> bool {
-        matches!(&self.agreed[agreed_at(from.0)], Some((ip, mac)) if *ip == from.0 && *mac == from.1)
+    pub(super) fn agrees_word(&self, ip: A, mac: MacWord) -> bool {
+        self.agreed.contains(ip, mac)
     }
 
     /// Lets the datagrams of a valid sender skip validation (B4).
-    pub(super) fn agree(&mut self, from: (A, MacAddress)) {
-        self.agreed[agreed_at(from.0)] = Some(from);
+    pub(super) fn agree(&mut self, (ip, mac): (A, MacAddress)) {
+        self.agreed.insert(ip, MacWord::of(mac));
     }
 
     /// Makes the datagrams of all senders pass validation again.
     pub(super) fn doubt_all(&mut self) {
-        self.agreed.fill(None);
+        self.agreed.clear();
     }
 
     /// Does the same for the neighbour in a slot.
     fn doubt(&mut self, place: usize) {
-        self.agreed[agreed_at(self.ips[place])] = None;
+        self.agreed.remove(self.ips[place]);
     }
 
     /// Whether a sender waits for [`Self::poll`].

@@ -58,11 +58,14 @@ impl Default for NarrowPaths {
 }
 
 impl NarrowPaths {
+    /// The longest UDP payload that fits every path.
+    pub(crate) const ALWAYS_FITS: usize = MTU_TINY - HEADERS;
+
     /// Whether a UDP payload of this length may be too long for some destination.
     #[inline]
     #[must_use]
     pub fn may_limit(&self, len: usize) -> bool {
-        len > MTU_TINY - HEADERS && self.0.until.load(Relaxed) != 0
+        len > Self::ALWAYS_FITS && self.0.until.load(Relaxed) != 0
     }
 
     /// The longest UDP payload for a destination, if its path is narrow.

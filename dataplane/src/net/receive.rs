@@ -110,8 +110,7 @@ pub(super) fn untag(
         (kind, tag, payload) = (vlan.kind.get(), Some(vlan.tag.get()), rest);
     }
     // VLAN 0 means no VLAN. Such a tag carries only a priority (IEEE 802.1Q, 9.6).
-    let number = tag.map(|tag| tag & VLAN_NUMBER).filter(|&number| number != 0);
-    if number != wanted {
+    if tag.unwrap_or(0) & VLAN_NUMBER != wanted.unwrap_or(0) {
         return Err(StackEvent::OtherVlan);
     }
     Ok((ethernet, kind, payload))

@@ -38,7 +38,7 @@ pub struct Datagram<'a> {
 pub struct Stack {
     config: StackConfig,
     subnet: Subnet,
-    expected: Box<[Expected]>,
+    expected: Expected,
     /// Before this time, [`Self::poll`] has work only if a sender asks. Any other change resets it.
     quiet_until: Instant,
     neighbours: Neighbours<Ipv4Addr>,
@@ -69,7 +69,7 @@ impl Stack {
             counters: StackCounters::default(),
             paths: None,
             subnet: config.subnet(),
-            expected: Expected::all(&config),
+            expected: Expected::new(&config),
             quiet_until: Instant::ZERO,
             config,
         })
@@ -104,7 +104,7 @@ impl Stack {
         self.take_general(now, frame, device)
     }
 
-    /// Counts the datagrams that a caller got from [`Self::recognize`].
+    /// Counts the datagrams that a caller got from the fast path.
     #[inline]
     pub(crate) fn count_recognized(&mut self, datagrams: usize) {
         self.counters.count_datagrams(datagrams as u64);
@@ -135,10 +135,16 @@ impl Stack {
     /// is due, this costs one load and one comparison of times.
     #[inline]
     pub fn poll(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
-        if now >= self.quiet_until || self.neighbours.is_asked() {
+        if self.is_due(now) {
             self.attend(now, emit);
             self.quiet_until = self.deadline();
         }
+    }
+
+    /// Whether [`Self::poll`] may have work.
+    #[inline]
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        now >= self.quiet_until || self.neighbours.is_asked()
     }
 
     fn attend(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {

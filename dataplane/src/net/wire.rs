@@ -2,6 +2,9 @@
 //!
 //! Every bit pattern is a valid value of each struct. Fields are big-endian.
 
+use core::mem::offset_of;
+use core::net::SocketAddrV4;
+
 use zerocopy::byteorder::network_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -28,6 +31,35 @@ pub(super) const VLAN_NUMBER: u16 = 0x0fff;
 /// The minimum length of an Ethernet frame, without its check sequence.
 pub(super) const FRAME_MIN: usize = 60;
 
+/// A MAC address as an integer, for a comparison with one instruction. It is the little-endian value of two zero bytes
+/// and the address.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct MacWord(u64);
+
+impl MacWord {
+    /// Equals no address.
+    pub(super) const NONE: Self = Self(1);
+
+    #[inline]
+    pub(super) fn of(MacAddress([a, b, c, d, e, f]): MacAddress) -> Self {
+        Self(u64::from_le_bytes([0, 0, a, b, c, d, e, f]))
+    }
+
+    /// The address at an offset of a header. It is read together with the next two bytes, in one load.
+    #[inline(always)]
+    fn at(header: &Ethernet, offset: usize) -> Self {
+        Self(word_at(header.as_bytes(), offset) << 16)
+    }
+}
+
+/// The eight bytes at an offset, as a little-endian value.
+#[inline(always)]
+fn word_at(bytes: &[u8], offset: usize) -> u64 {
+    let mut word = [0; 8];
+    word.copy_from_slice(&bytes[offset..offset + 8]);
+    u64::from_le_bytes(word)
+}
+
 /// Ethernet II.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -35,6 +67,18 @@ pub(super) struct Ethernet {
     pub(super) to: MacAddress,
     pub(super) from: MacAddress,
     pub(super) kind: U16,
+}
+
+impl Ethernet {
+    #[inline(always)]
+    pub(super) fn destination(&self) -> MacWord {
+        MacWord::at(self, offset_of!(Self, to))
+    }
+
+    #[inline(always)]
+    pub(super) fn source(&self) -> MacWord {
+        MacWord::at(self, offset_of!(Self, from))
+    }
 }
 
 /// What follows [`TYPE_VLAN`].
@@ -72,6 +116,34 @@ pub(super) struct Udp {
     /// Header and payload.
     pub(super) len: U16,
     pub(super) checksum: U16,
+}
+
+/// The headers of a datagram without IP options.
+#[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(super) struct Ipv4Udp {
+    pub(super) ipv4: Ipv4,
+    pub(super) udp: Udp,
+}
+
+/// A destination address and port as an integer, for a comparison with one instruction.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct SocketWord(u64);
+
+impl SocketWord {
+    /// The bytes are in the order of the headers, where the source port lies between the two fields.
+    pub(super) fn of(address: SocketAddrV4) -> Self {
+        let ([a, b, c, d], [high, low]) = (address.ip().octets(), address.port().to_be_bytes());
+        Self(u64::from_le_bytes([a, b, c, d, 0, 0, high, low]))
+    }
+}
+
+impl Ipv4Udp {
+    #[inline(always)]
+    pub(super) fn destination(&self) -> SocketWord {
+        const WITHOUT_SOURCE_PORT: u64 = 0xffff_0000_ffff_ffff;
+        SocketWord(word_at(self.as_bytes(), offset_of!(Ipv4, to)) & WITHOUT_SOURCE_PORT)
+    }
 }
 
 /// ARP for IPv4 on Ethernet (RFC 826).
@@ -124,12 +196,13 @@ pub(super) struct GroupRecord {
 pub(super) const ETHERNET_LEN: usize = size_of::<Ethernet>();
 pub(super) const VLAN_LEN: usize = size_of::<Vlan>();
 pub(super) const IPV4_LEN: usize = size_of::<Ipv4>();
+pub(super) const IPV4_LEN_U16: u16 = 20;
 pub(super) const UDP_LEN: usize = size_of::<Udp>();
 
 const _: () = assert!(
     ETHERNET_LEN == 14
         && VLAN_LEN == 4
-        && IPV4_LEN == 20
+        && IPV4_LEN == IPV4_LEN_U16 as usize
         && UDP_LEN == 8
         && size_of::<Arp>() == 28
         && size_of::<Icmp>() == 8

@@ -34,6 +34,28 @@ fn neighbours_are_looked_for_and_packets_wait_meanwhile() {
     assert_eq!(a.received(), [b"back"]);
 }
 
+/// The lengths cover the fast path and the general one. The invalid address ends the fast path within a call.
+#[test]
+fn t4_each_destination_gets_one_packet_of_any_length() {
+    let pool = pool(4_096);
+    let mut wire = Wire::new(pool.clone());
+    let mut a = host(&mut wire, 1, &pool, PlugConfig::default());
+    let mut b = host(&mut wire, 2, &pool, PlugConfig::default());
+    acquaint(&mut wire, &mut a, &mut b);
+    let (no_port, before) = ((b.own.ip(), 0).into(), a.queue.counters().sent);
+    for len in 0..600 {
+        let bytes: Vec<_> = (1..=250_u8).rev().cycle().take(len).collect();
+        let (head, tail) = bytes.split_at(len / 3);
+        assert_eq!(a.queue.send_all(&[b.own, no_port, b.own], head, tail), 2);
+        a.queue.flush();
+        wire.settle();
+        assert_eq!(b.received(), [&bytes[..]; 2]);
+    }
+    let counters = a.queue.counters();
+    assert_eq!((counters.sent - before, counters.dropped_send), (1_200, 600));
+    assert_eq!(a.queue.addressing_counters().of(AddressingEvent::BadDestination), 600);
+}
+
 /// A packet for an unassigned address is eventually dropped, because ARP gets no reply.
 #[test]
 fn t1_a_packet_for_nobody_is_counted_as_dropped_in_the_end() {

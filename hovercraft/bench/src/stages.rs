@@ -124,6 +124,7 @@ const FILES: &[(&str, &str)] = &[
     ("dataplane/src/capture", "transmit"),
     ("dataplane/src/net/checksum.rs", "checksum"),
     ("dataplane/src/net/addressing.rs", "frame"),
+    ("dataplane/src/net/template.rs", "frame"),
     ("dataplane/src/net/held.rs", "frame"),
     ("dataplane/src/net/table.rs", "frame"),
     ("dataplane/src/net/", "net"),

@@ -277,6 +277,7 @@ impl Mbuf {
 
     /// Requests IPv4 and UDP checksum offload. `l2` and `l3` are the lengths of the Ethernet header (with its VLAN tag)
     /// and the IPv4 header. The IPv4 checksum field must be zero, and the UDP field must hold the pseudo-header sum.
+    #[inline]
     pub fn ask_checksums(&mut self, (ipv4, udp): (bool, bool), l2: u8, l3: u8) {
         let mut flags = sys::SHIM_MBUF_TX_IPV4;
         flags |= if ipv4 { sys::SHIM_MBUF_TX_IP_CHECKSUM } else { 0 };
@@ -292,18 +293,15 @@ impl Mbuf {
     #[must_use]
     pub fn checksums(&self) -> DeviceChecksums {
         let flags: u64 = self.get(sys::SHIM_AT_OL_FLAGS);
-        let ipv4 = match flags & sys::SHIM_MBUF_IP_MASK {
-            sys::SHIM_MBUF_IP_GOOD => Verdict::Good,
-            sys::SHIM_MBUF_IP_BAD => Verdict::Bad,
-            sys::SHIM_MBUF_IP_NONE => Verdict::Trusted,
-            _ => Verdict::Unknown,
+        // Separate bits let a caller that only asks for intact data test one of them.
+        let verdict = |good: u64, bad: u64| match (flags & good != 0, flags & bad != 0) {
+            (true, false) => Verdict::Good,
+            (false, true) => Verdict::Bad,
+            (true, true) => Verdict::Trusted,
+            (false, false) => Verdict::Unknown,
         };
-        let udp = match flags & sys::SHIM_MBUF_L4_MASK {
-            sys::SHIM_MBUF_L4_GOOD => Verdict::Good,
-            sys::SHIM_MBUF_L4_BAD => Verdict::Bad,
-            sys::SHIM_MBUF_L4_NONE => Verdict::Trusted,
-            _ => Verdict::Unknown,
-        };
+        let ipv4 = verdict(sys::SHIM_MBUF_IP_GOOD, sys::SHIM_MBUF_IP_BAD);
+        let udp = verdict(sys::SHIM_MBUF_L4_GOOD, sys::SHIM_MBUF_L4_BAD);
         DeviceChecksums { ipv4, udp }
     }
 
@@ -345,6 +343,11 @@ impl Mbuf {
         unsafe { self.field::<T>(at).write(value) };
     }
 }
+
+const _: () = assert!(
+    sys::SHIM_MBUF_IP_NONE == sys::SHIM_MBUF_IP_GOOD | sys::SHIM_MBUF_IP_BAD
+        && sys::SHIM_MBUF_L4_NONE == sys::SHIM_MBUF_L4_GOOD | sys::SHIM_MBUF_L4_BAD
+);
 
 /// One segment that many packets carry behind their headers.
 #[derive(Debug)]

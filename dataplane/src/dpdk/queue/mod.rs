@@ -68,6 +68,8 @@ pub struct Dpdk {
     /// Set if the node has an IPv6 address.
     ipv6_fragmenter: Option<Fragmenter>,
     narrow: Narrow,
+    /// The longest payload for the sender's fast path. It needs no fragments.
+    short_max: usize,
     has_jumbo_frames: bool,
     waker: Waker,
     /// `None` in a transmit-only queue.
@@ -149,6 +151,7 @@ impl Dpdk {
             fragmenter: self.fragmenter.sibling(),
             ipv6_fragmenter: self.ipv6_fragmenter.as_ref().map(Fragmenter::sibling),
             narrow: network.receiver.narrow(),
+            short_max: self.short_max,
             has_jumbo_frames: self.has_jumbo_frames,
             waker,
             network: None,
@@ -162,6 +165,24 @@ impl Dpdk {
             SocketAddr::V4(from) => self.take(Some(from), to, payload, &[]),
             SocketAddr::V6(_) => 0,
         }
+    }
+
+    /// The fast path for a short packet to an IPv4 address. Returns false if the packet needs the general path.
+    #[inline(always)]
+    fn take_short(&mut self, to: &SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+        let SocketAddr::V4(to) = to else { return false };
+        head.len() + tail.len() <= self.short_max && self.sender.take_short(to, head, tail)
+    }
+
+    #[inline(never)]
+    fn take_general(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
+        if self.narrow.paths.may_limit(head.len() + tail.len()) {
+            return self.take_narrow(to, head, tail);
+        }
+        if self.ipv6_fragmenter.is_some() {
+            return self.take_each(to, head, tail);
+        }
+        self.take(None, to, head, tail)
     }
 
     #[inline]
@@ -318,27 +339,25 @@ impl Queue for Dpdk {
         handed_up
     }
 
-    #[inline]
+    #[inline(always)]
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
-        self.send_all(&[to], head, tail) == 1
+        self.take_short(&to, head, tail)
+            || self.take_general(core::slice::from_ref(&to), head, tail) == 1
     }
 
     #[inline]
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
-        if self.narrow.paths.may_limit(head.len() + tail.len()) {
-            return self.take_narrow(to, head, tail);
+        match to.iter().position(|to| !self.take_short(to, head, tail)) {
+            None => to.len(),
+            Some(taken) => taken + self.take_general(&to[taken..], head, tail),
         }
-        if self.ipv6_fragmenter.is_some() {
-            return self.take_each(to, head, tail);
-        }
-        self.take(None, to, head, tail)
     }
 
     #[inline(always)]
     fn flush(&mut self) {
         if self.sender.has_queued() {
             self.eal.ensure_registered();
-            self.sender.flush();
+            self.sender.transmit();
         }
         if self.sender.holds_any() {
             self.release();

@@ -179,12 +179,14 @@ pub(super) fn open(
     };
     let spare_buffers = vec![sender.spare_count()];
     let network = Network { pools, spare: tx, spare_buffers, receiver, plug, description };
+    let fragmenter = Fragmenter::new(most);
     Ok(Dpdk {
+        short_max: sender.short_max().min(fragmenter.most()),
         own: config.own,
         eal: eal.clone(),
         clock: config.clock,
         sender,
-        fragmenter: Fragmenter::new(most),
+        fragmenter,
         ipv6_fragmenter,
         narrow: network.receiver.narrow(),
         has_jumbo_frames,

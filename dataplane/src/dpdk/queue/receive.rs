@@ -1,6 +1,6 @@
 //! The receive path of the network thread.
 
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
 use std::{io, thread};
 
@@ -9,11 +9,11 @@ use super::narrow::Narrow;
 use super::stacks::Stacks;
 use super::transmit::Sender;
 use super::{Dpdk, DpdkError, Network};
-use crate::backend::{Arrival, Instant, Queue as _};
+use crate::backend::{Arrival, ArrivedAt, Instant, Queue as _};
 use crate::capture::Direction;
 use crate::dpdk::packet::{Burst, DeviceChecksums, Mbuf, Pool, REFILL_MAX, Verdict};
 use crate::dpdk::port::{Port, PortError, PortWatch, RxQueue};
-use crate::net::{Checksum, Datagram, DeviceSays, Duplicate};
+use crate::net::{Checksum, Datagram, DeviceSays, Duplicate, Stack};
 use crate::not_before::{NotBefore, Read};
 use crate::pieces::{Peers, Reassembler, is_fragment};
 
@@ -77,8 +77,6 @@ pub(super) struct Receiver {
     arrival_bound: NotBefore,
     /// Frames that were read and not yet delivered.
     staged: Burst,
-    /// A lower bound on the arrival time of the staged frames.
-    staged_not_before: Instant,
     /// The buffer for linearizing multi-segment frames.
     space: Box<[u8]>,
     /// Frames from threads that have no transmit queue on the device.
@@ -112,7 +110,6 @@ impl Receiver {
             reassembler: Reassembler::new(Peers::new()),
             arrival_bound,
             staged: Burst::default(),
-            staged_not_before: Instant::ZERO,
             space: vec![0; frame_max].into_boxed_slice(),
             handed: Vec::new(),
             link_changes: 0,
@@ -147,17 +144,17 @@ impl Receiver {
         if !self.staged.is_empty() {
             return true;
         }
-        let read = match self.queue.receive(&mut self.staged) {
-            None => Read::Failed,
-            Some(0) if !self.pool.has(REFILL_MAX) => Read::Failed,
-            Some(0) => Read::Empty,
+        let (read, is_staged) = match self.queue.receive(&mut self.staged) {
+            None => (Read::Failed, false),
+            Some(0) if !self.pool.has(REFILL_MAX) => (Read::Failed, false),
+            Some(0) => (Read::Empty, false),
             Some(count) => {
                 self.staged.prefetch();
-                Read::Packets(count)
+                (Read::Packets(count), true)
             }
         };
-        self.staged_not_before = self.arrival_bound.of_burst(now, read);
-        !self.staged.is_empty()
+        self.arrival_bound.of_burst(now, read);
+        is_staged
     }
 
     /// Delivers the datagrams of the staged burst, frees its buffers with one call, and returns the number of datagrams.
@@ -168,46 +165,40 @@ impl Receiver {
         sender: &mut Sender,
         mut take: impl FnMut(&Arrival<'_>),
     ) -> usize {
-        let (mut next, mut handed_up) = (0, 0);
-        while next < self.staged.len() {
+        // A frame holds at most one datagram for this node.
+        let (mut left, mut handed_up) = (self.staged.len(), self.staged.len());
+        loop {
             if sender.tap().is_none() {
-                let count = self.hand_up_recognized(next, &mut take);
-                (next, handed_up) = (next + count, handed_up + count);
+                left = self.hand_up_recognized(left, &mut take);
             }
-            if next < self.staged.len() {
-                handed_up += self.hand_up_general(now, next, sender, &mut |it| take(&it));
-                next += 1;
+            if left == 0 {
+                break;
             }
+            let index = self.staged.len() - left;
+            handed_up -= 1 - self.hand_up_general(now, index, sender, &mut |it| take(&it));
+            left -= 1;
         }
         self.staged.clear();
         self.received += handed_up as u64;
         handed_up
     }
 
-    /// Delivers the staged frames from index `first` on, as long as the stack's fast path recognizes them. Returns
-    /// their number.
+    /// Delivers the last `left` staged frames, as long as the stack's fast path recognizes them. Returns how many are
+    /// left then.
     #[inline(always)]
-    fn hand_up_recognized(&mut self, first: usize, take: &mut impl FnMut(&Arrival<'_>)) -> usize {
-        let (Some(stack), frames) = (self.stacks.ipv4(), &self.staged.packets()[first..]) else {
-            return 0;
-        };
-        let not_before = self.staged_not_before;
-        let count = frames.iter().position(|frame| {
-            // A datagram that continues in another segment is longer than its first one, and is not recognized.
-            let Some(Datagram { from, to, bytes }) =
-                stack.recognize(frame.first(), metadata_of(frame))
-            else {
-                return true;
-            };
-            if is_fragment(bytes) {
-                return true;
-            }
-            take(&Arrival { from, to, not_before, bytes });
-            false
-        });
-        let count = count.unwrap_or(frames.len());
-        stack.count_recognized(count);
-        count
+    fn hand_up_recognized(&mut self, left: usize, take: &mut impl FnMut(&Arrival<'_>)) -> usize {
+        let Some(stack) = self.stacks.ipv4() else { return left };
+        let mut frames = &self.staged.packets()[self.staged.len() - left..];
+        let (from, to) = (SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), ArrivedAt::Own);
+        let mut arrival = Arrival { from, to, not_before: self.arrival_bound.bound(), bytes: &[] };
+        while let [frame, rest @ ..] = frames
+            && recognize(stack, frame, &mut arrival)
+        {
+            take(&arrival);
+            frames = rest;
+        }
+        stack.count_recognized(left - frames.len());
+        frames.len()
     }
 
     /// Processes any staged frame. Returns the number of delivered datagrams, which is 0 or 1.
@@ -232,7 +223,7 @@ impl Receiver {
             metadata_of(frame),
             #[inline(always)]
             |Datagram { from, to, bytes }| {
-                let arrival = Arrival { from, to, not_before: self.staged_not_before, bytes };
+                let arrival = Arrival { from, to, not_before: self.arrival_bound.bound(), bytes };
                 let came = self.reassembler.hand_up(now, arrival, take);
                 handed_up = came.whole;
                 // Only IPv4 peers send probes.
@@ -248,6 +239,17 @@ impl Receiver {
     /// Sends the stack's control frames, packets whose next hop was resolved, and other threads' frames.
     #[inline(always)]
     pub(super) fn serve(&mut self, now: Instant, sender: &mut Sender) {
+        if self.watch.link_changes() != self.link_changes
+            || self.stacks.is_due(now)
+            || sender.may_release()
+            || self.handed.iter().any(Handed::has_frames)
+        {
+            self.serve_due(now, sender);
+        }
+    }
+
+    #[inline(never)]
+    fn serve_due(&mut self, now: Instant, sender: &mut Sender) {
         if self.watch.link_changes() != self.link_changes {
             self.on_link_change(now);
         }
@@ -276,6 +278,19 @@ impl Receiver {
             sender.send_frame(now, frame);
         });
     }
+}
+
+/// Describes a frame's datagram in `arrival`, if the fast path recognizes it and it is not a fragment. Inlined into the
+/// caller's loop, this would keep most of its values on the stack.
+#[inline(never)]
+fn recognize<'a>(stack: &Stack, frame: &'a Mbuf, arrival: &mut Arrival<'a>) -> bool {
+    // A datagram that continues in another segment is longer than its first one, and is not recognized.
+    let Some(candidate) = stack.recognize_headers(frame.first(), metadata_of(frame)) else {
+        return false;
+    };
+    let Datagram { from, to, bytes } = candidate.datagram;
+    *arrival = Arrival { from, to, bytes, ..*arrival };
+    !is_fragment(bytes) && candidate.is_intact()
 }
 
 /// Converts a frame's offload flags to the stack's types.

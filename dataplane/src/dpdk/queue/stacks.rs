@@ -180,6 +180,12 @@ impl Stacks {
         };
     }
 
+    /// Whether [`Self::poll`] may have work.
+    #[inline]
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.ipv6.is_some() || self.ipv4.as_ref().is_some_and(|stack| stack.is_due(now))
+    }
+
     #[inline]
     pub(super) fn poll(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         if let Some(stack) = &mut self.ipv4 {

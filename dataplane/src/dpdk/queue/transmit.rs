@@ -5,6 +5,7 @@
 //!   ARP or in the backlog is counted when it is sent or expires. `handed.rs` describes the one exception.
 //! - T2. A flush terminates (see `outlet.rs`).
 //! - T3. A buffer has one owner on every code path.
+//! - T4. A short packet gives the same frame and the same counts on the fast path as on the general path.
 
 use core::net::{SocketAddr, SocketAddrV4};
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -17,12 +18,18 @@ use crate::backend::Instant;
 use crate::capture::{Direction, Tap};
 use crate::clock::Clock;
 use crate::dpdk::packet::{Burst, Mbuf, Payload, Pool};
-use crate::net::{AddressingCounters, AddressingEvent, IPV4_HEADER_LEN, Refused};
+use crate::net::{
+    Addressing, AddressingCounters, AddressingEvent, IPV4_HEADER_LEN, NarrowPaths, Refused,
+};
 
 /// The minimum size of a payload that is shared between destinations instead of copied. Sharing needs multi-segment
 /// support. Measured per destination, a header with a reference takes 14 ns. A copy takes 17 to 26 ns for 64 to 512
 /// bytes and 35 ns for 1,024 bytes, but uses one NIC descriptor instead of two.
 const SHARED_MIN: usize = 512;
+
+/// The longest payload for [`Sender::take_short`]. A longer one may be shared, and is summed faster with vectors.
+const SHORT_MAX: usize = SHARED_MIN - 1;
+const _: () = assert!(SHORT_MAX <= NarrowPaths::ALWAYS_FITS, "a short payload fits every path");
 
 /// A bond in mode 802.3ad needs a transmit call at least every 100 ms, or its partner drops the links.
 const LACP_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,6 +63,8 @@ pub(super) struct Sender {
     /// Frames that wait for the flush.
     burst: Burst,
     backlog: Backlog,
+    /// Whether any packet waits for address resolution, or in the backlog.
+    holds_any: bool,
     /// Empty packets, which are allocated a burst at a time.
     spare: Burst,
     /// The length of `spare` at the last flush, for the network thread's metrics.
@@ -90,12 +99,35 @@ impl Sender {
             lacp_at,
             burst,
             backlog,
+            holds_any: false,
             spare,
             spare_count: Arc::default(),
             clock,
             sent: 0,
             dropped: 0,
         }
+    }
+
+    /// Queues one packet whose payload has at most [`Self::short_max`] bytes. If its destination is not resolved or no
+    /// buffer is free, this counts nothing and returns false. The caller then uses [`Self::take_as`] (T4).
+    #[inline(never)]
+    pub(super) fn take_short(&mut self, to: &SocketAddrV4, head: &[u8], tail: &[u8]) -> bool {
+        let Some(ipv4) = &mut self.writers.ipv4 else { return false };
+        let Some(mut packet) = self.spare.pop_or_allocate(&self.output.pool) else { return false };
+        let written = packet.write(
+            #[inline(always)]
+            |out| ipv4.write_frame(to, [head, tail], out).ok_or(()),
+        );
+        if written.is_ok() {
+            ask_checksums(&mut packet, self.offload, ipv4);
+            self.queue(packet, None);
+        }
+        written.is_ok()
+    }
+
+    /// The longest payload for [`Self::take_short`].
+    pub(super) fn short_max(&self) -> usize {
+        self.writers.ipv4.as_ref().map_or(0, |ipv4| ipv4.payload_max().min(SHORT_MAX))
     }
 
     /// Queues one packet for each IPv4 address in `to`, and returns how many were accepted. `from` overrides the source
@@ -130,14 +162,12 @@ impl Sender {
             if let Err(refused) = built {
                 let is_held =
                     refused.is_some() && ipv4.hold_as(self.clock.now(), (from, *to), head, tail);
+                self.holds_any |= is_held;
                 self.dropped += u64::from(!is_held);
                 refusals += usize::from(!is_held);
                 continue;
             }
-            if self.offload.0 || self.offload.1 {
-                let l2 = u8::try_from(ipv4.ethernet_len()).unwrap_or(u8::MAX);
-                packet.ask_checksums(self.offload, l2, IPV4_HEADER_BYTES);
-            }
+            ask_checksums(&mut packet, self.offload, ipv4);
             self.queue(packet, shared.as_ref());
         }
         to.len() - refusals
@@ -162,6 +192,7 @@ impl Sender {
             };
             if let Err(refused) = build(&mut packet, |out| ipv6.write(to, payload, out), copied) {
                 let is_held = refused.is_some() && ipv6.hold(self.clock.now(), to, head, tail);
+                self.holds_any |= is_held;
                 self.dropped += u64::from(!is_held);
                 return is_held;
             }
@@ -177,15 +208,28 @@ impl Sender {
         if let Some(shared) = shared {
             packet.attach(shared);
         }
+        if self.output.tap.is_some() {
+            packet = self.capture(packet, shared);
+        }
+        if let Err(packet) = self.burst.push(packet) {
+            self.transmit_and_queue(packet);
+        }
+    }
+
+    #[cold]
+    fn capture(&mut self, packet: Mbuf, shared: Option<&Payload>) -> Mbuf {
         if let Some(tap) = &mut self.output.tap {
             let behind = shared.map_or(&[][..], Payload::bytes);
             tap.frame(self.clock.now(), Direction::Out, &[packet.first(), behind]);
         }
-        if let Err(packet) = self.burst.push(packet) {
-            self.transmit();
-            let pushed = self.burst.push(packet);
-            assert!(pushed.is_ok(), "a flush leaves nothing behind");
-        }
+        packet
+    }
+
+    #[cold]
+    fn transmit_and_queue(&mut self, packet: Mbuf) {
+        self.transmit();
+        let pushed = self.burst.push(packet);
+        assert!(pushed.is_ok(), "a flush leaves nothing behind");
     }
 
     /// Copies a payload to a buffer that all its packets refer to, if that is cheaper than a copy for each.
@@ -212,13 +256,15 @@ impl Sender {
         }
     }
 
-    fn transmit(&mut self) {
+    /// Like [`Self::flush`], if a frame is queued.
+    pub(super) fn transmit(&mut self) {
         self.spare_count.store(self.spare.len(), Relaxed);
         if self.backlog.is_empty() {
             self.sent += self.output.outlet.offer(&mut self.burst) as u64;
         }
         if self.has_queued() {
             self.backlog.keep(&|| self.clock.now(), &mut self.output.outlet, &mut self.burst);
+            self.holds_any |= self.has_backlog();
         }
     }
 
@@ -242,9 +288,15 @@ impl Sender {
     /// resolved. Returns at once if there are none.
     #[inline]
     pub(super) fn release(&mut self, now: Instant) {
-        if self.lacp_at.is_some() || self.holds_any() {
+        if self.may_release() {
             self.release_waiting(now);
         }
+    }
+
+    /// Whether [`Self::release`] may have work.
+    #[inline]
+    pub(super) fn may_release(&self) -> bool {
+        self.holds_any || self.lacp_at.is_some()
     }
 
     fn release_waiting(&mut self, now: Instant) {
@@ -264,12 +316,13 @@ impl Sender {
             *sent += u64::from(is_sent);
             *dropped += u64::from(!is_sent);
         });
+        self.holds_any = self.has_backlog() || self.writers.holds_any();
     }
 
     /// Whether any packet waits for address resolution, or for the device.
     #[inline]
     pub(super) fn holds_any(&self) -> bool {
-        self.has_backlog() || self.writers.holds_any()
+        self.holds_any
     }
 
     #[inline]
@@ -352,6 +405,15 @@ impl Output {
 /// [`IPV4_HEADER_LEN`] in the type that the offload request uses.
 #[allow(clippy::cast_possible_truncation, reason = "20")]
 const IPV4_HEADER_BYTES: u8 = IPV4_HEADER_LEN as u8;
+
+/// Requests the checksums that are offloaded.
+#[inline(always)]
+fn ask_checksums(packet: &mut Mbuf, offload: (bool, bool), ipv4: &Addressing) {
+    if offload.0 || offload.1 {
+        let l2 = u8::try_from(ipv4.ethernet_len()).unwrap_or(u8::MAX);
+        packet.ask_checksums(offload, l2, IPV4_HEADER_BYTES);
+    }
+}
 
 /// Writes a frame into a buffer. `headers` writes the headers, and returns their length.
 #[inline(always)]

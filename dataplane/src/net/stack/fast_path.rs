@@ -3,84 +3,131 @@
 //! Invariant F1: the fast path changes nothing. For a frame that it accepts, the general path would return the same
 //! datagram, and only count it. Every other frame takes the general path.
 
+use core::hint::cold_path;
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use zerocopy::byteorder::network_endian::{U16, U32};
-use zerocopy::{FromBytes, Immutable, IntoBytes as _, KnownLayout, Unaligned};
+use zerocopy::byteorder::network_endian::U16;
+use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::{Datagram, Stack};
 use crate::backend::ArrivedAt;
 use crate::net::checksum::Sum;
 use crate::net::receive::untag;
-use crate::net::wire::{FRAGMENT, IPV4_LEN, Ipv4, PROTOCOL_UDP, TYPE_IPV4, UDP_LEN, Udp};
+use crate::net::wire::{
+    Ethernet, FRAGMENT, IPV4_LEN, IPV4_LEN_U16, Ipv4Udp, MacWord, PROTOCOL_UDP, SocketWord,
+    TYPE_IPV4, UDP_LEN,
+};
 use crate::net::{Checksum, DeviceSays, MacAddress, StackConfig};
 
 /// The offset of the addresses in an IPv4 header. They are followed by the UDP header.
 const ADDRESSES_AT: usize = 12;
 
-#[derive(FromBytes, Immutable, KnownLayout, Unaligned)]
-#[repr(C)]
-struct Headers {
-    ipv4: Ipv4,
-    udp: Udp,
+/// The destination fields of the frames for the stack's addresses.
+#[derive(Debug)]
+pub(super) struct Expected {
+    own: Destination,
+    groups: Box<[Destination]>,
 }
 
-/// The destination fields of the frames for one of the stack's addresses.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Expected {
-    ip: U32,
-    port: U16,
-    mac: MacAddress,
+struct Destination {
+    socket: SocketWord,
+    mac: MacWord,
     at: ArrivedAt,
 }
 
 impl Expected {
-    /// The node's own address, and then its groups.
-    pub(super) fn all(config: &StackConfig) -> Box<[Self]> {
-        let groups = (0..=u8::MAX).map(ArrivedAt::Group).zip(&config.groups);
-        let expected = |(at, address): (ArrivedAt, &SocketAddrV4)| {
+    pub(super) fn new(config: &StackConfig) -> Self {
+        let destination = |(at, address): (ArrivedAt, &SocketAddrV4)| {
             let ip = *address.ip();
             let mac = if ip.is_multicast() { MacAddress::of_group(ip) } else { config.mac };
-            Self { ip: U32::new(ip.to_bits()), port: U16::new(address.port()), mac, at }
+            Destination { socket: SocketWord::of(*address), mac: MacWord::of(mac), at }
         };
-        [(ArrivedAt::Own, &config.own)].into_iter().chain(groups).map(expected).collect()
+        let groups = (0..=u8::MAX).map(ArrivedAt::Group).zip(&config.groups);
+        let own = destination((ArrivedAt::Own, &config.own));
+        Self { own, groups: groups.map(destination).collect() }
+    }
+
+    #[inline(always)]
+    fn find(&self, socket: SocketWord) -> Option<&Destination> {
+        if self.own.socket == socket {
+            return Some(&self.own);
+        }
+        self.groups.iter().find(|group| group.socket == socket)
+    }
+}
+
+/// A frame whose addresses and lengths the fast path has accepted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidate<'a> {
+    /// Valid only if [`Self::is_intact`].
+    pub(crate) datagram: Datagram<'a>,
+    headers: &'a Ipv4Udp,
+    device: DeviceSays,
+}
+
+impl Candidate<'_> {
+    /// Verifies the checksums that the device has not. This is a separate step, so that a caller can first store the
+    /// datagram and free its registers.
+    #[inline(always)]
+    pub(crate) fn is_intact(&self) -> bool {
+        let Ipv4Udp { ipv4, udp } = self.headers;
+        if self.device.ipv4 != Checksum::Good && !Sum::ZERO.and_words(ipv4.as_bytes()).is_intact() {
+            return false;
+        }
+        if self.device.udp == Checksum::Good || udp.checksum == U16::ZERO {
+            return true;
+        }
+        let pseudo = Sum::ZERO.and_word(PROTOCOL_UDP.into()).and_word(udp.len.get());
+        let headers = pseudo.and_words(&self.headers.as_bytes()[ADDRESSES_AT..]);
+        headers.and_bytes(self.datagram.bytes).is_intact()
     }
 }
 
 impl Stack {
     /// The datagram of a frame that needs no further processing (F1). The caller counts it.
     #[inline(always)]
-    pub(crate) fn recognize<'a>(
+    pub(super) fn recognize<'a>(
         &self,
         frame: &'a [u8],
         device: DeviceSays,
     ) -> Option<Datagram<'a>> {
-        let (ethernet, kind, packet) = untag(frame, device.vlan, self.config.vlan).ok()?;
-        let (Headers { ipv4, udp }, _) = Headers::ref_from_prefix(packet).ok()?;
-        let (from, len) = (Ipv4Addr::from_bits(ipv4.from.get()), usize::from(ipv4.len.get()));
-        let is_ordinary = kind == TYPE_IPV4
-            && ipv4.version_len == 0x45
+        self.recognize_headers(frame, device).filter(Candidate::is_intact).map(|it| it.datagram)
+    }
+
+    /// Like [`Self::recognize`], without the checksums.
+    #[inline(always)]
+    pub(crate) fn recognize_headers<'a>(
+        &self,
+        frame: &'a [u8],
+        device: DeviceSays,
+    ) -> Option<Candidate<'a>> {
+        let (ethernet, mut packet) = Ethernet::ref_from_prefix(frame).ok()?;
+        if ethernet.kind != TYPE_IPV4 || device.vlan.or(self.config.vlan).is_some() {
+            cold_path();
+            let Ok((_, TYPE_IPV4, untagged)) = untag(frame, device.vlan, self.config.vlan) else {
+                return None;
+            };
+            packet = untagged;
+        }
+        let (headers @ Ipv4Udp { ipv4, udp }, rest) = Ipv4Udp::ref_from_prefix(packet).ok()?;
+        // A length below that of the headers wraps, and is then too long.
+        let len = ipv4.len.get();
+        let bytes = rest.get(..usize::from(len).wrapping_sub(IPV4_LEN + UDP_LEN))?;
+        let is_ordinary = ipv4.version_len == 0x45
             && ipv4.protocol == PROTOCOL_UDP
             && ipv4.fragment.get() & FRAGMENT == 0
-            && len == IPV4_LEN + usize::from(udp.len.get());
-        if !is_ordinary || !self.neighbours.agrees((from, ethernet.from)) {
+            && udp.len == U16::new(len.wrapping_sub(IPV4_LEN_U16));
+        let from = Ipv4Addr::from_bits(ipv4.from.get());
+        if !is_ordinary || !self.neighbours.agrees_word(from, ethernet.source()) {
             return None;
         }
-        let is_for =
-            |it: &&Expected| it.ip == ipv4.to && it.port == udp.to && it.mac == ethernet.to;
-        let to = self.expected.iter().find(is_for)?.at;
-        let packet = packet.get(..len)?;
-        let bytes = packet.get(IPV4_LEN + UDP_LEN..)?;
-        if device.ipv4 != Checksum::Good && !Sum::of_inlined(ipv4.as_bytes()).is_intact() {
+        let to = self.expected.find(headers.destination())?;
+        if to.mac != ethernet.destination() {
             return None;
         }
-        if device.udp != Checksum::Good && udp.checksum != U16::ZERO {
-            let sum = Sum::of_inlined(&packet[ADDRESSES_AT..]);
-            if !sum.and_word(PROTOCOL_UDP.into()).and_word(udp.len.get()).is_intact() {
-                return None;
-            }
-        }
-        Some(Datagram { from: SocketAddr::V4(SocketAddrV4::new(from, udp.from.get())), to, bytes })
+        let from = SocketAddr::V4(SocketAddrV4::new(from, udp.from.get()));
+        Some(Candidate { datagram: Datagram { from, to: to.at, bytes }, headers, device })
     }
 }
 

@@ -71,11 +71,14 @@ impl Burst {
     #[inline]
     pub(crate) fn prefetch(&self) {
         for packet in self.packets() {
-            let frame = packet.first();
-            prefetch(frame.as_ptr());
-            prefetch(frame.as_ptr().wrapping_add(LINE));
-            if frame.len() > 2 * LINE {
-                prefetch_all(&frame[2 * LINE..]);
+            let (frame, mut offset) = (packet.first(), 0);
+            loop {
+                prefetch(frame.as_ptr().wrapping_add(offset));
+                prefetch(frame.as_ptr().wrapping_add(offset + LINE));
+                offset += 2 * LINE;
+                if offset >= frame.len() {
+                    break;
+                }
             }
         }
     }
@@ -159,7 +162,8 @@ impl Burst {
         if self.is_empty() {
             return 0;
         }
-        let count = u16::try_from(self.len()).unwrap_or(MOST);
+        #[expect(clippy::cast_possible_truncation, reason = "it is at most `BURST`")]
+        let count = self.len() as u16;
         let first = self.packets.as_mut_ptr().wrapping_add(self.begin);
         let taken = usize::from(with(first, count).min(count));
         self.begin = self.begin.wrapping_add(taken);
@@ -169,11 +173,6 @@ impl Burst {
 
 /// The size of a cache line.
 const LINE: usize = 64;
-
-#[inline(never)]
-fn prefetch_all(bytes: &[u8]) {
-    bytes.chunks(LINE).for_each(|line| prefetch(line.as_ptr()));
-}
 
 #[inline(always)]
 fn prefetch(address: *const u8) {

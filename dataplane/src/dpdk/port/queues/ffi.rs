@@ -73,7 +73,7 @@ pub(in crate::dpdk::port) fn queues(
 impl RxQueue {
     /// Receives up to [`BURST`] frames into an empty burst, and returns their number. Returns `None` if it is unknown
     /// whether frames are waiting: the device is unavailable, or only a standby member of a bond had frames.
-    #[inline]
+    #[inline(always)]
     pub fn receive(&mut self, burst: &mut Burst) -> Option<usize> {
         let inside = self.visitor.enter()?;
         let port = inside.port();
@@ -83,8 +83,7 @@ impl RxQueue {
             // SAFETY: inside the gate, the bond and its members are started. Only `self` receives from them.
             Source::Bond => is_known = unsafe { sys::shim_bond_discard(port) } == 0,
             Source::Shared(control) => {
-                let control = control.get_mut().unwrap_or_else(PoisonError::into_inner);
-                if control.next().is_some_and(|frame| burst.push(frame).is_ok()) {
+                if take_control_frame(control, burst) {
                     add(&self.counts.passed, 1);
                     return Some(1);
                 }
@@ -96,6 +95,13 @@ impl RxQueue {
         add(&self.counts.passed, count);
         (is_known || count > 0).then_some(count)
     }
+}
+
+/// Moves the kernel's next control frame into a burst. Returns false if there is none.
+#[inline(never)]
+fn take_control_frame(control: &mut Mutex<ControlFrames>, burst: &mut Burst) -> bool {
+    let control = control.get_mut().unwrap_or_else(PoisonError::into_inner);
+    control.next().is_some_and(|frame| burst.push(frame).is_ok())
 }
 
 impl TxQueue {
