@@ -143,17 +143,20 @@ impl<F: Fabric> Node<F> {
         (addresses, sent): (&[SocketAddr], &mut Sent),
         mut note: Option<&mut Inbox>,
     ) -> usize {
-        let came = self.network.receive_each(|arrival| {
-            let is_copy = !F::MULTICASTS
-                && self.gets_copies
-                && arrival.from == CLIENT
-                && !r2p2::read_index::has_flag(arrival.bytes);
-            let group = is_copy || matches!(arrival.to, ArrivedAt::Group(_));
-            if let Some(inbox) = &mut note {
-                inbox.push(arrival.from, group, &[arrival.bytes]);
-            }
-            machine.take(now, Datagram { from: arrival.from, group, bytes: arrival.bytes });
-        });
+        let came = self.network.receive_each(
+            #[inline(always)]
+            |arrival| {
+                let is_copy = !F::MULTICASTS
+                    && self.gets_copies
+                    && arrival.from == CLIENT
+                    && !r2p2::read_index::has_flag(arrival.bytes);
+                let group = is_copy || matches!(arrival.to, ArrivedAt::Group(_));
+                if let Some(inbox) = &mut note {
+                    inbox.push(arrival.from, group, &[arrival.bytes]);
+                }
+                machine.take(now, Datagram { from: arrival.from, group, bytes: arrival.bytes });
+            },
+        );
         let (network, application) = (&mut self.network, &mut self.application);
         machine.end_turn(now, &mut Links { network, application, addresses, sent });
         self.application.flush();

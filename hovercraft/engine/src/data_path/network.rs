@@ -167,11 +167,15 @@ impl<Q: Queue> Network<Q> {
         if replica.expects_copies() {
             self.queue.stamp_arrivals();
         }
-        work += self.queue.receive_at(now, |arrival| {
-            let group = matches!(arrival.to, ArrivedAt::Group(_));
-            let (from, not_before, bytes) = (arrival.from, arrival.not_before, arrival.bytes);
-            replica.receive(now, &Arrival { from, group, not_before, bytes });
-        });
+        work += self.queue.receive_at(
+            now,
+            #[inline(always)]
+            |arrival| {
+                let group = matches!(arrival.to, ArrivedAt::Group(_));
+                let (from, not_before, bytes) = (arrival.from, arrival.not_before, arrival.bytes);
+                replica.receive(now, &Arrival { from, group, not_before, bytes });
+            },
+        );
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
             if let Some(status) = &self.machine_status {
