@@ -7,8 +7,14 @@
 //! - R2. A unicast packet never overtakes a multicast packet, because an append may refer to requests that were
 //!   multicast before it.
 
+use core::net::SocketAddr;
+
 use super::ffi::{BURST, PACKET_MAX};
 use super::transmit::Packet;
+
+/// The number of classes into which the destinations of a burst are hashed.
+const CLASSES: usize = 32;
+const _: () = assert!(BURST <= u32::BITS as usize, "a set has a bit for each packet");
 
 /// One position in the sending order.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -55,8 +61,14 @@ impl Batches {
             places[used] = Place { packet: u8::try_from(packet).unwrap_or(u8::MAX), joins };
             used += 1;
         };
-        let mut left = u64::MAX >> (u64::BITS as usize - packets.len().clamp(1, BURST));
-        while left != 0 && !packets.is_empty() {
+        // Each set has a bit for each packet. With them, a search skips most packets to other addresses.
+        let (mut left, mut multicast, mut classes) = (0_u32, 0_u32, [0_u32; CLASSES]);
+        for (at, packet) in packets.iter().take(BURST).enumerate() {
+            left |= 1 << at;
+            multicast |= u32::from(packet.to.ip().is_multicast()) << at;
+            classes[class_of(&packet.to)] |= 1 << at;
+        }
+        while left != 0 {
             let first = left.trailing_zeros() as usize;
             left &= left - 1;
             put(first, false);
@@ -64,7 +76,7 @@ impl Batches {
             if !self.takes(begun.len) {
                 continue;
             }
-            let mut others = left;
+            let mut others = left & (classes[class_of(&begun.to)] | multicast);
             while others != 0 {
                 let at = others.trailing_zeros() as usize;
                 others &= others - 1;
@@ -88,6 +100,16 @@ impl Batches {
         }
         &mut places[..used]
     }
+}
+
+/// A hash of an address, below [`CLASSES`].
+#[inline]
+fn class_of(address: &SocketAddr) -> usize {
+    let host = match address {
+        SocketAddr::V4(address) => address.ip().octets()[3],
+        SocketAddr::V6(address) => address.ip().octets()[15],
+    };
+    (usize::from(host) + usize::from(address.port())) % CLASSES
 }
 
 #[cfg(test)]
@@ -124,6 +146,7 @@ mod tests {
             batches(2_000, &[(1, 8), (1, 7), (1, 7), (1, 9)]),
             [vec![0, 1], vec![2], vec![3]]
         );
+        assert_eq!(batches(2_000, &[(1, 8), (33, 8), (1, 8)]), [vec![0, 2], vec![1]], "one class");
         assert_eq!(batches(2_000, &[(1, 8), (1, 0), (1, 0)]), [[0], [1], [2]]);
         assert_eq!(batches(7, &[(1, 8), (1, 8), (1, 7), (1, 7)]), [vec![0], vec![1], vec![2, 3]]);
         assert_eq!(batches(2_000, &[(1, 8); BURST]), [(0..32).collect::<Vec<u8>>()]);

@@ -100,6 +100,9 @@ impl Outbox {
 
     /// Passes all packets to the kernel, or counts them as dropped.
     pub(super) fn flush(&mut self, socket: BorrowedFd<'_>) {
+        if self.packets.is_empty() {
+            return;
+        }
         #[cfg(feature = "xdp")]
         if let Some(mut copies) = self.copies.take() {
             self.send_equal(socket, &mut copies);
