@@ -46,6 +46,7 @@ const fn shape(mode: Mode, nodes: u8, batch: usize, request: usize, reply: usize
         engine: false,
         disk: false,
         alone: false,
+        learner: false,
     }
 }
 

@@ -106,6 +106,10 @@ impl Node for Engine {
         self.halves.replica()
     }
 
+    fn replica_mut(&mut self) -> Option<&mut Replica> {
+        None
+    }
+
     fn counters(&self) -> &ApplicationCounters {
         self.halves.counters()
     }

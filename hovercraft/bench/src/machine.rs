@@ -110,6 +110,10 @@ impl Node for Machine {
         &self.replica
     }
 
+    fn replica_mut(&mut self) -> Option<&mut Replica> {
+        Some(&mut self.replica)
+    }
+
     fn counters(&self) -> &ApplicationCounters {
         &self.application.counters
     }

@@ -102,6 +102,9 @@ struct Options {
     /// Keep the logs on disk, in a temporary directory. The disk's own threads are not measured.
     #[arg(long, requires = "engine")]
     disk: bool,
+    /// Make the last of the nodes a learner, which receives the log but does not vote.
+    #[arg(long)]
+    learner: bool,
     /// Do not authenticate messages between nodes, as on a trusted network.
     #[arg(long)]
     no_key: bool,
@@ -148,7 +151,7 @@ struct Options {
 }
 
 /// The options that describe rows.
-const SHAPE_OPTIONS: [&str; 17] = [
+const SHAPE_OPTIONS: [&str; 18] = [
     "mode",
     "nodes",
     "request",
@@ -166,6 +169,7 @@ const SHAPE_OPTIONS: [&str; 17] = [
     "engine",
     "disk",
     "alone",
+    "learner",
 ];
 
 /// The further options that have no effect with `--costs`.
@@ -255,6 +259,7 @@ impl Options {
             engine: self.engine,
             disk: self.disk,
             alone: self.alone,
+            learner: self.learner,
         };
         let shapes = vary(&[first], &self.mode, |it, mode| Shape { mode, ..it });
         let shapes = vary(&shapes, &self.nodes, |it, nodes| Shape { nodes, ..it });
@@ -297,6 +302,11 @@ fn check(shape: &Shape) -> Result<()> {
     ensure!(
         !shape.engine || shape.wire == Wire::Inproc,
         "--engine runs on DPDK. Add --wire inproc"
+    );
+    ensure!(!shape.learner || shape.nodes > 1, "--learner needs a voter. Give at least 2 nodes");
+    ensure!(
+        !shape.learner || !shape.engine,
+        "only the benchmark's own loop can add a learner. Omit --engine"
     );
     ensure!(!shape.disk || shape.engine, "only the engine has a disk. Add --engine");
     ensure!(

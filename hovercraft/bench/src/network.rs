@@ -39,6 +39,8 @@ pub(crate) struct Rerun<'a> {
 /// What the benchmark reads from a node.
 pub(crate) trait Node {
     fn replica(&self) -> &Replica;
+    /// `None` if the node takes an operator's requests only through its control plane.
+    fn replica_mut(&mut self) -> Option<&mut Replica>;
     fn counters(&self) -> &ApplicationCounters;
     /// A copy of the service.
     fn state(&self) -> Running;

@@ -19,7 +19,8 @@ use crate::world::GROUP;
 
 /// The plan of a node, as a file with the usual defaults would give it. With `data`, it keeps its log in that directory.
 pub(crate) fn plan(shape: Shape, id: u8, data: Option<&Path>) -> Result<Plan> {
-    let members: String = (1..=shape.nodes)
+    // Only a learner's own file lists it.
+    let members: String = (1..=id.max(shape.nodes - u8::from(shape.learner)))
         .map(|id| format!("(id: {id}, data: \"10.0.0.{id}:8000\", admin: \"10.0.1.{id}:9000\"),"))
         .collect();
     let (mode, replier, service) = (word(shape.mode), word(shape.replier), word(shape.service));

@@ -58,6 +58,9 @@ pub(crate) struct Shape {
     /// Whether a batch waits until the last one is answered and the network is idle.
     #[serde(default)]
     pub alone: bool,
+    /// Whether the last of the nodes is a learner.
+    #[serde(default)]
+    pub learner: bool,
 }
 
 /// The network that carries the packets.
@@ -152,6 +155,7 @@ impl Shape {
             self.engine.then_some("--engine"),
             self.disk.then_some("--disk"),
             self.alone.then_some("--alone"),
+            self.learner.then_some("--learner"),
         ];
         named.chain(flags.into_iter().flatten().map(str::to_owned)).collect()
     }

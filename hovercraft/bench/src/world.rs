@@ -6,9 +6,12 @@
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
 
-use anyhow::{Result, bail, ensure};
-use hovercraft::replica::Role;
+use anyhow::{Context as _, Result, bail, ensure};
+use hovercraft::members::MemberChange;
+use hovercraft::replica::{Role, Standing};
+use hovercraft::wire::MemberAddress;
 use r2p2::Instant;
+use raft_core::ids::{LogIndex, NodeId};
 
 use crate::clients::Clients;
 use crate::network::{Network, Node, Passed};
@@ -67,6 +70,9 @@ impl<N: Network> World<N> {
             leader_rx: 0,
             leader_tx: 0,
         };
+        if shape.learner {
+            world.add_learner()?;
+        }
         world.elect()?;
         if shape.sessions > 0 || shape.read_index {
             let reader = (world.measured + 1) % world.machines.len();
@@ -174,18 +180,49 @@ impl<N: Network> World<N> {
                 self.measured = leader;
                 return Ok(());
             }
-            if self.network.is_idle() {
-                let next = self.machines.iter().map(Node::deadline).min();
-                let next = next.into_iter().chain(self.clients.deadline()).min();
-                self.now = self.now.max(next.unwrap_or(self.now));
-            }
+            self.skip_idle_time(self.clients.deadline());
             self.step(None);
         }
         bail!("no leader after five million steps")
     }
 
+    /// Runs the nodes until the last one has joined as a learner. The client must not have started, because the learner
+    /// would then need a snapshot, which this loop cannot transfer.
+    fn add_learner(&mut self) -> Result<()> {
+        let (number, last) = (self.shape.nodes, self.machines.len() - 1);
+        let id = NodeId::new(number).context("the learner has no valid ID")?;
+        let admin = SocketAddr::from(([10, 0, 1, number], 9_000));
+        let change = MemberChange::Add(MemberAddress { id, data: address(last), admin });
+        for _ in 0..100_000 {
+            let status = self.machines[last].replica().status();
+            if status.standing == Standing::Learner && status.applied > LogIndex::ZERO {
+                return Ok(());
+            }
+            for replica in self.machines.iter_mut().filter_map(Node::replica_mut) {
+                // Only the leader accepts it, and only once.
+                let _ = replica.wish(self.now, change);
+            }
+            self.skip_idle_time(None);
+            self.step_nodes(None);
+        }
+        bail!("the learner has not joined after 100,000 steps")
+    }
+
+    /// Advances the time to the next deadline, if no packet is in flight.
+    fn skip_idle_time(&mut self, client_deadline: Option<Instant>) {
+        if self.network.is_idle() {
+            let next = self.machines.iter().map(Node::deadline).chain(client_deadline).min();
+            self.now = self.now.max(next.unwrap_or(self.now));
+        }
+    }
+
     /// Every host processes the packets sent in the previous step.
-    fn step(&mut self, mut tape: Option<&mut Tape>) {
+    fn step(&mut self, tape: Option<&mut Tape>) {
+        self.step_nodes(tape);
+        self.clients.step(self.now, &mut self.network);
+    }
+
+    fn step_nodes(&mut self, mut tape: Option<&mut Tape>) {
         self.now += self.shape.step_time();
         self.step += 1;
         self.network.deliver(self.now);
@@ -201,7 +238,6 @@ impl<N: Network> World<N> {
                 self.leader_tx += left;
             }
         }
-        self.clients.step(self.now, &mut self.network);
     }
 }
 

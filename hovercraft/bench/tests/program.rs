@@ -296,6 +296,15 @@ fn the_engine_runs_the_settings_of_init() {
 }
 
 #[test]
+fn a_learner_gets_each_append_and_sends_no_reply() {
+    let options =
+        "--mode hovercraft --nodes 2 --request 24 --reply 8 --batch 1 --learner --no-instructions";
+    let messages = &rows("learner.json", &Vec::from_iter(options.split(' ')))[0]["messages"];
+    assert_eq!(messages["appends_out"], messages["operations"]);
+    assert_eq!(messages["answers_out"], messages["operations"], "the leader is the only voter");
+}
+
+#[test]
 fn the_engine_needs_dpdk() {
     let output = bench(&["--engine"]);
     assert_eq!(output.status.code(), Some(1));
