@@ -30,7 +30,7 @@ use raft_core::ids::LogIndex;
 use crate::command::{AnswerTo, Completion, Execute, Install, Tell, Told};
 use crate::limits::Limits;
 use crate::ring::Command;
-use crate::spans::Spans;
+use crate::spans::{Moment, Spans};
 use crate::table::Slot;
 use crate::totals::Refusals;
 use crate::trace::{Phase, Trace};
@@ -199,7 +199,7 @@ impl<S: Service + 'static> Application<S> {
     }
 
     /// [`Self::handle_command`] for an execute command, which it reads in place.
-    #[inline]
+    #[inline(always)]
     pub fn handle_execute(
         &mut self,
         now: Instant,
@@ -214,7 +214,8 @@ impl<S: Service + 'static> Application<S> {
     #[inline(always)]
     fn begin(&mut self, now: Instant, heard_us: u64) {
         self.trace.at(now);
-        self.commands += 1;
+        // The ring bounds the commands between two reports.
+        self.commands = self.commands.wrapping_add(1);
         self.heard_us = heard_us;
     }
 
@@ -302,10 +303,11 @@ impl<S: Service + 'static> Application<S> {
         self.stopped
     }
 
+    #[inline(always)]
     fn execute(&mut self, now: Instant, execute: &Execute, transmit: &mut Transmit<'_>) {
-        self.done = Done::Nothing;
         if self.stopped {
-            return; // A3
+            core::hint::cold_path();
+            return self.done = Done::Nothing; // A3
         }
         self.applied = execute.index;
         self.log_time_us = execute.stamp_us;
@@ -320,15 +322,16 @@ impl<S: Service + 'static> Application<S> {
         let Some(to) = &execute.answer else {
             return self.trace.record(phase, execute.index, &RequestId::default());
         };
-        self.trace.record(phase, execute.index, &to.id());
+        self.trace_request(phase, execute.index, to);
         self.finished.add(to, execute.replicated);
         if self.is_in_time(now, to, execute.stamp_us) {
-            self.begun = Begun::Answer(to.asked);
+            self.begun = Begun::Answer(Moment::of(to.asked));
             self.send(now, to, execute.stamp_us, ended, executed, transmit);
         }
     }
 
     /// Runs the service; its reply is in the buffer.
+    #[inline(always)]
     fn run(&mut self, execute: &Execute) -> Ended {
         let context = Context { index: execute.index.to_wire(), log_time_us: execute.stamp_us };
         if !execute.replicated
@@ -382,6 +385,7 @@ impl<S: Service + 'static> Application<S> {
         }
     }
 
+    #[inline(always)]
     fn keep(&mut self, slot: Slot, execute: &Execute, ended: Ended) {
         let keep_max = execute.reply_keep_max as usize;
         let (kept, reply) = (self.kept.at(slot), self.reply.bytes());
@@ -395,7 +399,8 @@ impl<S: Service + 'static> Application<S> {
             && reply.len() <= keep_max
         {
             copy_short(&mut kept.bytes, reply);
-            self.counters.reply_bytes_copied += reply.len() as u64;
+            let copied = &mut self.counters.reply_bytes_copied;
+            *copied = copied.wrapping_add(reply.len() as u64);
             return kept.result = KeptResult::Reply(outcome);
         }
         self.keep_resized(slot, execute, ended);

@@ -19,6 +19,7 @@ mod copies;
 pub mod deputy;
 pub mod disk;
 pub mod entry;
+mod fifo;
 mod forwards;
 mod log_meta;
 mod log_time;

@@ -3,7 +3,7 @@
 //! It is a ring beside the log that covers the entries above the applied index. Of applied entries, only the last
 //! timestamp is needed, as the base for the next one.
 
-use std::collections::VecDeque;
+use core::num::NonZeroU32;
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, Term};
@@ -11,8 +11,9 @@ use raft_core::ids::{LogIndex, Term};
 use crate::QUEUE_MIN;
 use crate::command::AnswerTo;
 use crate::entry::{EntryKind, Request};
+use crate::fifo::Fifo;
 use crate::log_time::LastStamp;
-use crate::store::BodyRef;
+use crate::store::{BodyRef, Store};
 
 /// Counts of entries that will need space in the tables.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
@@ -24,17 +25,17 @@ pub(crate) struct Unapplied {
 }
 
 impl Unapplied {
-    /// What the entry of `request` adds.
-    pub(crate) fn of(request: &Request) -> Self {
+    /// Counts a new entry, and returns what it adds.
+    #[inline(always)]
+    pub(crate) fn reserve(&mut self, request: &Request) -> Self {
+        if request.id.session != 0 {
+            return Self::default();
+        }
         let opens = request.kind == EntryKind::Open;
-        let plain = opens || (request.id.session == 0 && request.kind == EntryKind::Write);
+        let plain = opens || request.kind == EntryKind::Write;
+        self.plain += u32::from(plain);
+        self.openings += u32::from(opens);
         Self { plain: plain.into(), openings: opens.into() }
-    }
-
-    /// One more in the log.
-    pub(crate) fn add(&mut self, other: Self) {
-        self.plain += other.plain;
-        self.openings += other.openings;
     }
 
     /// One decided, or cut off.
@@ -45,7 +46,7 @@ impl Unapplied {
 }
 
 /// One entry's.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct EntryMeta {
     /// Its body; none for no-ops and configurations.
     pub body: Option<BodyRef>,
@@ -55,10 +56,22 @@ pub(crate) struct EntryMeta {
     pub stamp: LastStamp,
     /// The space that it will need in the tables (HC7c).
     pub adds: Unapplied,
-    /// A retry that arrived before the entry was applied, which the leader answers (HC7d). It is boxed because it is
-    /// rare and every request walks this ring.
-    pub asked_again: Option<Box<AnswerTo>>,
+    /// A retry that arrived before the entry was applied, which the leader answers (HC7d).
+    pub asked_again: Option<Retry>,
 }
+
+/// A place in [`LogMeta::retries`], plus one. Retries are kept apart, because they are rare and large.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retry(NonZeroU32);
+
+impl Retry {
+    fn place(self) -> usize {
+        self.0.get() as usize - 1
+    }
+}
+
+/// Memory for so many retries is reserved at the start.
+const RETRIES_RESERVED: usize = 64;
 
 /// An entry's, as a model checker sees it.
 pub(crate) type MetaState = (Unapplied, Option<AnswerTo>, (u64, Term));
@@ -68,7 +81,10 @@ pub(crate) type MetaState = (Unapplied, Option<AnswerTo>, (u64, Term));
 pub(crate) struct LogMeta {
     /// Before the first one.
     applied: LogIndex,
-    entries: VecDeque<EntryMeta>,
+    entries: Fifo<EntryMeta>,
+    /// At most one for each entry.
+    retries: Vec<AnswerTo>,
+    free_retries: Vec<Retry>,
     /// The stamp in force before the first one.
     base: LastStamp,
 }
@@ -79,7 +95,9 @@ impl LogMeta {
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             applied: LogIndex::ZERO,
-            entries: VecDeque::with_capacity(capacity.min(QUEUE_MIN)),
+            entries: Fifo::with_capacity(capacity.min(QUEUE_MIN)),
+            retries: Vec::with_capacity(RETRIES_RESERVED),
+            free_retries: Vec::with_capacity(RETRIES_RESERVED),
             base: LastStamp::default(),
         }
     }
@@ -96,15 +114,33 @@ impl LogMeta {
     }
 
     /// Index of the last entry.
+    #[inline(always)]
     #[must_use]
     pub(crate) fn last(&self) -> LogIndex {
-        self.applied.plus(self.entries.len() as u64)
+        LogIndex::from_wire(self.applied.to_wire().wrapping_add(self.entries.len() as u64))
     }
 
     /// Adds the entry after the last.
     #[inline(always)]
     pub(crate) fn push(&mut self, meta: EntryMeta) {
-        self.entries.push_back(meta);
+        self.entries.push(meta);
+    }
+
+    /// Free places for the entries after the last, at least one. [`Self::advance`] adds those that were written.
+    #[inline(always)]
+    pub(crate) fn free_run(&mut self) -> &mut [EntryMeta] {
+        self.entries.free_run()
+    }
+
+    #[inline(always)]
+    pub(crate) fn advance(&mut self, count: usize) {
+        self.entries.advance(count);
+    }
+
+    /// The metadata of the entry at `index` and of some that follow it.
+    #[inline(always)]
+    pub(crate) fn run(&self, index: LogIndex) -> &[EntryMeta] {
+        self.place(index).map_or(&[], |place| self.entries.run(place))
     }
 
     /// The entry's, unless it is applied or not there.
@@ -114,15 +150,36 @@ impl LogMeta {
         self.entries.get(self.place(index)?)
     }
 
-    /// The entry's, to change.
-    pub(crate) fn get_mut(&mut self, index: LogIndex) -> Option<&mut EntryMeta> {
-        let place = self.place(index)?;
-        self.entries.get_mut(place)
+    /// Notes a retry of the entry at `index`, in place of an earlier one. Returns false if the entry is not here.
+    pub(crate) fn put_retry(&mut self, index: LogIndex, asker: AnswerTo) -> bool {
+        let Some(meta) = self.place(index).and_then(|place| self.entries.get_mut(place)) else {
+            return false;
+        };
+        meta.asked_again = meta.asked_again.or_else(|| self.free_retries.pop());
+        if let Some(retry) = meta.asked_again {
+            self.retries[retry.place()] = asker;
+        } else {
+            self.retries.push(asker);
+            let number = u32::try_from(self.retries.len()).ok();
+            meta.asked_again = number.and_then(NonZeroU32::new).map(Retry);
+        }
+        true
+    }
+
+    /// Removes the retry of the entry at `index`.
+    pub(crate) fn take_retry(&mut self, index: LogIndex) -> Option<AnswerTo> {
+        let retry = self.entries.get_mut(self.place(index)?)?.asked_again.take()?;
+        self.free_retries.push(retry);
+        Some(self.retries[retry.place()])
     }
 
     /// Cuts off the last entry, if it is at `from` or above.
     pub(crate) fn pop_from(&mut self, from: LogIndex) -> Option<EntryMeta> {
-        if self.last() < from { None } else { self.entries.pop_back() }
+        if self.last() < from {
+            return None;
+        }
+        self.take_retry(self.last());
+        self.entries.pop_back()
     }
 
     /// Forgets the first entry, if it is at `up_to` or below: applied.
@@ -130,6 +187,7 @@ impl LogMeta {
         if self.applied >= up_to {
             return None;
         }
+        self.take_retry(self.first());
         let meta = self.entries.pop_front()?;
         self.base = meta.stamp;
         self.applied = self.applied.next();
@@ -148,8 +206,8 @@ impl LogMeta {
         let stamp = |stamp: &LastStamp| (stamp.stamp_us, stamp.term);
         let base = (Unapplied::default(), None, stamp(&self.base));
         let state = |meta: &EntryMeta| {
-            let also = meta.asked_again.as_deref();
-            let also = also.map(|&to| AnswerTo { asked: Instant::ZERO, ..to });
+            let also = meta.asked_again.map(|retry| self.retries[retry.place()]);
+            let also = also.map(|to| AnswerTo { asked: Instant::ZERO, ..to });
             (meta.adds, also, stamp(&meta.stamp))
         };
         core::iter::once(base).chain(self.entries.iter().map(state)).collect()
@@ -160,34 +218,24 @@ impl LogMeta {
         self.entries.iter().filter_map(|meta| meta.body)
     }
 
-    /// As [`Self::pop_applied`] until it has no more; `each` gets their bodies.
+    /// Forgets the entries up to `up_to`, which are applied, and unpins their bodies.
     #[inline(always)]
-    pub(crate) fn drain_applied(
-        &mut self,
-        up_to: LogIndex,
-        mut each: impl FnMut(BodyRef, LogIndex),
-    ) {
-        let count = usize::try_from(up_to.since(self.applied))
-            .unwrap_or(usize::MAX)
-            .min(self.entries.len());
-        let Some(last) = count.checked_sub(1) else { return };
-        self.base = self.entries[last].stamp;
-        let mut index = self.applied;
-        self.entries.range(..count).for_each(|meta| {
-            index = index.next();
-            if let Some(body) = meta.body {
-                each(body, index);
+    pub(crate) fn drain_applied(&mut self, up_to: LogIndex, store: &mut Store) {
+        while self.applied < up_to && !self.entries.is_empty() {
+            let run = self.entries.run(0);
+            let due = usize::try_from(up_to.since(self.applied)).unwrap_or(usize::MAX);
+            let bodies = run[..run.len().min(due)].iter().map(|meta| meta.body);
+            let run = &run[..store.applied_run(self.applied.next(), bodies)];
+            if self.free_retries.len() < self.retries.len() {
+                self.free_retries.extend(run.iter().filter_map(|meta| meta.asked_again));
             }
-        });
-        if count == self.entries.len() {
-            // They begin anew where memory is warm.
-            self.entries.clear();
-        } else {
-            self.entries.drain(..count);
+            self.base = run[run.len() - 1].stamp;
+            self.applied = self.applied.plus(run.len() as u64);
+            self.entries.skip(run.len());
         }
-        self.applied = index;
     }
 
+    #[inline(always)]
     fn place(&self, index: LogIndex) -> Option<usize> {
         // An applied index wraps to a place beyond the end.
         usize::try_from(index.to_wire().wrapping_sub(self.applied.to_wire()).wrapping_sub(1)).ok()

@@ -12,7 +12,7 @@ use foldhash::quality::FixedState;
 use planted::Plant;
 use r2p2::buffer::Body;
 use r2p2::signed::trailer_to;
-use raft_core::ids::{LogIndex, NodeSet, Seq};
+use raft_core::ids::{NodeSet, Seq};
 
 use crate::access::Signer;
 use crate::command::Execute;
@@ -215,33 +215,43 @@ impl Outbox {
         }
     }
 
-    /// Queues an execution, whose fields the caller fills in. A command that is built elsewhere and copied here stalls
-    /// the CPU.
+    /// Reserves space for `count` calls of [`Self::push_with`] or [`Self::push_execute`].
     #[inline(always)]
-    pub(crate) fn push_execute(&mut self, read: bool) -> &mut Execute {
-        let empty = || {
-            Command::Execute(Execute {
-                index: LogIndex::ZERO,
-                replicated: true,
-                stamp_us: 0,
-                read,
-                body: Body::EMPTY,
-                keep: None,
-                reply_keep_max: 0,
-                reply_max: 0,
-                answer: None,
-            })
-        };
-        let mut place = self.commands.len();
-        self.commands.extend(core::iter::once_with(empty));
-        if planted::is(Plant::H13) && read {
-            self.commands.rotate_right(1);
-            place = 0;
+    pub(crate) fn reserve_commands(&mut self, count: usize) {
+        self.commands.reserve(count);
+    }
+
+    /// Queues a command that is built in its place. One that is built elsewhere and copied here stalls the CPU.
+    #[inline(always)]
+    pub(crate) fn push_with(&mut self, build: impl FnOnce() -> Command) -> &mut Command {
+        // The compiler builds the command in place only if it knows that the vector does not grow.
+        assert!(self.commands.len() != self.commands.capacity(), "space is reserved");
+        self.commands.push_mut(build())
+    }
+
+    /// Queues an execution with a clone of `body`, and returns it.
+    #[inline(always)]
+    pub(crate) fn push_execute(
+        &mut self,
+        body: &Body,
+        build: impl Fn(Body) -> Execute,
+    ) -> &mut Execute {
+        if planted::is(Plant::H13) {
+            return execute_of(self.push_read_first(build(body.clone())));
         }
-        match &mut self.commands[place] {
-            Command::Execute(execute) => execute,
-            _ => unreachable!("it was just put there"),
+        if body.is_inline() {
+            return execute_of(self.push_with(|| Command::Execute(build(body.clone()))));
         }
+        // After an atomic operation, the compiler no longer knows that the space is reserved.
+        let execute = execute_of(self.push_with(|| Command::Execute(build(Body::EMPTY))));
+        execute.body.share(body);
+        execute
+    }
+
+    /// A planted bug: a read overtakes the earlier commands.
+    fn push_read_first(&mut self, execute: Execute) -> &mut Command {
+        let place = if execute.read { 0 } else { self.commands.len() };
+        self.commands.insert_mut(place, Command::Execute(execute))
     }
 
     /// The next effect.
@@ -339,6 +349,12 @@ impl Outbox {
         }
         self.signer = signer;
     }
+}
+
+#[inline(always)]
+fn execute_of(command: &mut Command) -> &mut Execute {
+    let Command::Execute(execute) = command else { unreachable!("it was just put there") };
+    execute
 }
 
 /// Moves all commands. If `to` is empty, the two only exchange their buffers.

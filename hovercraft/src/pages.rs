@@ -37,7 +37,10 @@ impl<T: Clone, const N: usize> Pages<T, N> {
     #[inline(always)]
     pub(crate) fn get(&self, place: usize) -> &T {
         let page = &self.pages[place / N];
-        page.own.get(place % N).unwrap_or_else(|| &page.elements()[place % N])
+        page.own.get(place % N).unwrap_or_else(|| {
+            core::hint::cold_path();
+            &page.elements()[place % N]
+        })
     }
 
     /// The same, to write to.

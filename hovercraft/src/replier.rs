@@ -17,13 +17,10 @@
 use planted::Plant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
 
-use crate::entry::EntryKind;
-
+mod choice;
 mod links;
-mod tally;
 
 use links::Links;
-use tally::Tally;
 
 /// How a replier is chosen among the nodes whose queue is not full.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -50,9 +47,32 @@ pub enum Work {
     Read(NodeId),
 }
 
+/// What some entries add to one node's queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    /// The entries that the node executes.
+    executed: u64,
+    /// The writes among them that another node answers.
+    of_others: u64,
+}
+
 /// [`Work`] with the replier of a write. A write without one counts as a reply that every node owes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Assigned(pub(crate) Work, pub(crate) Option<NodeId>);
+pub(crate) struct Assigned {
+    pub(crate) work: Work,
+    pub(crate) replier: Option<NodeId>,
+}
+
+impl Load {
+    /// Adds an entry for `node`. The log is far too short for an overflow.
+    #[inline(always)]
+    pub(crate) fn add(&mut self, node: NodeId, Assigned { work, replier }: Assigned) {
+        let executes = work == Work::Write || work == Work::Read(node);
+        let is_of_other = replier.is_some_and(|replier| replier != node);
+        self.executed = self.executed.wrapping_add(executes.into());
+        self.of_others = self.of_others.wrapping_add(is_of_other.into());
+    }
+}
 
 /// The requests that the leader answers itself, regardless of the other queues (HC4b).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -62,6 +82,18 @@ pub(crate) enum Favoured {
     Writes,
     /// The only request that there is.
     Anything,
+}
+
+/// The result of the last full choice. It holds until a report or a read, because a write is one more for each queue.
+#[derive(Clone, Copy, Debug)]
+struct Shortest {
+    eligible: NodeSet,
+    /// Those of them with the shortest queue, within the slack.
+    nodes: NodeSet,
+}
+
+impl Shortest {
+    const UNKNOWN: Self = Self { eligible: NodeSet::EMPTY, nodes: NodeSet::EMPTY };
 }
 
 const NODES: usize = NodeId::MAX_NODES as usize;
@@ -88,9 +120,8 @@ pub struct Repliers {
     furthest: LogIndex,
     /// The incarnations that reported. A new incarnation of an ID starts from scratch.
     lives: [Incarnation; NODES],
-    /// The last entries of which a report told. The next node's report is often of the same.
-    tally: Tally,
-    rotation: u8,
+    /// A bit for each node after the one that was chosen last.
+    later: u16,
     /// Queues that differ by no more count as equal.
     slack: u64,
     /// For reads the leader's queue counts as one longer than it is (HC4c).
@@ -99,8 +130,7 @@ pub struct Repliers {
     is_spared: bool,
     random: u64,
     generation: u64,
-    /// Of these candidates, those with the shortest queue, within the slack: a write is one more for each.
-    shortest: Option<(NodeSet, NodeSet)>,
+    shortest: Shortest,
     favoured: Favoured,
     links: Links,
 }
@@ -121,14 +151,13 @@ impl Repliers {
             applied: [None; NODES],
             furthest: LogIndex::ZERO,
             lives: [Incarnation::ZERO; NODES],
-            tally: Tally::default(),
-            rotation: 0,
+            later: u16::MAX,
             slack: 0,
             spares_leader: false,
             is_spared: false,
             random: seed | 1,
             generation: 0,
-            shortest: None,
+            shortest: Shortest::UNKNOWN,
             favoured: Favoured::Nothing,
             links: Links::default(),
         }
@@ -143,10 +172,9 @@ impl Repliers {
     /// A new term: reports of earlier ones do not count (R1).
     pub fn reset(&mut self) {
         self.generation += 1;
-        self.shortest = None;
+        self.shortest = Shortest::UNKNOWN;
         self.applied = [None; NODES];
         self.furthest = LogIndex::ZERO;
-        self.tally = Tally::default();
         if planted::is(Plant::H11) {
             self.applied = [Some(LogIndex::ZERO); NODES];
             self.emptied_at = [self.writes; NODES];
@@ -159,14 +187,14 @@ impl Repliers {
     pub fn set_slack(&mut self, entries: u64) {
         if self.slack != entries {
             self.slack = entries;
-            self.shortest = None;
+            self.shortest = Shortest::UNKNOWN;
         }
     }
 
     /// Sets the number of repliers. The window holds their replies twice, because a report is a round trip old.
     pub(crate) fn set_repliers(&mut self, count: u32) {
         self.window = 2 * self.bound * u64::from(count.max(1));
-        self.shortest = None;
+        self.shortest = Shortest::UNKNOWN;
     }
 
     /// Whether a read was appended since the last call.
@@ -183,18 +211,18 @@ impl Repliers {
     #[inline]
     fn set_spared(&mut self, is_spared: bool) {
         if core::mem::replace(&mut self.is_spared, is_spared) != is_spared {
-            self.shortest = None;
+            self.shortest = Shortest::UNKNOWN;
         }
     }
 
     /// The leader appended an entry.
     pub fn appended(&mut self, work: Work) {
-        self.assign(Assigned(work, None));
+        self.assign(Assigned { work, replier: None });
     }
 
     /// [`Self::appended`], with the replier of a write.
     #[inline(always)]
-    pub(crate) fn assign(&mut self, Assigned(work, replier): Assigned) {
+    pub(crate) fn assign(&mut self, Assigned { work, replier }: Assigned) {
         match work {
             Work::Nothing => {}
             Work::Write => {
@@ -209,9 +237,10 @@ impl Repliers {
                 (self.favoured, self.has_read) = (Favoured::Nothing, true);
                 let at = &mut self.emptied_at[node.place()];
                 *at = at.wrapping_sub(1);
-                match &mut self.shortest {
-                    Some((_, shortest)) if self.slack == 0 => shortest.remove(node),
-                    shortest => *shortest = None,
+                if self.slack == 0 {
+                    self.shortest.nodes.remove(node);
+                } else {
+                    self.shortest = Shortest::UNKNOWN;
                 }
             }
         }
@@ -239,172 +268,60 @@ impl Repliers {
         work: impl Fn(LogIndex) -> Work,
     ) {
         self.report_assigned(member, applied, held, |before, last| {
-            (before.to_wire()..last.to_wire())
-                .map(|it| Assigned(work(LogIndex::from_wire(it + 1)), None))
+            let mut load = Load::default();
+            for index in (before.to_wire() + 1..=last.to_wire()).map(LogIndex::from_wire) {
+                load.add(member.id, Assigned { work: work(index), replier: None });
+            }
+            load
         });
     }
 
-    /// [`Self::report`], with the repliers of writes. `work` lists the entries after one index, up to another.
-    #[inline]
-    pub(crate) fn report_assigned<W: Iterator<Item = Assigned>>(
+    /// [`Self::report`], with the repliers of writes. `load` counts the entries after one index, up to another.
+    #[inline(always)]
+    pub(crate) fn report_assigned(
         &mut self,
         Member { id: node, incarnation }: Member,
         applied: LogIndex,
         held: (LogIndex, LogIndex),
-        work: impl FnOnce(LogIndex, LogIndex) -> W,
+        load: impl Fn(LogIndex, LogIndex) -> Load,
     ) {
         let (base, last) = held;
         let applied = applied.min(last);
         let at = node.place();
         if self.lives[at] != incarnation {
-            (self.lives[at], self.applied[at]) = (incarnation, None);
-            self.furthest = self.applied.iter().flatten().max().copied().unwrap_or(LogIndex::ZERO);
+            self.begin_life(node, incarnation);
         }
         let before = self.applied[at];
-        self.generation += u64::from(before.is_none());
         if before.is_some_and(|before| applied <= before) {
             return;
         }
         self.applied[at] = Some(applied);
         self.furthest = self.furthest.max(applied);
-        self.shortest = None;
-        let (queue, of_others) = match before {
-            _ if applied < base => (last.since(applied), 0),
+        self.shortest = Shortest::UNKNOWN;
+        let left = match before {
             Some(before) if before >= base => {
-                let (done, of_others) = self.tally.of(node, (before, applied), work);
-                let given = self.queue(node);
-                assert!(done <= given, "R1: a node applied more than it was given");
-                (given - done, self.of_others(node).saturating_sub(of_others))
+                let (done, given) = (load(before, applied), self.queue(node));
+                assert!(done.executed <= given, "R1: a node applied more than it was given");
+                let of_others = self.of_others(node).saturating_sub(done.of_others);
+                Load { executed: given - done.executed, of_others }
             }
-            _ => self.tally.of(node, (applied, last), work),
+            _ => {
+                core::hint::cold_path();
+                self.generation += u64::from(before.is_none());
+                let unknown = Load { executed: last.since(applied), of_others: 0 };
+                if applied < base { unknown } else { load(applied, last) }
+            }
         };
         // A queue can be longer than the total, with reads or with entries of earlier terms.
-        self.emptied_at[at] = self.writes.wrapping_sub(queue);
-        self.none_of_others_at[at] = self.assigned.wrapping_sub(of_others);
+        self.emptied_at[at] = self.writes.wrapping_sub(left.executed);
+        self.none_of_others_at[at] = self.assigned.wrapping_sub(left.of_others);
     }
 
-    /// Chooses the replier for the next entry among the `eligible` nodes. `None` if all their queues are full (R2).
-    #[inline(always)]
-    pub fn choose(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
-        let shortest = self.shortest.filter(|(of, _)| *of == eligible);
-        if let Some((_, shortest)) = shortest
-            && let Some(chosen) = self.next_of(shortest)
-        {
-            let queue = self.queue(chosen);
-            // If the queues are empty the leader is chosen, and if they are full no node is.
-            if 0 < queue && (queue < self.bound || self.has_room(chosen)) {
-                self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
-                return Some(chosen);
-            }
-        }
-        self.choose_and_note(eligible, leader)
-    }
-
-    /// For the requests of this burst.
-    pub(crate) fn favour(&mut self, favoured: Favoured) {
-        self.favoured = favoured;
-    }
-
-    /// [`Self::choose`], unless such a request is the leader's.
-    #[inline(always)]
-    pub(crate) fn choose_for(
-        &mut self,
-        kind: EntryKind,
-        eligible: NodeSet,
-        leader: NodeId,
-    ) -> Option<NodeId> {
-        let is_favoured = match self.favoured {
-            Favoured::Nothing => false,
-            Favoured::Writes => kind != EntryKind::Read,
-            Favoured::Anything => true,
-        };
-        if is_favoured && eligible.contains(leader) && self.has_room(leader) {
-            return Some(leader);
-        }
-        if self.links.matter() && kind == EntryKind::Write {
-            return self.choose_by_link(eligible, leader);
-        }
-        if self.spares_leader {
-            self.set_spared(kind == EntryKind::Read);
-        }
-        self.choose(eligible, leader)
-    }
-
-    /// Those of `nodes` that can be chosen now (R1).
-    pub(crate) fn with_room(&self, nodes: NodeSet) -> NodeSet {
-        among(nodes, |node| self.has_room(node))
-    }
-
-    /// Chooses the replier of a detour among `nodes`, regardless of the policy (HC27c). `None` if none has capacity.
+    /// Forgets the report of a node's earlier incarnation.
     #[cold]
-    pub(crate) fn choose_detour(&mut self, nodes: NodeSet) -> Option<NodeId> {
-        let open = self.with_room(nodes);
-        let least = open.iter().map(|node| self.queue(node)).min()?;
-        let chosen = self.next_of(among(open, |node| self.queue(node) == least))?;
-        self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
-        Some(chosen)
-    }
-
-    #[inline(never)]
-    fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
-        let candidates = self.candidates(eligible, leader);
-        let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
-        // The nodes with capacity, the shortest of their queues and its node, and whether all reported queues are
-        // empty.
-        let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
-        let mut shortest = NodeSet::EMPTY;
-        for node in candidates.iter() {
-            are_empty &= self.depth(node).unwrap_or(0) == 0;
-            if self.has_room(node) {
-                open.insert(node);
-                let queue = queue(node);
-                if queue < least {
-                    (least, shortest) = (queue, NodeSet::only(node));
-                } else if queue == least {
-                    shortest.insert(node);
-                }
-            }
-        }
-        let chosen = if self.policy == ReplierPolicy::Random {
-            open.iter().nth(self.draw(open.iter().count())?)?
-        } else if self.policy == ReplierPolicy::Jbsq && are_empty && open.contains(leader) {
-            return Some(leader);
-        } else if open.is_empty() {
-            return None;
-        } else {
-            if self.slack > 0 {
-                shortest = among(open, |node| queue(node) - least <= self.slack);
-            }
-            self.shortest = Some((eligible, shortest));
-            self.next_of(shortest)?
-        };
-        self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
-        Some(chosen)
-    }
-
-    /// Whose turn it is.
-    #[inline]
-    fn next_of(&self, nodes: NodeSet) -> Option<NodeId> {
-        let bits = nodes.to_wire();
-        let later = bits >> self.rotation << self.rotation;
-        let next = if later == 0 { bits } else { later };
-        NodeId::new(u8::try_from(next.trailing_zeros()).ok()?)
-    }
-
-    fn candidates(&self, eligible: NodeSet, leader: NodeId) -> NodeSet {
-        match self.policy {
-            ReplierPolicy::Leader => eligible.and(NodeSet::only(leader)),
-            ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating | ReplierPolicy::Random => eligible,
-        }
-    }
-
-    /// R1.
-    fn has_room(&self, node: NodeId) -> bool {
-        let reported = self.applied[node.place()].is_some();
-        let queue = self.queue(node);
-        let owed = queue.saturating_sub(self.of_others(node));
-        let has_room = (owed < self.bound && queue < self.window) || planted::is(Plant::Hc4Bound);
-        (reported && has_room) || planted::is(Plant::H10)
+    fn begin_life(&mut self, node: NodeId, incarnation: Incarnation) {
+        (self.lives[node.place()], self.applied[node.place()]) = (incarnation, None);
+        self.furthest = self.applied.iter().flatten().max().copied().unwrap_or(LogIndex::ZERO);
     }
 
     /// Depth of a node's queue; `None` before it reported in this term.
@@ -442,24 +359,9 @@ impl Repliers {
     /// What decides of the next choice, chance apart: queues, applied indexes, whose turn it is.
     pub(crate) fn protocol_state(&self) -> (Vec<u64>, Vec<Option<LogIndex>>, u8, u64) {
         let queues = NodeId::all().map(|node| self.depth(node).unwrap_or(0)).collect();
-        (queues, self.applied.to_vec(), self.rotation, self.slack)
+        let [next, ..] = self.later.trailing_zeros().to_le_bytes();
+        (queues, self.applied.to_vec(), next % NodeId::MAX_NODES, self.slack)
     }
-
-    /// A number below `count`; `None` when there is none (xorshift).
-    fn draw(&mut self, count: usize) -> Option<usize> {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        let drawn = self.random.checked_rem(u64::try_from(count).ok()?)?;
-        usize::try_from(drawn).ok()
-    }
-}
-
-#[inline]
-fn among(nodes: NodeSet, is_taken: impl Fn(NodeId) -> bool) -> NodeSet {
-    let mut taken = NodeSet::EMPTY;
-    nodes.iter().filter(|&node| is_taken(node)).for_each(|node| taken.insert(node));
-    taken
 }
 
 #[cfg(test)]

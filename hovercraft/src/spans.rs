@@ -139,6 +139,16 @@ impl Spans {
         }
     }
 
+    /// A span from each of the moments to the same end. Equal ones are counted together.
+    #[inline]
+    pub(crate) fn record_each(&self, span: Span, from: &[Moment], to: Moment) {
+        let Some(counts) = &self.counts else { return };
+        for alike in from.chunk_by(|a, b| a.0 == b.0) {
+            let times = u32::try_from(alike.len()).unwrap_or(u32::MAX);
+            counts[span.place()].add(to.0.wrapping_sub(alike[0].0), times);
+        }
+    }
+
     /// So many spans and one more, which took this time together: `evenly`, or else one of them nearly all of it.
     pub(crate) fn record_run(
         &self,
@@ -158,25 +168,41 @@ impl Spans {
     /// A span from a time to another one in nanoseconds; counted by [`Self::flush`] at the latest.
     #[inline]
     pub(crate) fn took(&mut self, span: Span, since: Instant, now_ns: u64) {
-        let (place, run) = (span.place(), &self.run);
-        if run.since != since || run.place != place || run.now_ns != now_ns {
-            self.begin_run(place, since, now_ns);
+        self.begin(span, now_ns);
+        self.add(since);
+    }
+
+    /// Sets the kind and the end of the spans that [`Self::add`] counts.
+    #[inline(always)]
+    pub(crate) fn begin(&mut self, span: Span, now_ns: u64) {
+        if self.run.place != span.place() || self.run.now_ns != now_ns {
+            self.flush();
+        }
+        (self.run.place, self.run.now_ns) = (span.place(), now_ns);
+    }
+
+    /// A span that began at `since`.
+    #[inline(always)]
+    pub(crate) fn add(&mut self, since: Instant) {
+        if self.run.since != since {
+            self.flush();
+            self.run.since = since;
         }
         self.run.times = self.run.times.wrapping_add(1);
     }
 
-    #[inline(never)]
-    fn begin_run(&mut self, place: usize, since: Instant, now_ns: u64) {
-        self.flush();
-        self.run = Run { place, since, now_ns, times: 0 };
+    /// Counts what waits to be counted.
+    #[inline(always)]
+    pub(crate) fn flush(&mut self) {
+        if self.run.times > 0 {
+            self.count_run();
+        }
     }
 
-    /// Counts what waits to be counted.
-    pub(crate) fn flush(&mut self) {
-        if self.run.times == 0 {
-            return;
-        }
-        let Run { place, since, now_ns, times } = core::mem::take(&mut self.run);
+    #[inline(never)]
+    fn count_run(&mut self) {
+        let Run { place, since, now_ns, times } = self.run;
+        self.run.times = 0;
         if let Some(counts) = &self.counts {
             let span = Moment::of_ns(now_ns).0.wrapping_sub(Moment::of(since).0);
             counts[place].add(span, times);

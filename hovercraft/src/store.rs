@@ -16,19 +16,17 @@
 //!   arrives.
 //! - S4. Waiting bodies are bounded in number and bytes. All slots are allocated at startup.
 
-use core::slice::from_ref;
 use core::time::Duration;
 
 use planted::Plant;
-use prefetch_index::prefetch_index;
 use r2p2::Instant;
 use r2p2::buffer::{Body, Pool};
-use r2p2::request_id::{ClientAddress, RequestId};
+use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
-use std::collections::VecDeque;
 
 use crate::QUEUE_MIN;
-use crate::entry::{EntryKind, Request};
+use crate::entry::Request;
+use crate::fifo::Fifo;
 use crate::spare::SpareBoxes;
 use crate::totals::totals;
 
@@ -37,17 +35,18 @@ mod origin;
 mod places;
 mod protocol_state;
 mod retries;
+mod slot;
 mod waiting;
 
+use kept::Kept;
 pub use origin::{BodyKey, Origin};
 use places::Places;
 pub(crate) use protocol_state::BodyState;
 use retries::UNCHECKED;
+pub use slot::BodyRef;
+use slot::Slot;
+pub(crate) use slot::Stored;
 use waiting::WaitingList;
-
-/// A handle to a body. It is valid while the body is pinned, or right after a lookup.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct BodyRef(u32);
 
 /// Bounds.
 #[derive(Clone, Copy, Debug)]
@@ -76,74 +75,20 @@ totals! {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct StoreFull;
 
-const NONE: u32 = u32::MAX;
-
 /// An insertion prefetches the slot of the one that comes so much later.
 const AHEAD: usize = 3;
-
-#[derive(Clone, Debug)]
-struct Slot {
-    key: BodyKey,
-    body: Body,
-    len: u32,
-    origin: Origin,
-    /// Entries of the log, not yet applied here, that name it.
-    pins: u32,
-    /// Index of the last such entry.
-    logged_at: LogIndex,
-    /// Whether the client's own copy came (S3).
-    from_client: bool,
-    waiting: bool,
-    /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
-    /// (HC5).
-    again: Option<Box<Origin>>,
-    /// Index of the last entry applied; with `pins` 0 and not waiting the body is kept under it.
-    kept_at: LogIndex,
-    older: u32,
-    younger: u32,
-    used: bool,
-    /// Burst in which the client's copy came as the first, or [`UNCHECKED`].
-    burst: u64,
-}
-
-impl Slot {
-    /// Fills a free slot, which has no pins. `burst` is set if the body comes from its client.
-    #[inline(always)]
-    fn occupy(&mut self, key: BodyKey, origin: Origin, len: u32, burst: Option<u64>) {
-        debug_assert!(self.pins == 0 && self.again.is_none(), "S1: a free slot is in no entry");
-        self.key = key;
-        self.origin = origin;
-        self.len = len;
-        self.from_client = burst.is_some();
-        self.kept_at = LogIndex::ZERO;
-        self.used = true;
-        self.burst = burst.unwrap_or(0);
-    }
-
-    /// A free slot was last used thousands of requests ago, and spans three cache lines.
-    #[inline(always)]
-    fn prefetch(&self) {
-        prefetch_index(from_ref(&self.key), 0);
-        prefetch_index(from_ref(&self.origin), 0);
-        prefetch_index(from_ref(&self.body), 0);
-        prefetch_index(from_ref(&self.used), 0);
-    }
-
-    /// Whether it is kept for laggards since the entry at `index`.
-    fn is_kept_at(&self, index: LogIndex) -> bool {
-        self.used && self.pins == 0 && !self.waiting && self.kept_at == index
-    }
-}
 
 /// The bodies of one node.
 #[derive(Clone, Debug)]
 pub struct Store {
-    settings: StoreSettings,
-    slots: Vec<Slot>,
-    free: Vec<u32>,
+    /// The first one holds no body.
+    slots: Box<[Slot]>,
+    free: Vec<BodyRef>,
     places: Places,
     waiting: WaitingList,
-    kept: VecDeque<(LogIndex, u32)>,
+    kept: Fifo<Kept>,
+    /// The length at which `kept` is cleared of stale places.
+    kept_max: usize,
     burst: u64,
     spare: SpareBoxes<Origin>,
     /// Expired retries of reads. The leader drops those on purpose, so they indicate no overload (HC5a).
@@ -157,37 +102,17 @@ impl Store {
     #[must_use]
     pub fn new(settings: StoreSettings) -> Self {
         let slots = settings.bodies_max as usize;
-        let empty = Slot {
-            key: BodyKey { id: RequestId::default(), hash: 0 },
-            body: Body::default(),
-            len: 0,
-            origin: Origin {
-                client: ClientAddress::default(),
-                plain: false,
-                kind: EntryKind::Write,
-                above_floor: 0,
-                age_from: Instant::ZERO,
-                age_log_us: 0,
-            },
-            pins: 0,
-            logged_at: LogIndex::ZERO,
-            from_client: false,
-            waiting: false,
-            again: None,
-            kept_at: LogIndex::ZERO,
-            older: NONE,
-            younger: NONE,
-            used: false,
-            burst: 0,
-        };
+        let empty = Slot::free();
+        let mut free = Vec::with_capacity(slots);
+        free.extend((1..=settings.bodies_max).rev().filter_map(BodyRef::new));
         Self {
-            settings,
             spare: SpareBoxes::new(empty.origin),
-            slots: vec![empty; slots],
-            free: (0..settings.bodies_max).rev().collect(),
+            slots: vec![empty; slots + 1].into(),
+            free,
             places: Places::new(slots),
-            waiting: WaitingList::EMPTY,
-            kept: VecDeque::with_capacity(QUEUE_MIN.min(2 * slots)),
+            waiting: WaitingList::new(&settings),
+            kept: Fifo::with_capacity(QUEUE_MIN.min(2 * slots)),
+            kept_max: 2 * slots,
             burst: 1,
             retries_expired: 0,
             counters: StoreCounters::default(),
@@ -198,11 +123,12 @@ impl Store {
     #[inline(always)]
     #[must_use]
     pub fn find(&self, key: &BodyKey) -> Option<BodyRef> {
-        let is_it = |at: u32| {
-            let slot = &self.slots[at as usize];
-            slot.key.id == key.id && slot.key.hash == key.hash
-        };
-        self.places.find(key, is_it).map(BodyRef)
+        self.places.find(key, |at| self.slots[at.place()].key == *key)
+    }
+
+    #[inline(always)]
+    pub(crate) fn get(&self, at: BodyRef) -> Stored<'_> {
+        Stored(&self.slots[at.place()])
     }
 
     /// The body that an entry of this name binds (HC6c).
@@ -212,7 +138,7 @@ impl Store {
         if planted::is(Plant::H8) {
             let same_id = |slot: &Slot| slot.used && slot.key.id == key.id;
             let at = || self.slots.iter().position(same_id).and_then(|at| u32::try_from(at).ok());
-            return self.find(key).or_else(|| at().map(BodyRef));
+            return self.find(key).or_else(|| at().and_then(BodyRef::new));
         }
         self.find(key)
     }
@@ -244,44 +170,51 @@ impl Store {
             return Err(StoreFull);
         };
         debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
-        self.places.insert(&key, at);
-        let slot = &mut self.slots[at as usize];
-        slot.occupy(key, origin, body.size(), from_client.then_some(self.burst));
+        let slot = &mut self.slots[at.place()];
+        (slot.key, slot.home) = (key, self.places.home(&key));
+        self.places.insert(slot.home, &key, at);
+        slot.occupy(origin, body.size(), from_client.then_some(self.burst));
         slot.body = body;
         self.waiting.push_back(&mut self.slots, at);
-        Ok(BodyRef(at))
+        Ok(at)
     }
 
-    /// Inserts a copy of a body that is not stored. Returns false, and changes nothing, if anything is full.
+    /// Inserts a copy of a body. Returns false, and changes nothing, if it is stored already or anything is full.
     #[inline(always)]
     pub(crate) fn insert_new(
         &mut self,
         key: BodyKey,
-        origin: Origin,
+        origin: impl FnOnce() -> Origin,
         bytes: &[u8],
         from_client: bool,
         pool: &mut Pool,
     ) -> bool {
         let Ok(len) = u32::try_from(bytes.len()) else { return false };
+        let home = self.places.home(&key);
         if !self.has_room(bytes.len()) {
             return false;
         }
-        debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
-        let Some(at) = self.free.pop() else { return false };
+        let Some((&at, later)) = self.free.split_last() else { return false };
         let slots = &mut self.slots[..];
-        if let Some(&later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
-            slots[later as usize].prefetch();
+        if let Some(later) = later.get(later.len().wrapping_sub(AHEAD)) {
+            slots[later.place()].prefetch();
         }
-        let slot = &mut slots[at as usize];
-        slot.occupy(key, origin, len, from_client.then_some(self.burst));
-        if !pool.copy_into(&mut slot.body, bytes) {
-            slot.used = false;
-            self.free.push(at);
+        // The key is written once, to the free slot. No search finds it there yet.
+        (slots[at.place()].key, slots[at.place()].home) = (key, home);
+        if !self.places.is_unused(home) && is_stored(&self.places, slots, at) {
             return false;
         }
-        self.places.insert(&slot.key, at);
+        let slot = &mut slots[at.place()];
+        self.places.insert(home, &slot.key, at);
+        self.free.pop();
+        slot.occupy(origin(), len, from_client.then_some(self.burst));
         self.waiting.push_back(slots, at);
-        true
+        let is_copied = pool.copy_into(&mut slots[at.place()].body, bytes);
+        if !is_copied {
+            core::hint::cold_path();
+            self.drop_waiting(at, pool);
+        }
+        is_copied
     }
 
     /// Ends the burst. Bodies that have arrived so far are no longer fresh.
@@ -292,14 +225,14 @@ impl Store {
     /// Whether the client's copy came in this burst.
     #[must_use]
     pub fn is_fresh(&self, at: BodyRef) -> bool {
-        self.slots[at.0 as usize].burst == self.burst
+        self.slots[at.place()].burst == self.burst
     }
 
     /// Records the client's copy of a body that is already stored. A recovered body may now be ordered (S3). With
     /// `again`, a body whose entries are all decided waits again once they are applied. This handles a retried read
     /// (HC5).
     pub fn client_copy(&mut self, at: BodyRef, origin: Origin, again: bool) {
-        let slot = &mut self.slots[at.0 as usize];
+        let slot = &mut self.slots[at.place()];
         let was_unchecked = slot.burst == UNCHECKED;
         let recovered = !slot.from_client || was_unchecked;
         if recovered {
@@ -316,39 +249,29 @@ impl Store {
         } else if again {
             self.spare.put(&mut slot.again, origin);
             if slot.pins == 0 {
-                self.wait_again(at.0);
+                self.waiting.wait_again(&mut self.slots, &mut self.spare, at);
             }
         }
-    }
-
-    /// Makes a retry wait, if there is capacity. Returns whether it does.
-    #[cold]
-    fn wait_again(&mut self, at: u32) -> bool {
-        let again = self.spare.take(&mut self.slots[at as usize].again);
-        let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
-        self.slots[at as usize].origin = origin;
-        self.waiting.push_back(&mut self.slots, at);
-        true
     }
 
     /// The entry at `index` of the log now names this body (S1, S2).
     #[inline(always)]
     pub fn pin(&mut self, at: BodyRef, index: LogIndex) {
         let slots = &mut self.slots[..];
-        let slot = &mut slots[at.0 as usize];
+        let slot = &mut slots[at.place()];
         assert!(slot.used, "S1: only a body that is here can be pinned");
         slot.pins += 1;
         slot.logged_at = index;
         self.spare.take(&mut slot.again);
         if slot.waiting {
-            self.waiting.unlink(slots, at.0);
+            self.waiting.unlink(slots, at);
         }
     }
 
     /// Unpins the body of a truncated entry. Call it for the newest entry first. The body waits again with its original
     /// age (HC8), in its old order and ahead of later arrivals.
     pub fn unpin_truncated(&mut self, at: BodyRef) {
-        let slot = &mut self.slots[at.0 as usize];
+        let slot = &mut self.slots[at.place()];
         assert!(slot.pins > 0, "S1: every entry of the log pins its body");
         slot.pins -= 1;
         if planted::is(Plant::Hc8Age) {
@@ -356,41 +279,26 @@ impl Store {
             slot.origin.age_log_us += 3_600_000_000;
         }
         if slot.pins == 0 {
-            self.waiting.link(&mut self.slots, at.0, NONE, self.waiting.oldest);
+            self.waiting.push_front(&mut self.slots, at);
         } else {
             slot.again = Some(Box::new(slot.origin));
-        }
-    }
-
-    /// The entry at `index` that named this body is applied: kept from now on, until released.
-    #[inline(always)]
-    pub fn applied(&mut self, at: BodyRef, index: LogIndex) {
-        let slot = &mut self.slots[at.0 as usize];
-        assert!(slot.pins > 0, "S1: every entry of the log pins its body");
-        slot.pins -= 1;
-        if slot.pins == 0 {
-            slot.kept_at = index;
-            if slot.again.is_none() || !self.wait_again(at.0) {
-                self.keep(index, at.0);
-            }
         }
     }
 
     /// Drops waiting bodies whose age has reached `expiry`, oldest arrivals first.
     #[inline]
     pub fn expire(&mut self, now: Instant, passed_us: u64, expiry: Duration, pool: &mut Pool) {
-        while self.waiting.oldest != NONE {
-            let at = self.waiting.oldest;
-            if self.slots[at as usize].origin.age(now, passed_us) < expiry {
+        while let Some(at) = self.next_waiting(None) {
+            if self.slots[at.place()].origin.age(now, passed_us) < expiry {
                 return;
             }
-            self.drop_expired(BodyRef(at), pool);
+            self.drop_expired(at, pool);
         }
     }
 
     /// Removes a body that has waited for too long, and counts it.
     pub(crate) fn drop_expired(&mut self, at: BodyRef, pool: &mut Pool) {
-        if self.slots[at.0 as usize].burst == UNCHECKED {
+        if self.slots[at.place()].burst == UNCHECKED {
             self.retries_expired += 1;
         } else {
             self.counters.unordered_expired += 1;
@@ -401,77 +309,93 @@ impl Store {
     /// Removes a body from the waiting set. If an applied entry referred to it, it is retained for lagging nodes
     /// (HC1d).
     pub fn drop_waiting(&mut self, at: BodyRef, pool: &mut Pool) {
-        self.waiting.unlink(&mut self.slots, at.0);
-        self.spare.take(&mut self.slots[at.0 as usize].again);
-        let applied_at = self.slots[at.0 as usize].kept_at;
+        self.waiting.unlink(&mut self.slots, at);
+        self.spare.take(&mut self.slots[at.place()].again);
+        let applied_at = self.slots[at.place()].kept_at;
         if applied_at == LogIndex::ZERO {
-            self.let_go(at.0, pool);
+            self.let_go(at, pool);
         } else {
-            self.keep(applied_at, at.0);
+            self.keep(applied_at, at);
         }
     }
 
     /// Whether this is the body that an entry names.
     #[inline(always)]
     pub(crate) fn is_of(&self, at: BodyRef, request: &Request) -> bool {
-        let key = &self.slots[at.0 as usize].key;
+        let key = &self.slots[at.place()].key;
         key.hash == request.hash && key.id == request.id
     }
 
     /// The bytes.
     #[must_use]
     pub fn body(&self, at: BodyRef) -> &Body {
-        &self.slots[at.0 as usize].body
+        &self.slots[at.place()].body
     }
 
     /// The body's key.
     #[must_use]
     pub fn key(&self, at: BodyRef) -> BodyKey {
-        self.slots[at.0 as usize].key
+        self.slots[at.place()].key
     }
 
     /// The metadata that came with the body.
     #[must_use]
     pub fn origin(&self, at: BodyRef) -> Origin {
-        self.slots[at.0 as usize].origin
+        self.slots[at.place()].origin
     }
 
     /// Where the client's own packets came from, if they came here.
     #[must_use]
     pub fn sender(&self, at: BodyRef) -> Option<ClientAddress> {
-        let slot = &self.slots[at.0 as usize];
-        slot.from_client.then_some(slot.origin.client)
+        self.get(at).sender().copied()
     }
 
     /// Index of the last entry, not yet applied here, that names it.
     #[must_use]
     pub fn logged_at(&self, at: BodyRef) -> Option<LogIndex> {
-        let slot = &self.slots[at.0 as usize];
+        let slot = &self.slots[at.place()];
         (slot.pins > 0).then_some(slot.logged_at)
     }
 
     /// Whether it waits to be ordered.
     #[must_use]
     pub fn is_waiting(&self, at: BodyRef) -> bool {
-        self.slots[at.0 as usize].waiting
+        self.slots[at.place()].waiting
     }
 
     /// Whether the client's own copy came (S3).
     #[must_use]
     pub fn is_orderable(&self, at: BodyRef) -> bool {
-        let slot = &self.slots[at.0 as usize];
+        let slot = &self.slots[at.place()];
         slot.waiting && slot.from_client && slot.burst != UNCHECKED
     }
 
-    #[inline(always)]
-    fn let_go(&mut self, at: u32, pool: &mut Pool) {
-        let slot = &mut self.slots[at as usize];
-        assert!(slot.pins == 0, "S1: a logged body is never let go");
-        slot.used = false;
-        pool.take_buffer(&mut slot.body);
-        self.places.remove(&slot.key, at);
-        self.free.push(at);
+    fn let_go(&mut self, at: BodyRef, pool: &mut Pool) {
+        Self::let_go_of(&mut self.slots[at.place()], at, &mut self.places, &mut self.free, pool);
     }
+
+    /// Frees the slot of `at`, and returns its buffer to the pool.
+    #[inline(always)]
+    fn let_go_of(
+        slot: &mut Slot,
+        at: BodyRef,
+        places: &mut Places,
+        free: &mut Vec<BodyRef>,
+        pool: &mut Pool,
+    ) {
+        assert!(slot.pins == 0, "S1: a logged body is never let go");
+        (slot.used, slot.kept_at) = (false, LogIndex::ZERO);
+        pool.take_buffer(&mut slot.body);
+        places.remove(slot.home, at);
+        free.push(at);
+    }
+}
+
+/// Whether a body with the key in the free slot `at` is stored.
+#[cold]
+fn is_stored(places: &Places, slots: &[Slot], at: BodyRef) -> bool {
+    let key = &slots[at.place()].key;
+    places.find(key, |other| slots[other.place()].key == *key).is_some()
 }
 
 #[cfg(test)]

@@ -136,18 +136,6 @@ impl Table {
         cluster_id: u64,
     ) -> Decision {
         self.follow_limits(limits);
-        self.decide_next(index, request, limits, cluster_id)
-    }
-
-    /// [`Self::decide`] for a caller that has passed these limits to [`Self::follow_limits`].
-    #[inline(always)]
-    pub(crate) fn decide_next(
-        &mut self,
-        index: LogIndex,
-        request: &Request,
-        limits: &Limits,
-        cluster_id: u64,
-    ) -> Decision {
         self.expire(request.stamp_us, limits);
         if request.id.session == 0 || request.kind == EntryKind::Open {
             return self.without_session(index, request, limits, cluster_id);
@@ -299,9 +287,14 @@ impl Table {
     /// maximum reply length.
     #[must_use]
     pub fn keeps_reply(slot: Slot, limits: &Limits) -> bool {
-        let keep_max = u64::from(limits.reply_keep_max.max(1));
-        // Without a division: as many as fit, this one among them.
-        (u64::from(slot.to_u32()) + 1) * keep_max <= limits.replies_bytes_max
+        slot.place() < Self::slots_with_reply(limits)
+    }
+
+    /// The number of slots that store their replies.
+    #[inline]
+    pub(crate) fn slots_with_reply(limits: &Limits) -> usize {
+        let slots = limits.replies_bytes_max / u64::from(limits.reply_keep_max.max(1));
+        usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
     /// Hashes the state that determines decisions, with times as ages. Tables that differ only by a shift in log time
@@ -329,10 +322,16 @@ impl Table {
         }
     }
 
-    /// Whether an entry with this timestamp may expire anything, under the limits that the table follows.
+    /// Advances log time to an entry's timestamp. Returns false instead if that may expire anything, under the limits
+    /// that the table follows.
     #[inline(always)]
-    pub(crate) fn may_expire(&self, stamp_us: u64) -> bool {
-        self.log_time_us.max(stamp_us) > self.quiet.until_us
+    pub(crate) fn advance_without_expiry(&mut self, stamp_us: u64) -> bool {
+        let now_us = self.log_time_us.max(stamp_us);
+        let is_quiet = now_us <= self.quiet.until_us;
+        if is_quiet {
+            self.log_time_us = now_us;
+        }
+        is_quiet
     }
 
     #[cold]

@@ -226,9 +226,16 @@ impl Trace {
         let Some(ring) = self.ring.as_deref() else { return };
         let (events, now_ns, count) = (&*ring.events, self.now_ns, entries.len() as u64);
         let (mut sequence, mut index) = (ring.begin(count).wrapping_sub(count), before.to_wire());
+        // The highest session whose events need `Ring::rest`.
+        let long_up_to = if index.saturating_add(count) >> INDEX_BITS == 0 { 0 } else { u64::MAX };
+        assert!(!events.is_empty(), "an enabled trace has a ring");
         for (id, replier) in entries {
             (sequence, index) = (sequence.wrapping_add(1), index.wrapping_add(1));
-            let last = ring.last_word(sequence, phase, index, id, replier, 0);
+            let last = if id.session > long_up_to {
+                short_word(phase, index, replier)
+            } else {
+                ring.long_word(sequence, phase, index, id, replier)
+            };
             put(events, sequence, [now_ns, id.session, id.number, last]);
         }
         ring.written.store(sequence, Ordering::Release);
@@ -256,6 +263,12 @@ impl Trace {
     pub(crate) fn is_on(&self) -> bool {
         self.ring.is_some()
     }
+}
+
+/// The last word of an event that needs no [`Ring::rest`].
+#[inline(always)]
+fn short_word(phase: Phase, index: u64, replier: NodeId) -> u64 {
+    index << (64 - INDEX_BITS) | u64::from(replier.number()) << 8 | phase as u64
 }
 
 #[inline(always)]
@@ -302,13 +315,20 @@ impl Ring {
         replier: NodeId,
         detail: u16,
     ) -> u64 {
-        let last = index << (64 - INDEX_BITS) | u64::from(replier.number()) << 8 | phase as u64;
+        let last = short_word(phase, index, replier);
         let has_address = id.session == 0 && id.client != ClientAddress::default();
         if has_address || detail != 0 || index >> INDEX_BITS != 0 {
             self.put_rest(sequence, index, has_address.then_some(id.client), detail);
             return last | u64::from(LONG);
         }
         last
+    }
+
+    /// [`Self::last_word`] for an entry's event that is unlikely to fit.
+    #[cold]
+    #[inline(never)]
+    fn long_word(&self, at: u64, phase: Phase, index: u64, id: &RequestId, replier: NodeId) -> u64 {
+        self.last_word(at, phase, index, id, replier, 0)
     }
 
     #[cold]

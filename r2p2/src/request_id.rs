@@ -31,12 +31,18 @@ impl ClientAddress {
     #[inline]
     #[must_use]
     pub fn socket(self) -> SocketAddr {
-        match self.ip.split_last_chunk::<4>() {
-            Some((before, &ip)) if *before == [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF] => {
-                SocketAddr::from((ip, self.port))
-            }
-            _ => SocketAddr::from((self.ip, self.port)),
+        let ip = u128::from_le_bytes(self.ip);
+        if ip << 32 == 0xFFFF << 112 {
+            SocketAddr::from((((ip >> 96) as u32).to_le_bytes(), self.port))
+        } else {
+            self.socket_v6()
         }
+    }
+
+    /// A function of its own, because the compiler would otherwise build both forms and select their bytes.
+    #[inline(never)]
+    fn socket_v6(&self) -> SocketAddr {
+        SocketAddr::from((self.ip, self.port))
     }
 }
 

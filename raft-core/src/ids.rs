@@ -139,7 +139,8 @@ impl NodeId {
     /// Its index in arrays of length [`Self::MAX_NODES`].
     #[must_use]
     pub const fn place(self) -> usize {
-        self.0 as usize
+        // The remainder changes nothing, and saves the caller a bounds check.
+        (self.0 % Self::MAX_NODES) as usize
     }
 
     const ALL_BITS: u16 = {

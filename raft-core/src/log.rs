@@ -74,6 +74,38 @@ impl<E: Copy> Log<E> {
         (index, &mut entry.payload)
     }
 
+    /// Offers `write` between one and `most` places after the last entry. It writes entries of `term` to the first of
+    /// them, and returns their number. `most` entries must fit.
+    #[inline(always)]
+    pub(crate) fn fill(
+        &mut self,
+        term: Term,
+        most: usize,
+        write: impl FnOnce(&mut [Entry<E>]) -> usize,
+    ) {
+        assert!(term >= self.last_term, "L3: a term before the last one");
+        assert!((1..=self.room()).contains(&most), "L2: {most} entries after {}", self.last);
+        let (first, unused) = (self.place(self.last.next()), self.ring.len() - self.held());
+        let places = &mut self.ring[first..];
+        let (mut len, mut oldest_term) = (most.min(places.len()), self.base_term);
+        if unused > 0 {
+            len = len.min(unused);
+        } else if oldest_term != term {
+            // The overwritten entries must have one term, which becomes that of the base. They are not in the CPU's
+            // cache. By L3, they need not be read if the log has only one term.
+            oldest_term = places[0].term;
+            len = if places[len - 1].term == oldest_term { len } else { 1 };
+        }
+        let count = write(&mut places[..len]);
+        assert!(count <= len, "only the offered places are written");
+        if count > 0 {
+            (self.last, self.last_term) = (self.last.plus(count as u64), term);
+            if unused == 0 {
+                (self.base, self.base_term) = (self.base.plus(count as u64), oldest_term);
+            }
+        }
+    }
+
     /// Adds `entries`. All of them must fit.
     pub(crate) fn extend(&mut self, entries: &[Entry<E>]) {
         let newest = match entries {
@@ -143,18 +175,18 @@ impl<E: Copy> Log<E> {
     }
 
     /// The entries held from `from` to `to`, in two runs: the second begins where the ring does.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn runs(&self, from: LogIndex, to: LogIndex) -> (&[Entry<E>], &[Entry<E>]) {
-        let (from, to) = (from.max(self.base.next()), to.min(self.last));
+        let (from, to) = (from.max(self.first()), to.min(self.last));
         if from > to {
             return (&[], &[]);
         }
-        let (first, end) = (self.place(from), self.place(to) + 1);
-        if first < end {
-            (&self.ring[first..end], &[])
-        } else {
-            (&self.ring[first..], &self.ring[..end])
+        let (first, last) = (self.place(from), self.place(to));
+        if let Some(run) = self.ring.get(first..last.wrapping_add(1)).filter(|_| first <= last) {
+            return (run, &[]);
         }
+        core::hint::cold_path();
+        (&self.ring[first..], &self.ring[..=last])
     }
 
     /// Term of the entry at `index`: known from the one before the first held on.
@@ -182,6 +214,11 @@ impl<E: Copy> Log<E> {
             }
         }
         fits
+    }
+
+    /// The index of the first entry, if there is any. No log comes near the greatest index.
+    const fn first(&self) -> LogIndex {
+        LogIndex::from_wire(self.base.to_wire().wrapping_add(1))
     }
 
     pub(crate) const fn base(&self) -> LogIndex {

@@ -54,15 +54,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         &mut self,
         build: impl FnOnce() -> Payload<E>,
     ) -> Result<LogIndex, ProposeError> {
-        if self.election.role != Role::Leader {
-            return Err(ProposeError::NotLeader);
-        }
-        if self.leading.transfer.is_some() {
-            return Err(ProposeError::Transferring);
-        }
-        if self.log.room() <= self.config.log_reserve as usize {
-            return Err(ProposeError::Full); // HC12
-        }
+        self.room_for_proposals()?;
         self.leading.due = true;
         let (index, payload) = self.log.push_in_place(self.election.term);
         *payload = build();

@@ -12,7 +12,7 @@
 //! - T2. Keys ascend within a leaf. An inner slot's bound is greater than every key to its left, and not greater than
 //!   any key in it or to its right. The bound of slot 0 is the node's own bound in its parent, or arbitrary on the left
 //!   edge. Searches ignore it.
-//! - T3. A shared node never changes. All writes go through [`Arc::make_mut`].
+//! - T3. A shared node never changes. A write first copies it, and no node has weak references.
 
 use std::fmt;
 use std::sync::Arc;

@@ -175,7 +175,8 @@ impl ClientBuilder {
     ///
     /// [Stale reads](Client::read_stale) need no session, so they work even if the cluster has no majority. Until the
     /// session is open, [`Client::call`] waits for it and [`Client::submit`] returns
-    /// [`SubmitError::Full`](crate::SubmitError::Full).
+    /// [`SubmitError::Full`](crate::SubmitError::Full). A client of one unreplicated server opens its session at once,
+    /// and accepts requests meanwhile.
     pub fn lazy(self) -> Self {
         Self { lazy: true, ..self }
     }

@@ -136,6 +136,7 @@ impl<S: Service + 'static> Application<S> {
         }
     }
 
+    #[inline(always)]
     pub(super) fn send(
         &mut self,
         now: Instant,
@@ -149,34 +150,69 @@ impl<S: Service + 'static> Application<S> {
             Ended::Reply(outcome) => outcome,
             Ended::Refused(reason) => return self.send_refusal(to, reason, transmit),
         };
-        let reply = self.reply.bytes();
-        if reply.len() > SHORT_MAX {
-            self.short_from = self.applied.plus(LONG_FOR);
-            self.long_reply_bytes = u32::try_from(reply.len()).unwrap_or(u32::MAX);
+        if self.reply.bytes().len() > SHORT_MAX {
+            return self.send_longer(now, to, stamp_us, outcome, executed, transmit);
         }
-        if reply.len() > signed::REPLY_MAX && to.client.key().is_some() {
-            return self.send_refusal(to, Reason::ReplyTooLong, transmit);
+        self.send_short(to, outcome, executed, transmit);
+    }
+
+    /// Sends a reply that fits in one packet to any client.
+    #[inline(never)]
+    fn send_short(
+        &mut self,
+        to: &AnswerTo,
+        outcome: Outcome,
+        executed: u64,
+        transmit: &mut Transmit<'_>,
+    ) {
+        let form = self.count_reply(to, outcome, executed);
+        transmit(to.client.socket(), &form.single(), self.reply.bytes());
+    }
+
+    /// Counts and traces a reply, and returns its form.
+    #[inline(always)]
+    fn count_reply(&mut self, to: &AnswerTo, outcome: Outcome, executed: u64) -> Form {
+        self.counters.answers = self.counters.answers.wrapping_add(1);
+        self.trace_request(Phase::Answered, LogIndex::from_wire(executed), to);
+        AnswerForm::new(&to.id(), to.plain).response_of(executed, outcome)
+    }
+
+    /// Traces a step of the request that `to` answers.
+    #[inline(always)]
+    pub(super) fn trace_request(&mut self, phase: Phase, index: LogIndex, to: &AnswerTo) {
+        if to.session == 0 {
+            return self.trace_sessionless(phase, index, to);
         }
-        self.counters.answers += 1;
-        self.trace.record(Phase::Answered, LogIndex::from_wire(executed), &to.id());
-        let form = AnswerForm::new(&to.id(), to.plain).response_of(executed, outcome);
-        let address = to.client.socket();
-        if reply.len() <= form.payload_max() - signed::trailer_to(address) {
-            return transmit(address, &form.single(), reply);
-        }
-        self.send_in_packets(now, to, stamp_us, form, transmit);
+        self.trace.record(phase, index, &to.id());
+    }
+
+    /// The ID of such a request includes its client's address.
+    #[inline(never)]
+    fn trace_sessionless(&mut self, phase: Phase, index: LogIndex, to: &AnswerTo) {
+        self.trace.record(phase, index, &to.id());
     }
 
     #[inline(never)]
-    fn send_in_packets(
+    fn send_longer(
         &mut self,
         now: Instant,
         to: &AnswerTo,
         stamp_us: u64,
-        form: Form,
+        outcome: Outcome,
+        executed: u64,
         transmit: &mut Transmit<'_>,
     ) {
+        let len = self.reply.bytes().len();
+        self.short_from = self.applied.plus(LONG_FOR);
+        self.long_reply_bytes = u32::try_from(len).unwrap_or(u32::MAX);
+        if len > signed::REPLY_MAX && to.client.key().is_some() {
+            return self.send_refusal(to, Reason::ReplyTooLong, transmit);
+        }
+        let form = self.count_reply(to, outcome, executed);
         let address = to.client.socket();
+        if len <= form.payload_max() - signed::trailer_to(address) {
+            return transmit(address, &form.single(), self.reply.bytes());
+        }
         let body = self.reply.share(&mut self.pool, &mut self.counters.reply_bytes_copied);
         let sent = body.is_some_and(|body| self.long.push(now, address, form, body, 0).is_ok());
         if !sent {

@@ -21,7 +21,7 @@ pub(super) enum Begun {
     /// An execution.
     Execution,
     /// One that is answered; since when it was in this node's log.
-    Answer(Instant),
+    Answer(Moment),
     /// A snapshot that was taken, or taken over: what every request behind it waited for.
     Snapshot,
 }
@@ -68,12 +68,12 @@ impl<S: Service + 'static> Application<S> {
         {
             return false;
         }
-        match self.begun {
-            Begun::Nothing | Begun::Snapshot => return false,
-            Begun::Execution => {}
-            Begun::Answer(logged) => run.logged.push(Moment::of(logged)),
+        if let Begun::Answer(logged) = self.begun {
+            run.logged.push(logged);
+        } else if !matches!(self.begun, Begun::Execution) {
+            return false;
         }
-        run.untimed += 1;
+        run.untimed = run.untimed.wrapping_add(1);
         true
     }
 
@@ -98,13 +98,11 @@ impl<S: Service + 'static> Application<S> {
             self.spans.record(Span::Applied, begin, now);
         } else {
             self.spans.record_run(Span::Applied, (begin, now), untimed, is_quick);
-            self.run
-                .logged
-                .drain(..)
-                .for_each(|logged| self.spans.record(Span::Answered, logged, now));
+            self.spans.record_each(Span::Answered, &self.run.logged, now);
+            self.run.logged.clear();
         }
         if let Begun::Answer(logged) = begun {
-            self.spans.record(Span::Answered, Moment::of(logged), now);
+            self.spans.record(Span::Answered, logged, now);
         }
     }
 }

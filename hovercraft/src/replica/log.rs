@@ -108,11 +108,7 @@ pub(super) fn bind(
     term: Term,
     (now, arrived): (Instant, Instant),
 ) {
-    let mut adds = Unapplied::default();
-    if request.id.session == 0 {
-        adds = Unapplied::of(request);
-        unapplied.add(adds);
-    }
+    let adds = unapplied.reserve(request);
     let stamp = LastStamp { stamp_us: request.stamp_us, appended_at: now, term };
     meta.push(EntryMeta { arrived, stamp, body: Some(body), adds, ..EntryMeta::default() });
 }

@@ -181,7 +181,7 @@ impl Replica {
     }
 
     /// Handles a received packet.
-    #[inline]
+    #[inline(always)]
     pub fn receive(&mut self, now: Instant, arrival: &Arrival<'_>) {
         self.trace.at(now);
         self.counters.packets = self.counters.packets.wrapping_add(1);

@@ -5,7 +5,8 @@
 
 use raft_core::ids::{NodeId, NodeSet};
 
-use super::{NODES, ReplierPolicy, Repliers, among};
+use super::choice::among;
+use super::{NODES, ReplierPolicy, Repliers};
 
 /// Links matter for replies above this length.
 const LONG: u32 = 1_024;

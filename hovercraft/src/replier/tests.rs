@@ -1,6 +1,7 @@
 //! Whom a leader chooses to answer.
 
 use super::*;
+use crate::entry::EntryKind;
 
 fn node(number: u8) -> NodeId {
     NodeId::new(number).unwrap()
@@ -168,7 +169,7 @@ fn hc4_who_remembers_the_shortest_queues_chooses_alike() {
                 _ => {
                     let eligible = [ALL, NodeSet::from_wire(0b1010)][usize::from(draw(20) == 0)];
                     let mut forgetful = repliers.clone();
-                    forgetful.shortest = None;
+                    forgetful.shortest = Shortest::UNKNOWN;
                     let replier = repliers.choose(eligible, node(1));
                     assert_eq!(replier, forgetful.choose(eligible, node(1)));
                     let Some(replier) = replier else { continue };

@@ -1,5 +1,7 @@
 //! Bodies as a model checker sees them.
 
+use core::iter::successors;
+
 use r2p2::Instant;
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
@@ -51,8 +53,9 @@ impl Store {
         index: LogIndex,
         logged: impl Iterator<Item = BodyRef>,
     ) -> Vec<BodyState> {
-        let kept = self.kept.iter().rev().take_while(|(at, _)| *at > index).map(|(_, at)| *at);
-        let others = logged.map(|at| at.0).chain(kept).map(|at| &self.slots[at as usize]);
+        let kept =
+            self.kept.iter().rev().take_while(|it| it.index > index).filter_map(|it| it.body);
+        let others = logged.chain(kept).map(|at| &self.slots[at.place()]);
         // The simulator calls this after each burst, so the vector is allocated once and filled in place.
         let mut bodies = Vec::with_capacity(self.bodies());
         for (at, slot) in self.waiting_slots().enumerate() {
@@ -66,12 +69,12 @@ impl Store {
 
     /// How many bodies are here, in any state.
     pub(crate) fn bodies(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.slots.len() - 1 - self.free.len()
     }
 
     fn waiting_slots(&self) -> impl Iterator<Item = &Slot> {
-        let slot = |at: u32| self.slots.get(at as usize);
-        core::iter::successors(slot(self.waiting.oldest), move |older| slot(older.younger))
+        let waiting = successors(self.next_waiting(None), |&at| self.next_waiting(Some(at)));
+        waiting.map(|at| &self.slots[at.place()])
     }
 }
 

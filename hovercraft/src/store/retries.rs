@@ -11,20 +11,20 @@ impl Store {
     /// Keeps a body from being ordered until the next [`Self::client_copy`].
     pub(crate) fn keep_from_ordering(&mut self, key: &BodyKey) {
         if let Some(at) = self.find(key) {
-            self.slots[at.0 as usize].burst = UNCHECKED;
+            self.slots[at.place()].burst = UNCHECKED;
         }
     }
 
     /// Each retry renews the age of a waiting body. In its old place it would keep later bodies from expiring.
     #[cold]
     pub(super) fn move_to_end(&mut self, at: BodyRef) {
-        self.waiting.unlink(&mut self.slots, at.0);
-        self.waiting.push_back(&mut self.slots, at.0);
+        self.waiting.unlink(&mut self.slots, at);
+        self.waiting.push_back(&mut self.slots, at);
     }
 
     /// The index of the last entry that named a stored body, applied or not. It is zero if none did.
     pub(crate) fn last_entry(&self, key: &BodyKey) -> Option<LogIndex> {
         let at = self.find(key)?;
-        Some(self.logged_at(at).unwrap_or(self.slots[at.0 as usize].kept_at))
+        Some(self.logged_at(at).unwrap_or(self.slots[at.place()].kept_at))
     }
 }

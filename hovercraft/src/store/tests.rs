@@ -1,3 +1,5 @@
+use r2p2::request_id::RequestId;
+
 use super::*;
 
 /// HC12: a client that retries one read forever, while no body is released, must not make a list longer and longer.

@@ -1,110 +1,172 @@
-//! The bodies that wait to be ordered, as a doubly linked list in the order of their arrival.
+//! The bodies that wait to be ordered, as a circular doubly linked list in the order of their arrival.
+//!
+//! A body that is never ordered stays in its place until it expires, and blocks no later one.
 
 use core::time::Duration;
 
 use r2p2::Instant;
-use r2p2::buffer::Body;
+use raft_core::ids::LogIndex;
 
-use super::{BodyKey, BodyRef, NONE, Origin, Slot, Store};
+use super::slot::{ENDS, place_of};
+use super::{BodyRef, Origin, Slot, Store, StoreSettings, Stored};
+use crate::spare::SpareBoxes;
 
-/// The ends and the totals of the list. The links are in the slots.
+/// The totals of the list. The links are in the slots. S4 bounds both totals, so they cannot overflow.
 #[derive(Clone, Debug)]
 pub(super) struct WaitingList {
-    pub(super) oldest: u32,
-    pub(super) youngest: u32,
-    /// S4 bounds both totals, so they cannot overflow.
-    pub(super) count: u32,
-    pub(super) bytes: usize,
+    count: u32,
+    count_max: u32,
+    bytes: usize,
+    bytes_max: usize,
 }
 
-/// A stored body, read in place.
-#[derive(Clone, Copy)]
-pub(crate) struct Stored<'a>(&'a Slot);
-
 impl WaitingList {
-    pub(super) const EMPTY: Self = Self { oldest: NONE, youngest: NONE, count: 0, bytes: 0 };
+    pub(super) fn new(settings: &StoreSettings) -> Self {
+        Self {
+            count: 0,
+            count_max: settings.unordered_max,
+            bytes: 0,
+            bytes_max: settings.unordered_bytes,
+        }
+    }
+
+    #[inline(always)]
+    fn has_room(&self, len: usize) -> bool {
+        self.count < self.count_max && self.bytes + len <= self.bytes_max
+    }
+
+    /// Makes the retry in the slot `at` wait, if there is capacity. Returns whether it does.
+    #[cold]
+    pub(super) fn wait_again(
+        &mut self,
+        slots: &mut [Slot],
+        spare: &mut SpareBoxes<Origin>,
+        at: BodyRef,
+    ) -> bool {
+        let again = spare.take(&mut slots[at.place()].again);
+        let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
+        slots[at.place()].origin = origin;
+        self.push_back(slots, at);
+        true
+    }
 
     /// Inserts the slot `at` between two neighbours.
     #[inline(always)]
-    pub(super) fn link(&mut self, slots: &mut [Slot], at: u32, older: u32, younger: u32) {
-        let slot = &mut slots[at as usize];
+    fn link(
+        &mut self,
+        slots: &mut [Slot],
+        at: BodyRef,
+        older: Option<BodyRef>,
+        younger: Option<BodyRef>,
+    ) {
+        let slot = &mut slots[at.place()];
         (slot.waiting, slot.older, slot.younger) = (true, older, younger);
         self.count = self.count.wrapping_add(1);
         self.bytes = self.bytes.wrapping_add(slot.len as usize);
-        match older {
-            NONE => self.oldest = at,
-            older => slots[older as usize].younger = at,
-        }
-        match younger {
-            NONE => self.youngest = at,
-            younger => slots[younger as usize].older = at,
-        }
+        slots[place_of(older)].younger = Some(at);
+        slots[place_of(younger)].older = Some(at);
     }
 
     #[inline(always)]
-    pub(super) fn push_back(&mut self, slots: &mut [Slot], at: u32) {
-        self.link(slots, at, self.youngest, NONE);
+    pub(super) fn push_back(&mut self, slots: &mut [Slot], at: BodyRef) {
+        self.link(slots, at, slots[ENDS].older, None);
+    }
+
+    pub(super) fn push_front(&mut self, slots: &mut [Slot], at: BodyRef) {
+        self.link(slots, at, None, slots[ENDS].younger);
     }
 
     #[inline(always)]
-    pub(super) fn unlink(&mut self, slots: &mut [Slot], at: u32) {
-        let slot = &mut slots[at as usize];
-        assert!(slot.waiting, "S2: only a waiting body is in the list");
+    pub(super) fn unlink(&mut self, slots: &mut [Slot], at: BodyRef) {
+        let slot = &mut slots[at.place()];
         let (older, younger) = (slot.older, slot.younger);
+        self.leave(slot);
+        join(slots, older, younger);
+    }
+
+    /// Takes a slot out of the totals. The caller joins its neighbours.
+    #[inline(always)]
+    fn leave(&mut self, slot: &mut Slot) {
+        assert!(slot.waiting, "S2: only a waiting body is in the list");
         slot.waiting = false;
         self.count = self.count.wrapping_sub(1);
         self.bytes = self.bytes.wrapping_sub(slot.len as usize);
-        match older {
-            NONE => self.oldest = younger,
-            older => slots[older as usize].younger = younger,
-        }
-        match younger {
-            NONE => self.youngest = older,
-            younger => slots[younger as usize].older = older,
-        }
     }
 }
 
-impl<'a> Stored<'a> {
+#[inline(always)]
+fn join(slots: &mut [Slot], older: Option<BodyRef>, younger: Option<BodyRef>) {
+    slots[place_of(older)].younger = younger;
+    slots[place_of(younger)].older = older;
+}
+
+/// Pins consecutive waiting bodies to consecutive entries. The list is joined once, by [`Self::finish`].
+pub(crate) struct PinRun<'a> {
+    slots: &'a mut [Slot],
+    waiting: &'a mut WaitingList,
+    spare: &'a mut SpareBoxes<Origin>,
+    /// The waiting body before the run.
+    older: Option<BodyRef>,
+    next: Option<BodyRef>,
+}
+
+impl PinRun<'_> {
+    /// The waiting body that follows those that are pinned.
     #[inline(always)]
-    pub(crate) fn key(self) -> &'a BodyKey {
-        &self.0.key
+    pub(crate) fn next(&self) -> Option<Stored<'_>> {
+        self.next.map(|at| Stored(&self.slots[at.place()]))
     }
 
+    /// Pins that body to the entry at `index` (S1, S2), and returns it.
     #[inline(always)]
-    pub(crate) fn origin(self) -> &'a Origin {
-        &self.0.origin
+    pub(crate) fn pin_next(&mut self, index: LogIndex) -> (BodyRef, Stored<'_>) {
+        let Some(at) = self.next else { unreachable!("a run has only waiting bodies") };
+        let slot = &mut self.slots[at.place()];
+        self.spare.take(&mut slot.again);
+        self.waiting.leave(slot);
+        debug_assert!(slot.pins == 0, "S2: a waiting body is in no entry");
+        (slot.pins, slot.logged_at, self.next) = (1, index, slot.younger);
+        (at, Stored(slot))
     }
 
+    /// Ends the run, and returns the waiting body after it.
     #[inline(always)]
-    pub(crate) fn body(self) -> &'a Body {
-        &self.0.body
-    }
-
-    #[inline(always)]
-    pub(crate) fn len(self) -> u32 {
-        self.0.len
+    pub(crate) fn finish(self) -> Option<BodyRef> {
+        join(self.slots, self.older, self.next);
+        self.next
     }
 }
 
 impl Store {
+    /// Begins a run at the waiting body `first`.
     #[inline(always)]
-    pub(crate) fn get(&self, at: BodyRef) -> Stored<'_> {
-        Stored(&self.slots[at.0 as usize])
+    pub(crate) fn pin_run(&mut self, first: BodyRef) -> PinRun<'_> {
+        let Self { slots, waiting, spare, .. } = self;
+        PinRun { older: slots[first.place()].older, next: Some(first), slots, waiting, spare }
+    }
+
+    /// The waiting bodies from `first` on, as long as their clients' copies came in this burst.
+    #[inline(always)]
+    pub(crate) fn fresh_from(&self, first: BodyRef) -> impl Iterator<Item = Stored<'_>> {
+        let (slots, burst, mut next) = (&*self.slots, self.burst, Some(first));
+        core::iter::from_fn(move || {
+            let slot = &slots[next?.place()];
+            next = slot.younger;
+            (slot.burst == burst).then_some(Stored(slot))
+        })
     }
 
     /// Whether any body waits. Callers check this before they compute how long one may wait.
     #[inline(always)]
     pub(crate) fn has_waiting(&self) -> bool {
-        self.waiting.oldest != NONE
+        self.waiting.count > 0
     }
 
     /// The waiting body that came first, or the one after `after`.
     #[inline(always)]
     #[must_use]
     pub fn next_waiting(&self, after: Option<BodyRef>) -> Option<BodyRef> {
-        let next = after.map_or(self.waiting.oldest, |at| self.slots[at.0 as usize].younger);
-        (next != NONE).then_some(BodyRef(next))
+        self.slots[place_of(after)].younger
     }
 
     /// The body that came next, if both still wait.
@@ -130,13 +192,12 @@ impl Store {
     #[inline]
     #[must_use]
     pub fn has_room(&self, len: usize) -> bool {
-        self.waiting.count < self.settings.unordered_max
-            && self.waiting.bytes + len <= self.settings.unordered_bytes
+        self.waiting.has_room(len)
     }
 
     /// Whether the waiting requests take half of their count or bytes.
     pub(crate) fn is_half_full(&self) -> bool {
-        self.waiting.count >= self.settings.unordered_max / 2
-            || self.waiting.bytes >= self.settings.unordered_bytes / 2
+        self.waiting.count >= self.waiting.count_max / 2
+            || self.waiting.bytes >= self.waiting.bytes_max / 2
     }
 }

@@ -12,12 +12,15 @@ pub(super) struct Index {
     /// Position + 1; 0 = empty. A power of two of them.
     places: Vec<u32>,
     len: usize,
+    /// A key's first place is the upper bits of its hash, from this one on.
+    shift: u32,
 }
 
 impl Index {
     /// Room for `capacity` keys.
     pub(super) fn new(capacity: usize) -> Self {
-        Self { places: vec![0; (capacity.max(4) * 2).next_power_of_two()], len: 0 }
+        let places = (capacity.max(4) * 2).next_power_of_two();
+        Self { places: vec![0; places], len: 0, shift: u64::BITS - places.ilog2() }
     }
 
     /// Keys that fit without growing.
@@ -80,9 +83,9 @@ impl Index {
         self.len -= 1;
     }
 
+    #[inline(always)]
     fn home(&self, hash: u64) -> usize {
-        let mask = self.places.len().wrapping_sub(1);
-        usize::try_from(hash & (u64::MAX >> 1)).unwrap_or(usize::MAX) & mask
+        usize::try_from(hash.wrapping_shr(self.shift)).unwrap_or(usize::MAX)
     }
 
     fn after(&self, place: usize) -> usize {
@@ -111,7 +114,7 @@ mod tests {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (random >> 33) % below
         };
-        let hash_of = |position: u32| u64::from(position) * 7 % 5 + 13;
+        let hash_of = |position: u32| (u64::from(position) * 7 % 5 + 13) << 60;
         let mut index = Index::new(8);
         let mut model: Vec<u32> = Vec::new();
         for _ in 0..20_000 {

@@ -59,6 +59,12 @@ impl Session {
         self.kept
     }
 
+    /// Whether `number` is one of the first `window` numbers from the floor on.
+    #[inline(always)]
+    pub(super) fn is_in_window(&self, number: u64, window: u32) -> bool {
+        number.checked_sub(self.floor).is_some_and(|above| above < window.into())
+    }
+
     /// The expected number, if the session is ordered. The floor skips the numbers that the client abandoned.
     #[inline(always)]
     pub(super) fn expected(&self) -> Option<u64> {
@@ -89,9 +95,10 @@ impl Session {
             }
             return None;
         }
+        let count = floor - self.floor;
         let released = self.take_slot(self.floor);
-        if floor - self.floor > 1 {
-            self.release(floor - self.floor, slots);
+        if count > 1 {
+            self.release(count, slots);
         }
         self.floor = floor;
         released
@@ -135,11 +142,11 @@ impl Session {
     /// Keeps `slot` for `number`, at or above the floor and without a slot yet.
     #[inline(always)]
     pub(super) fn keep(&mut self, number: u64, slot: Slot) {
-        let above = to_place(number - self.floor);
+        let above = to_place(number.wrapping_sub(self.floor));
         if above >= NARROW && above >= self.ring().len() {
             self.widen(above + 1);
         }
-        let earlier = core::mem::replace(self.cell(number), slot.to_u32() + 1);
+        let earlier = core::mem::replace(self.cell(number), slot.to_u32().wrapping_add(1));
         assert!(earlier == 0, "T2: a number has one slot");
         self.kept = self.kept.wrapping_add(1);
     }

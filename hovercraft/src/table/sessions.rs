@@ -1,7 +1,7 @@
 //! The open sessions, by number and in the order in which they expire (HC7b).
 //!
-//! Each entry moves its session to the end of that order. The links and the numbers are in small arrays of their own,
-//! so an entry touches only one [`Session`].
+//! Each entry moves its session to the end of that order. The links are in a small array of their own,
+//! so an entry usually touches only one [`Session`].
 
 use super::index::Index;
 use super::order::Order;
@@ -15,8 +15,6 @@ pub(super) struct Sessions {
     all: Pages<Session, PAGE>,
     free: Vec<u32>,
     index: Index,
-    /// The number of the session at each place, for the index.
-    numbers: Vec<u64>,
     order: Order,
     /// How many of the open sessions are ordered.
     ordered: usize,
@@ -36,7 +34,6 @@ impl Sessions {
             all: Pages::with_capacity(capacity.min(RESERVED_MAX)),
             free: Vec::with_capacity(capacity.min(RESERVED_MAX)),
             index: Index::new(capacity),
-            numbers: Vec::with_capacity(capacity.min(RESERVED_MAX)),
             order: Order::with_capacity(capacity.min(RESERVED_MAX)),
             ordered: 0,
             seed,
@@ -54,11 +51,9 @@ impl Sessions {
         }
         let place = self.free.pop().unwrap_or_else(|| {
             self.all.push(Session::default());
-            self.numbers.push(0);
             u32::try_from(self.all.len() - 1).unwrap_or(u32::MAX)
         });
         self.at(place).open(number, now_us);
-        self.numbers[to_place(place.into())] = number;
         self.index.insert(hash(self.seed, number), place);
         self.order.push(place);
         place
@@ -83,9 +78,9 @@ impl Sessions {
         assert_eq!(session.kept(), 0, "T4: a closed session holds slots");
         let number = session.number();
         self.ordered -= usize::from(core::mem::take(&mut self.at(place).next) != 0);
-        let Self { numbers, index, seed, .. } = self;
+        let Self { all, index, seed, .. } = self;
         index.remove(hash(*seed, number), place, |other| {
-            hash(*seed, numbers[to_place(other.into())])
+            hash(*seed, all.get(to_place(other.into())).number())
         });
         self.free.push(place);
     }
@@ -109,9 +104,9 @@ impl Sessions {
     #[inline(always)]
     pub(super) fn touch(&mut self, number: u64, now_us: u64) -> Option<(u32, &mut Session)> {
         let place = self.place_of(number)?;
-        self.order.move_to_end(place);
-        let session = self.at(place);
+        let session = self.all.at(to_place(place.into()));
         session.touched_us = now_us;
+        self.order.move_to_end(place);
         Some((place, session))
     }
 
@@ -163,7 +158,6 @@ impl Sessions {
             // How many are open is told by those that are free.
             free: self.free.clone(),
             index: Index::new(0),
-            numbers: Vec::new(),
             order: self.order.clone(),
             ..*self
         }
@@ -171,7 +165,7 @@ impl Sessions {
 
     #[inline(always)]
     fn place_of(&self, number: u64) -> Option<u32> {
-        let is_it = |place: u32| self.numbers.get(to_place(place.into())) == Some(&number);
+        let is_it = |place: u32| self.get(place).number() == number;
         self.index.find(hash(self.seed, number), is_it)
     }
 
@@ -185,13 +179,11 @@ impl Sessions {
     }
 }
 
-/// One folded multiplication suffices, because the cluster and not a client chooses the numbers of sessions.
+/// One multiplication suffices, because the cluster and not a client chooses the numbers of sessions. The golden ratio
+/// spreads consecutive numbers evenly over the upper bits.
 #[inline(always)]
 fn hash(seed: u64, number: u64) -> u64 {
-    let product = u128::from(number ^ seed) * 0x9E37_79B9_7F4A_7C15;
-    #[expect(clippy::cast_possible_truncation, reason = "the two halves")]
-    let folded = product as u64 ^ (product >> 64) as u64;
-    folded
+    (number ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
 /// Numbers in a session count from here (wire.md 6).

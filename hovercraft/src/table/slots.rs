@@ -93,6 +93,13 @@ impl Slots {
         self.free.put(slot);
     }
 
+    #[inline(always)]
+    pub(super) fn give_back_any(&mut self, slot: Option<Slot>) {
+        if let Some(slot) = slot {
+            self.give_back(slot);
+        }
+    }
+
     pub(super) fn index(&self, slot: Slot) -> LogIndex {
         self.indexes.get(slot.place()).0
     }

@@ -364,8 +364,12 @@ impl BodyHasher {
     #[inline]
     #[must_use]
     pub fn fast_hash(&self, body: &[u8]) -> u64 {
-        let [a, b, c, d, e, f, g, h, ..] = self.fast.mac(body);
-        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "the low half has the first eight bytes"
+        )]
+        let hash = u128::from_le_bytes(self.fast.mac(body)) as u64;
+        hash
     }
 }
 

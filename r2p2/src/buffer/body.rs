@@ -73,6 +73,13 @@ impl Body {
         }
     }
 
+    /// Whether the bytes are stored inline. A clone is then a copy that shares nothing.
+    #[inline(always)]
+    #[must_use]
+    pub fn is_inline(&self) -> bool {
+        matches!(self.0, Held::Here { .. })
+    }
+
     /// The length in bytes, without touching the buffer.
     #[inline]
     #[must_use]

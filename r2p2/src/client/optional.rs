@@ -9,7 +9,8 @@
 //!   timeout. It never tries again.
 //! - P3. The requests of a lost session move to the next one, unless the same process may have executed them. An
 //!   execution renews the session, so only a restart can end the session soon after one.
-//! - P4. A request crosses a restart only within the time in which one without a session would be retried (HC7c).
+//! - P4. A request moves only if its last attempt was within the time in which one without a session is retried (HC7c).
+//!   It then waits for the next session, at most until its timeout.
 //! - P5. Only the retry timer causes retries, because the server executes a retried read again.
 
 use core::net::SocketAddr;

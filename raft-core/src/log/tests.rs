@@ -161,3 +161,28 @@ fn terms_never_fall_among_many() {
     let entry = |term| Entry { term: Term::from_wire(term), payload: Payload::Command(0) };
     log.extend(&[entry(2), entry(1)]);
 }
+
+/// `fill` against `push`, across the end of the ring and changes of term among the overwritten entries.
+#[test]
+fn filling_runs_equals_pushing_each_entry() {
+    let new = || Log::<u64>::new(8, LogIndex::ZERO, Term::ZERO);
+    let (mut filled, mut pushed) = (new(), new());
+    for step in 0..200_u64 {
+        let (term, most) = (Term::from_wire(1 + step / 7), usize::try_from(1 + step % 5).unwrap());
+        let entry = Entry { term, payload: Payload::Command(step) };
+        let mut count = 0;
+        filled.fill(term, most, |places| {
+            assert!((1..=most).contains(&places.len()));
+            count = places.len() - usize::from(step % 3 == 0);
+            places[..count].fill(entry);
+            count
+        });
+        (0..count).for_each(|_| _ = pushed.push(entry));
+        let state = |log: &Log<u64>| (log.base, log.base_term, log.last, log.last_term);
+        assert_eq!(state(&filled), state(&pushed));
+        assert!(filled.iter_after(LogIndex::ZERO).eq(pushed.iter_after(LogIndex::ZERO)));
+        filled.release(filled.last());
+        pushed.release(pushed.last());
+    }
+    assert!(filled.base() > LogIndex::from_wire(100));
+}

@@ -103,8 +103,8 @@ impl Replica {
         let mut at = self.dispatch.dispatched();
         while at < index {
             at = at.next();
-            let meta = self.meta.get_mut(at).expect("an unapplied entry has its meta");
-            meta.asked_again = None;
+            self.meta.take_retry(at);
+            let meta = self.meta.get(at).expect("an unapplied entry has its meta");
             self.unapplied.subtract(meta.adds);
         }
         let replaced = self.dispatch.replace_table(table);

@@ -19,7 +19,7 @@ impl Replica {
         command: Command,
         asked_again: Option<AnswerTo>,
     ) {
-        self.dispatch.pending.push_back(index);
+        self.dispatch.pending.push(index);
         self.command(command);
         if let Some(to) = asked_again {
             self.command(Command::Also(to));
@@ -50,14 +50,8 @@ impl Replica {
         self.dispatch.outstanding = self.dispatch.outstanding.saturating_sub(completion.commands);
         self.dispatch.consumed += u64::from(completion.commands);
         self.dispatch.stopped |= completion.stopped;
-        if self.dispatch.pending.back().is_some_and(|&last| last <= completion.applied) {
-            self.dispatch.pending.clear();
-        }
-        while self.dispatch.pending.front().is_some_and(|&index| index <= completion.applied) {
-            self.dispatch.pending.pop_front();
-        }
-        let applied =
-            self.dispatch.pending.front().map_or(self.dispatch.dispatched, |index| index.prev());
+        self.dispatch.pending.complete(completion.applied);
+        let applied = self.dispatch.pending.before_first().unwrap_or(self.dispatch.dispatched);
         self.set_applied(applied);
         self.dispatch_committed();
         self.hear_own(now);
@@ -70,7 +64,7 @@ impl Replica {
             return;
         }
         self.tap_applied(index);
-        self.meta.drain_applied(index, |body, at| self.store.applied(body, at));
+        self.meta.drain_applied(index, &mut self.store);
         self.dispatch.applied = index;
         if planted::is(Plant::Hc1dEvicted) {
             self.store.release(index, &mut self.pool);

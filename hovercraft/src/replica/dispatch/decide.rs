@@ -10,15 +10,16 @@ use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, NodeId, Term};
 
 use super::Dispatch;
+use super::executions::{
+    Execution, Executions, Run, answers_for_others, first_answer, is_cancellation,
+};
 use crate::access::CLUSTER;
 use crate::audit::{AuditEntry, Decided};
 use crate::command::{AnswerTo, Tell, Told};
 use crate::entry::Request;
 use crate::limits::Limits;
-use crate::log_meta::EntryMeta;
 use crate::log_time::micros;
-use crate::outbox::Outbox;
-use crate::replica::{Core, Counters, Replica, is_leader, planted_bugs};
+use crate::replica::{Core, Counters, Replica, planted_bugs};
 use crate::ring::Command;
 use crate::spans::Span;
 use crate::store::{BodyRef, Store};
@@ -53,79 +54,56 @@ impl Replica {
     fn dispatch_entries(&mut self) {
         let slots = 2 + self.machine.commands_per_entry();
         let Some(outstanding_max) = self.settings.commands_max.checked_sub(slots) else { return };
-        let (mut index, commit) = (self.dispatch.dispatched, self.core.commit());
-        assert!(self.dispatch.applied <= index, "an entry is decided before it is applied");
-        let (mut traced, mut applied) = (index, LogIndex::ZERO);
-        let mut me = own_name(&self.core, index.next());
-        self.dispatch.table.follow_limits(&self.dispatch.limits);
-        while index < commit && self.dispatch.outstanding <= outstanding_max {
-            index = index.next();
-            let is_handed_over = self.decide(index, &mut me);
-            self.dispatch.dispatched = index;
-            if !is_handed_over {
-                self.trace.record_run(Phase::HandedOver, traced, index.prev());
-                traced = index;
-                if self.dispatch.pending.is_empty() {
-                    applied = index;
-                }
+        let (commit, resumed_to) = (self.core.commit(), self.storage.resumed_to());
+        let before = self.dispatch.dispatched;
+        assert!(self.dispatch.applied <= before, "an entry is decided before it is applied");
+        assert!(commit <= self.meta.last(), "HC1a: a committed entry has its body");
+        while self.dispatch.dispatched < commit && self.dispatch.outstanding <= outstanding_max {
+            let first = self.dispatch.dispatched.next();
+            // HC3b: an earlier run of this node may have answered the entries that it read from disk.
+            let is_resumed = first <= resumed_to;
+            let callers = self.machine.tracks_clients().then(|| self.callers());
+            let free = (outstanding_max - self.dispatch.outstanding) as usize;
+            let run = Run {
+                last: if is_resumed { commit.min(resumed_to) } else { commit },
+                count_max: 1 + if callers.is_some() { free / 2 } else { free },
+                replier: own_name(&self.core, first).filter(|_| !is_resumed),
+                callers,
+                audit_max: self.settings.audit_max,
+            };
+            let Self { core, meta, store, dispatch, outbox, counters, spans, trace, .. } = self;
+            let stage = Executions { core, meta, store, dispatch, outbox, counters, spans, trace };
+            if !stage.dispatch(&run) {
+                self.decide_unusual(run.replier);
             }
         }
-        self.trace.record_run(Phase::HandedOver, traced, index);
-        if applied > LogIndex::ZERO {
+        // An entry without a command is applied as soon as those before it are.
+        let applied = self.dispatch.pending.before_first().unwrap_or(self.dispatch.dispatched);
+        if applied > before {
             self.set_applied(applied);
         }
     }
 
-    /// Decides one entry. Returns whether it has a command for the application half. A read has one only on the node
-    /// that replies to it. `me` is the [`own_name`] at this index.
-    #[inline(always)]
-    fn decide(&mut self, index: LogIndex, me: &mut Option<NodeId>) -> bool {
-        let entry = self.core.entry(index).expect("HC1a: a committed entry is in the log");
-        let Payload::Command(request) = &entry.payload else {
+    /// Decides the next entry, whatever it needs. This node answers it if it names `replier`.
+    #[cold]
+    fn decide_unusual(&mut self, replier: Option<NodeId>) {
+        let index = self.dispatch.dispatched.next();
+        let entry = *self.core.entry(index).expect("HC1a: a committed entry is in the log");
+        if let Payload::Command(request) = entry.payload {
+            let meta = *self.meta.get(index).expect("an unapplied entry has its meta");
+            let answers = (replier == Some(request.replier)
+                || answers_for_others(&self.core, index))
+                && !self.is_late(entry.term, &request);
+            let (body, arrived) = (meta.body.expect("HC1a"), meta.arrived);
+            self.spans.took(Span::Committed, arrived, self.trace.now_ns());
+            self.unapplied.subtract(meta.adds);
+            if self.decide_request(Current { index, body, arrived, answers }, request) {
+                self.trace.record_run(Phase::HandedOver, index.prev(), index);
+            }
+        } else {
             self.decide_without_request(index);
-            *me = own_name(&self.core, index);
-            return false;
-        };
-        let meta = self.meta.get(index).expect("an unapplied entry has its meta");
-        let EntryMeta { body, arrived, .. } = *meta;
-        let answers = (*me == Some(request.replier) || answers_for_others(&self.core, index))
-            && index > self.storage.resumed_to()
-            && !self.is_late(entry.term, request);
-        let current = || Current { index, body: body.expect("HC1a"), arrived, answers };
-        self.spans.took(Span::Committed, arrived, self.trace.now_ns());
-        let has_side_effects = request.id.session == 0
-            || (meta.asked_again.is_some() && !planted::is(Plant::Hc7dRun))
-            || self.is_cancellation(request, body)
-            || self.dispatch.table.may_expire(request.stamp_us)
-            || planted_bugs::misreads();
-        if has_side_effects {
-            return self.decide_with_side_effects(current(), *request);
         }
-        let cluster_id = self.membership.cluster_id();
-        let decision =
-            self.dispatch.table.decide_next(index, request, &self.dispatch.limits, cluster_id);
-        let keep = match decision {
-            Decision::Execute { slot } => Some(slot),
-            Decision::ExecuteRead => None,
-            other => return self.carry_out(current(), *request, other, None),
-        };
-        if self.settings.audit_max > 0 {
-            let max = self.settings.audit_max;
-            self.counters.audit_lost +=
-                self.dispatch.record(max, index, Some(request), Decided::Executed);
-        }
-        if keep.is_none() && !answers {
-            return false;
-        }
-        if self.machine.tracks_clients() {
-            let caller = self.caller_event(index, request);
-            self.dispatch.outstanding += 1;
-            self.outbox.push_command(caller);
-        }
-        let Self { dispatch, store, outbox, counters, .. } = self;
-        let keep_max = dispatch.keep_max(keep, counters);
-        dispatch.queue_execution(outbox, store, current(), request, keep, keep_max);
-        true
+        self.dispatch.dispatched = index;
     }
 
     /// Decides a no-op or a configuration.
@@ -134,23 +112,19 @@ impl Replica {
         if self.core.entry(index).is_some_and(|entry| entry.payload == Payload::Configuration) {
             // HC7a: each entry is decided under the limits in force at its index.
             self.adopt_limits(self.core.configuration_at(index).data.limits);
-            self.dispatch.table.follow_limits(&self.dispatch.limits);
         }
         self.record(index, None, Decided::Executed);
     }
 
-    /// Decides an entry that also ends a reservation in the tables, answers a retry, cancels a request or expires
-    /// sessions.
-    #[cold]
-    fn decide_with_side_effects(&mut self, current: Current, request: Request) -> bool {
+    /// Decides a request, which may also answer a retry, cancel a request or expire sessions. Returns whether it has a
+    /// command for the application half.
+    fn decide_request(&mut self, current: Current, request: Request) -> bool {
         let Current { index, body, .. } = current;
         let stamp_us = request.stamp_us;
         let expires = self.machine.tracks_clients() && self.report_expiries(index, stamp_us);
-        let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
-        let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
-        self.unapplied.subtract(meta.adds);
+        let asked_again = self.meta.take_retry(index).filter(|_| !planted::is(Plant::Hc7dRun));
         let request = self.planted_misreading(&request, Some(body)).unwrap_or(request);
-        if self.is_cancellation(&request, Some(body))
+        if is_cancellation(&self.store, &request, Some(body))
             && let Some(to) = current.answer(&self.store, &request).or(asked_again)
         {
             self.confirm_cancellation(&request, &to);
@@ -193,7 +167,7 @@ impl Replica {
         let (Current { index, body, answers, .. }, request) = (current, &request);
         let decision = planted_bugs::decision(decision, request, Some(body));
         self.record(index, Some(request), decided(&decision));
-        let cancels = self.is_cancellation(request, Some(body));
+        let cancels = is_cancellation(&self.store, request, Some(body));
         let runs_read = !cancels && (answers || asked_again.is_some());
         if self.machine.tracks_clients() {
             self.report_client((index, request), &decision, runs_read);
@@ -219,7 +193,7 @@ impl Replica {
                 self.give(index, Command::Tell(tell), asked_again);
             }
         }
-        self.dispatch.pending.back() == Some(&index)
+        self.dispatch.pending.last() == Some(index)
     }
 
     /// Queues an execution, and the reply to a retry that has arrived meanwhile (HC7d).
@@ -230,15 +204,12 @@ impl Replica {
         keep: Option<Slot>,
         asked_again: Option<AnswerTo>,
     ) {
-        let keep_max = self.dispatch.keep_max(keep, &mut self.counters);
-        self.dispatch.queue_execution(
-            &mut self.outbox,
-            &self.store,
-            current,
-            request,
-            keep,
-            keep_max,
-        );
+        let (index, stored) = (current.index, self.store.get(current.body));
+        let answers = current.answers.then_some(&current.arrived);
+        let execution = Execution { index, request, stored, keep, answers };
+        self.dispatch.pending.push(index);
+        self.outbox.reserve_commands(1);
+        self.dispatch.queue_execution(&mut self.outbox, &mut self.counters, execution);
         if let Some(to) = asked_again {
             self.command(Command::Also(to));
         }
@@ -305,16 +276,16 @@ impl Replica {
     /// Records a decision for the history check, if the audit is enabled.
     fn record(&mut self, index: LogIndex, request: Option<&Request>, decided: Decided) {
         if let max @ 1.. = self.settings.audit_max {
-            self.counters.audit_lost += self.dispatch.record(max, index, request, decided);
+            let (log_time_us, request) = (self.dispatch.table.log_time_us(), request.copied());
+            let entry = AuditEntry { index, log_time_us, request, decided };
+            self.counters.audit_lost += self.dispatch.record(max, entry);
         }
     }
 
     /// Notes a retry of an entry that is in the log and not yet dispatched. The leader replies to it when it applies
     /// the entry (HC7d).
     pub(in crate::replica) fn note_retry(&mut self, index: LogIndex, asker: AnswerTo) {
-        let leads = self.leads();
-        if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
-            self.dispatch.spare_askers.put(&mut meta.asked_again, asker);
+        if self.leads() && self.meta.put_retry(index, asker) {
             self.counters.repetitions_noted += 1;
         }
     }
@@ -322,6 +293,7 @@ impl Replica {
     /// Puts the limits of a configuration in force.
     pub(in crate::replica) fn adopt_limits(&mut self, limits: Limits) {
         self.dispatch.limits = limits;
+        self.dispatch.slots_with_reply = Table::slots_with_reply(&limits);
         self.intake.set_limits(&limits);
     }
 }
@@ -331,50 +303,17 @@ impl Dispatch {
     /// (HC12).
     #[inline(always)]
     pub(super) fn keep_max(&self, slot: Option<Slot>, counters: &mut Counters) -> u32 {
-        if slot.is_none_or(|slot| Table::keeps_reply(slot, &self.limits)) {
+        if slot.is_none_or(|slot| slot.place() < self.slots_with_reply) {
             return self.limits.reply_keep_max;
         }
         counters.replies_without_room += 1;
         0
     }
 
-    /// Queues a write that keeps its reply in `keep`, or else a read.
-    #[inline(always)]
-    fn queue_execution(
-        &mut self,
-        outbox: &mut Outbox,
-        store: &Store,
-        current: Current,
-        request: &Request,
-        keep: Option<Slot>,
-        reply_keep_max: u32,
-    ) {
-        self.pending.push_back(current.index);
-        self.outstanding += 1;
-        let execute = outbox.push_execute(keep.is_none());
-        execute.index = current.index;
-        execute.stamp_us = request.stamp_us;
-        execute.keep = keep;
-        execute.reply_keep_max = reply_keep_max;
-        execute.reply_max = self.limits.reply_max;
-        execute.body.share(store.get(current.body).body());
-        if current.answers {
-            execute.answer = current.answer(store, request);
-        }
-    }
-
     /// Appends a decision to the audit, which holds `max`. Returns the number of older ones that were dropped for it.
-    #[inline(never)]
-    fn record(
-        &mut self,
-        max: u32,
-        index: LogIndex,
-        request: Option<&Request>,
-        decided: Decided,
-    ) -> u64 {
+    pub(super) fn record(&mut self, max: u32, entry: AuditEntry) -> u64 {
         let lost = self.audit.len() >= max as usize && self.audit.pop_front().is_some();
-        let log_time_us = self.table.log_time_us();
-        self.audit.push_back(AuditEntry { index, log_time_us, request: request.copied(), decided });
+        self.audit.push_back(entry);
         lost.into()
     }
 }
@@ -383,14 +322,7 @@ impl Current {
     /// Where this node sends the first reply, if it does.
     #[inline(always)]
     fn answer(self, store: &Store, request: &Request) -> Option<AnswerTo> {
-        self.answers.then(|| AnswerTo {
-            // HC3e: behind some NATs, each node sees a different client address.
-            client: store.sender(self.body).unwrap_or_else(|| request.client.unmarked()),
-            plain: request.plain,
-            session: request.id.session,
-            number: request.id.number,
-            asked: self.arrived,
-        })
+        self.answers.then(|| first_answer(request, store.get(self.body), self.arrived))
     }
 }
 
@@ -406,7 +338,7 @@ fn decided(decision: &Decision) -> Decided {
 
 /// This node's ID, if the configuration at `index` gives it to this incarnation. Only then is the node the replier of
 /// the entries that name it (HC3a).
-#[inline]
+#[inline(always)]
 fn own_name(core: &Core, index: LogIndex) -> Option<NodeId> {
     let (me, newest) = (core.me(), core.configuration());
     let is_named = if newest.epoch <= index && !newest.is_joint() && newest.learners.is_empty() {
@@ -416,10 +348,4 @@ fn own_name(core: &Core, index: LogIndex) -> Option<NodeId> {
         core.configuration_at(index).incarnation_of(me.id) == Some(me)
     };
     is_named.then_some(me.id)
-}
-
-/// A planted bug: a new leader replies to all entries of earlier terms.
-#[inline(always)]
-fn answers_for_others(core: &Core, index: LogIndex) -> bool {
-    planted::is(Plant::H12) && is_leader(core) && core.first_of_term().is_some_and(|it| index < it)
 }

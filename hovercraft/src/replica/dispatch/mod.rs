@@ -2,7 +2,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `decide.rs` | the loop over committed entries (HC3a, HC5, HC7a to HC7c) |
+//! | `decide.rs` | the loop over committed entries, and the unusual ones (HC7a to HC7d) |
+//! | `executions.rs` | the stage that dispatches a run of requests that are executed (HC3a, HC5) |
+//! | `pending.rs` | the entries that are dispatched and not yet applied |
 //! | `commands.rs` | the commands in flight to the application half, and their completions |
 //! | `snapshots.rs` | commands that take or install a snapshot |
 //! | `stall.rs` | an application that lags or stalls (HC12) |
@@ -15,13 +17,13 @@ use raft_core::ids::LogIndex;
 
 use super::{Mode, Replica, Settings};
 use crate::audit::AuditEntry;
-use crate::command::AnswerTo;
 use crate::limits::Limits;
-use crate::spare::SpareBoxes;
-use crate::table::Table;
+use crate::table::{Slot, Table};
 
 mod commands;
 mod decide;
+mod executions;
+mod pending;
 mod snapshots;
 mod stall;
 #[cfg(test)]
@@ -29,6 +31,8 @@ pub(super) mod test_hooks;
 mod unreplicated;
 mod unreplicated_sessions;
 
+use executions::RUN_MAX;
+use pending::Pending;
 use stall::Stall;
 
 /// The state of dispatch.
@@ -36,16 +40,18 @@ use stall::Stall;
 pub(super) struct Dispatch {
     table: Table,
     limits: Limits,
+    /// [`Table::slots_with_reply`] under these limits.
+    slots_with_reply: usize,
+    /// For each entry of the current run: where a write keeps its reply, or `None` for a read.
+    verdicts: [Option<Slot>; RUN_MAX],
     dispatched: LogIndex,
     applied: LogIndex,
-    /// Entries that were dispatched and are not yet reported as applied.
-    pending: VecDeque<LogIndex>,
+    pending: Pending,
     outstanding: u32,
     /// The commands that the application half has consumed. Total.
     consumed: u64,
     caught_up: bool,
     stopped: bool,
-    spare_askers: SpareBoxes<AnswerTo>,
     stall: Stall,
     audit: VecDeque<AuditEntry>,
     shared_sessions: u64,
@@ -57,14 +63,15 @@ impl Dispatch {
         Self {
             table: Table::new(&settings.group.limits, settings.seed),
             limits: settings.group.limits,
+            slots_with_reply: Table::slots_with_reply(&settings.group.limits),
+            verdicts: [None; RUN_MAX],
             dispatched: LogIndex::ZERO,
             applied: LogIndex::ZERO,
-            pending: VecDeque::with_capacity(settings.commands_max as usize),
+            pending: Pending::new(settings.commands_max),
             outstanding: 0,
             consumed: 0,
             caught_up: settings.mode == Mode::Unreplicated,
             stopped: false,
-            spare_askers: SpareBoxes::new(AnswerTo::default()),
             stall: Stall::default(),
             audit: VecDeque::new(),
             shared_sessions: 0,
@@ -99,7 +106,7 @@ impl Dispatch {
     /// The entries that were dispatched and are not yet reported as applied.
     #[inline]
     pub(super) fn pending(&self) -> impl Iterator<Item = LogIndex> {
-        self.pending.iter().copied()
+        self.pending.iter()
     }
 
     /// The number of commands in flight to the application half.

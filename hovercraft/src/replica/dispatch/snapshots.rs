@@ -64,7 +64,7 @@ impl Replica {
     pub(in crate::replica) fn dispatch_install(&mut self, install: Install) {
         // The applied index stays unchanged until the application half has installed the snapshot.
         if install.index > self.dispatch.dispatched {
-            self.dispatch.pending.push_back(self.dispatch.dispatched.next());
+            self.dispatch.pending.push(self.dispatch.dispatched.next());
         }
         if !planted::is(Plant::R13) {
             self.dispatch.dispatched = install.index;

@@ -18,7 +18,7 @@ pub(in crate::replica) const CHANGES: &[(&str, Change)] = &[
     }),
     ("handed", |it| it.dispatch.dispatched = it.dispatch.dispatched.next()),
     ("applied", |it| it.dispatch.applied = it.dispatch.applied.next()),
-    ("pending", |it| it.dispatch.pending.clear()),
+    ("pending", |it| it.dispatch.pending.complete(LogIndex::from_wire(u64::MAX))),
     ("outstanding", |it| it.dispatch.outstanding += 1),
     ("caught up", |it| it.dispatch.caught_up = !it.dispatch.caught_up),
     ("stopped", |it| it.dispatch.stopped = true),

@@ -17,7 +17,7 @@ use crate::command::{AnswerTo, Execute};
 use crate::copies::Reach;
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
-use crate::replica::{Arrival, Replica, Stage};
+use crate::replica::{Arrival, Replica};
 use crate::ring::Command;
 use crate::table::{Decision, Slot};
 use crate::trace::Phase;
@@ -26,18 +26,7 @@ impl Replica {
     /// In mode `unreplicated`, turns an ordinary session's new request into its command. Returns false, and leaves the
     /// request to reassembly, in any other case.
     #[inline(always)]
-    pub(in crate::replica) fn execute_if_alone(
-        &mut self,
-        now: Instant,
-        arrival: &Arrival<'_>,
-        request: &UsualRequest<'_>,
-    ) -> bool {
-        self.membership.stage() == Stage::Unreplicated
-            && self.execute_single_packet(now, arrival, *request)
-    }
-
-    #[inline(never)]
-    fn execute_single_packet(
+    pub(in crate::replica) fn execute_single_packet(
         &mut self,
         now: Instant,
         arrival: &Arrival<'_>,
@@ -80,8 +69,7 @@ impl Replica {
             asked: arrival.not_before,
         };
         let index = self.dispatch.dispatched.next();
-        self.dispatch.table.follow_limits(&self.dispatch.limits);
-        match self.dispatch.table.decide_next(index, &entry, &self.dispatch.limits, 0) {
+        match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, 0) {
             Decision::Execute { slot } => {
                 self.dispatch_unreplicated(index, &entry, &body, Some(slot), asker)
             }
@@ -205,18 +193,21 @@ impl Replica {
         self.counters.ordered += 1;
         self.trace.record_more(Phase::HandedOver, index, &entry.id, entry.replier, 0);
         self.dispatch.dispatched = index;
-        let execute = Execute {
+        let reply_keep_max = self.dispatch.keep_max(keep, &mut self.counters);
+        self.outbox.reserve_commands(1);
+        self.dispatch.pending.push(index);
+        self.dispatch.outstanding += 1;
+        let execute = self.outbox.push_execute(body, |body| Execute {
             index,
             replicated: false,
             stamp_us: entry.stamp_us,
             read: entry.kind == EntryKind::Read,
-            body: body.clone(),
+            body,
             keep,
-            reply_keep_max: self.dispatch.keep_max(keep, &mut self.counters),
+            reply_keep_max,
             reply_max: self.dispatch.limits.reply_max,
-            answer: Some(asker),
-        };
-        self.dispatch.pending.push_back(index);
-        self.command(Command::Execute(execute));
+            answer: None,
+        });
+        execute.answer = Some(asker);
     }
 }

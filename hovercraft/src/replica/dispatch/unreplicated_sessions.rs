@@ -141,7 +141,7 @@ impl Replica {
         }
         let what = self.tell_of(decision, entry);
         self.dispatch.dispatched = index;
-        self.dispatch.pending.push_back(index);
+        self.dispatch.pending.push(index);
         let tell = Tell { index, stamp_us: entry.stamp_us, what, answer: Some(asker) };
         self.command(Command::Tell(tell));
     }

@@ -23,7 +23,7 @@ use crate::access::{AccessList, Right};
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
 use crate::replica::{Replica, Settings};
-use crate::store::BodyRef;
+use crate::store::{BodyRef, Stored};
 use crate::totals::totals;
 use crate::wire::{ClusterKeys, FAST_HASHES, KeyCheck};
 
@@ -252,6 +252,18 @@ impl Replica {
         said.is_ok_and(|said| {
             said.abs_diff(self.log_time_us(now)) <= micros(self.dispatch.limits().plain_window)
         })
+    }
+
+    /// Whether [`Self::permitted`] would leave a session's request as it is.
+    #[inline]
+    pub(in crate::replica) fn is_permitted_unchanged(&self, stored: Stored<'_>) -> bool {
+        let is_write = stored.origin().kind == EntryKind::Write;
+        match self.intake.access.list.right_of(stored.origin().client) {
+            None => false,
+            Some(Right::Read) => !is_write,
+            Some(Right::Write) => !is_write || !self.needs_operator(stored.body()),
+            Some(_) => true,
+        }
     }
 
     /// The kind of entry that a waiting request may become, or `None` if it was dropped (G2). A write from a read-only

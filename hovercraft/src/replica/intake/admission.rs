@@ -24,29 +24,12 @@ impl Replica {
         if r2p2::read_index::has_flag(arrival.bytes) && self.receive_read(now, arrival) {
             return;
         }
-        match UsualRequest::parse(arrival.bytes) {
-            Some(request) => self.on_single_packet(now, arrival, request),
-            None => self.receive_client(now, arrival),
-        }
-    }
-
-    /// Handles a session's request that consists of one packet.
-    #[inline(always)]
-    fn on_single_packet(&mut self, now: Instant, arrival: &Arrival<'_>, request: UsualRequest<'_>) {
-        let UsualRequest { session, number, repeats, copies, .. } = request;
-        let group = self.count_request_packet(now, arrival, copies);
-        let asked = strangers::Asked { session, group, repeats };
-        if !self.takes_requests() {
-            self.counters.not_standing += 1;
-        } else if !self.execute_if_alone(now, arrival, &request)
-            && self.is_for_us(arrival, asked, number)
-        {
-            let is_stored = !repeats
-                && self.only_stores(arrival, group, request.body.len())
-                && self.store_if_new(arrival, &request);
-            if !is_stored {
-                self.on_unusual_request(now, arrival, group);
-            }
+        let Some(request) = UsualRequest::parse(arrival.bytes) else {
+            return self.receive_client(now, arrival);
+        };
+        let group = self.count_request_packet(now, arrival, request.copies);
+        if !self.only_stores(arrival, &request, group) || !self.store_if_new(arrival, &request) {
+            self.on_other_request(now, arrival, group);
         }
     }
 
@@ -77,16 +60,19 @@ impl Replica {
         asked: strangers::Asked,
         number: u64,
     ) -> bool {
+        self.is_own_session(arrival, asked.session) || self.judge_stranger(arrival, asked, number)
+    }
+
+    /// Whether this node's own log shows that the session may be one of this cluster.
+    #[inline(always)]
+    fn is_own_session(&self, arrival: &Arrival<'_>, session: u64) -> bool {
         // Only an address in the form of IPv6 can carry a key.
         let mask = if arrival.from.is_ipv4() {
             0
         } else {
             ClientAddress::from(arrival.from).session_mask()
         };
-        let cluster_id = self.membership.cluster_id() ^ mask;
-        let strangers::Asked { session, group, repeats } = asked;
-        strangers::is_ours(session, cluster_id, self.core.last_index())
-            || self.judge_stranger(arrival, strangers::Asked { session, group, repeats }, number)
+        strangers::is_ours(session, self.membership.cluster_id() ^ mask, self.core.last_index())
     }
 
     /// Judges a session that is far beyond this node's log. A request for another cluster on the same multicast address
@@ -122,10 +108,12 @@ impl Replica {
 
     /// Whether a new request of this client is neither refused, forwarded nor executed at once.
     #[inline(always)]
-    fn only_stores(&self, arrival: &Arrival<'_>, group: bool, len: usize) -> bool {
+    fn only_stores(&self, arrival: &Arrival<'_>, request: &UsualRequest<'_>, group: bool) -> bool {
         self.fast_path
+            && !request.repeats
             && self.membership.stage() == Stage::Member
-            && len <= self.dispatch.limits().request_max as usize
+            && request.body.len() <= self.dispatch.limits().request_max as usize
+            && self.is_own_session(arrival, request.session)
             && if self.leads() {
                 !self.is_overloaded() && !self.is_at_delay_limit()
             } else {
@@ -139,24 +127,31 @@ impl Replica {
     #[inline(always)]
     fn store_if_new(&mut self, arrival: &Arrival<'_>, request: &UsualRequest<'_>) -> bool {
         let UsualRequest { session, number, above_floor, reads, body, .. } = *request;
+        let is_new = reads || self.dispatch.table().is_new(session, number);
+        if !(is_new || planted::is(Plant::Hc7dShort)) {
+            return false;
+        }
         let hash = self.hash_body(session, body);
         let key = || BodyKey {
             id: RequestId { session, number, client: ClientAddress::default() },
             hash,
         };
-        let is_new = reads || self.dispatch.table().is_new(session, number);
-        if !(is_new || planted::is(Plant::Hc7dShort)) || self.store.find(&key()).is_some() {
-            return false;
-        }
-        let origin = Origin {
-            client: arrival.from.into(),
-            plain: false,
-            kind: if reads { EntryKind::Read } else { EntryKind::Write },
-            above_floor,
-            age_from: arrival.not_before,
-            age_log_us: self.heard.passed_by(arrival.not_before),
-        };
-        if !self.store.insert_new(key(), origin, body, true, &mut self.pool) {
+        let is_stored = self.store.insert_new(
+            key(),
+            #[inline(always)]
+            || Origin {
+                client: arrival.from.into(),
+                plain: false,
+                kind: if reads { EntryKind::Read } else { EntryKind::Write },
+                above_floor,
+                age_from: arrival.not_before,
+                age_log_us: self.heard.passed_by(arrival.not_before),
+            },
+            body,
+            true,
+            &mut self.pool,
+        );
+        if !is_stored {
             return false;
         }
         if self.replication.recovery().len() > 0 {
@@ -171,8 +166,19 @@ impl Replica {
         true
     }
 
-    #[cold]
-    fn on_unusual_request(&mut self, now: Instant, arrival: &Arrival<'_>, group: bool) {
+    /// Handles a session's request of one packet that is not simply stored.
+    #[inline(never)]
+    fn on_other_request(&mut self, now: Instant, arrival: &Arrival<'_>, group: bool) {
+        let Some(request) = UsualRequest::parse(arrival.bytes) else { return };
+        let asked = strangers::Asked { session: request.session, group, repeats: request.repeats };
+        if !self.takes_requests() {
+            return self.counters.not_standing += 1;
+        }
+        let is_executed = self.membership.stage() == Stage::Unreplicated
+            && self.execute_single_packet(now, arrival, request);
+        if is_executed || !self.is_for_us(arrival, asked, request.number) {
+            return;
+        }
         match Packet::parse(arrival.bytes) {
             Ok(packet) => self.reassemble(now, &Arrival { group, ..*arrival }, &packet),
             Err(_) => self.counters.bad_packets += 1,

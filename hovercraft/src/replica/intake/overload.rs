@@ -14,10 +14,9 @@ use r2p2::{Instant, cancel};
 use raft_core::ids::LogIndex;
 
 use crate::command::AnswerTo;
-use crate::entry::{EntryKind, Request};
+use crate::entry::Request;
 use crate::log_time::micros;
 use crate::replica::{Replica, Stage};
-use crate::store::BodyRef;
 
 /// The target is `limits.unordered_expiry` divided by this: 20 ms by default.
 const TARGETS_PER_EXPIRY: u32 = 20;
@@ -172,19 +171,6 @@ impl Replica {
         true
     }
 
-    /// Whether this entry is a cancellation, which the service does not see.
-    #[inline(always)]
-    pub(in crate::replica) fn is_cancellation(
-        &self,
-        request: &Request,
-        body: Option<BodyRef>,
-    ) -> bool {
-        request.kind == EntryKind::Read
-            && request.len as usize == cancel::BODY.len()
-            && request.id.session != 0
-            && body.is_some_and(|body| self.store.body(body)[..] == cancel::BODY)
-    }
-
     /// Notifies the client if the cancelled request was not executed (HC20c). Called before the committed cancellation
     /// raises its session's floor above that request.
     pub(in crate::replica) fn confirm_cancellation(&mut self, request: &Request, to: &AnswerTo) {
@@ -203,11 +189,13 @@ impl Replica {
     }
 
     /// The number of requests that are unordered, or in the log and not yet applied here.
+    #[inline(always)]
     pub(super) fn in_system(&self) -> u64 {
         self.waiting_behind(self.dispatch.applied())
     }
 
     /// The number of requests that are unordered, or in the log after `applied`.
+    #[inline(always)]
     pub(super) fn waiting_behind(&self, applied: LogIndex) -> u64 {
         if self.membership.stage() == Stage::Unreplicated {
             return self.dispatch.outstanding().into();

@@ -171,6 +171,7 @@ impl Replica {
         self.leads() || self.settings.mode != Mode::Hovercraft
     }
 
+    #[inline(always)]
     pub(in crate::replica) fn is_overloaded(&self) -> bool {
         let bounds = (self.settings.in_system_max, self.settings.commands_max);
         let most = if self.membership.stage() == Stage::Unreplicated { bounds.1 } else { bounds.0 };

@@ -35,12 +35,6 @@ impl Replica {
         self.give(index, Command::Tell(tell), None);
     }
 
-    /// The command that names the caller of an entry.
-    #[inline(always)]
-    pub(in crate::replica) fn caller_event(&self, index: LogIndex, entry: &Request) -> Command {
-        self.events(index, entry.stamp_us, EventKind::Caller(self.caller_of(entry)))
-    }
-
     /// Reports the caller of a request that this node will execute, or the opening or closing of a session.
     #[inline(never)]
     pub(in crate::replica) fn report_client(
@@ -50,8 +44,8 @@ impl Replica {
         runs_read: bool,
     ) {
         let kind = match *decision {
-            Decision::Execute { .. } => EventKind::Caller(self.caller_of(entry)),
-            Decision::ExecuteRead if runs_read => EventKind::Caller(self.caller_of(entry)),
+            Decision::Execute { .. } => EventKind::Caller(self.callers().of(entry)),
+            Decision::ExecuteRead if runs_read => EventKind::Caller(self.callers().of(entry)),
             Decision::Opened { session, .. } => EventKind::Opened(session, entry.client),
             Decision::Closed => EventKind::Closed(entry.id.session),
             _ => return,

@@ -26,6 +26,7 @@ mod steps;
 mod ticks;
 
 pub use configure::ConfigureError;
+pub(super) use permissions::Callers;
 use steps::Steps;
 pub use steps::{StepFate, StepWish};
 

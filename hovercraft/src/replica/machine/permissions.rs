@@ -10,10 +10,35 @@
 
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::Caller;
+use raft_core::ids::LogIndex;
 
 use crate::access::{AccessList, Right};
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
+use crate::ring::{Command, EventKind, Events};
+
+/// Names the callers of entries. It holds until an entry changes the access list.
+#[derive(Clone, Copy)]
+pub(in crate::replica) struct Callers {
+    cluster: u64,
+    /// Whether every client may operate.
+    is_open: bool,
+}
+
+impl Callers {
+    #[inline(always)]
+    pub(super) fn of(self, entry: &Request) -> Caller {
+        Caller::new(entry.id.session, entry.client.unmarked())
+            .with_operate(self.is_open || entry.client.is_marked_as_operator())
+    }
+
+    /// The command that names the caller of the entry at `index`.
+    #[inline(always)]
+    pub(in crate::replica) fn event(self, index: LogIndex, entry: &Request) -> Command {
+        let kind = EventKind::Caller(self.of(entry));
+        Command::Events(Events { index, stamp_us: entry.stamp_us, cluster: self.cluster, kind })
+    }
+}
 
 impl Replica {
     /// Whether this leader can record the permissions of the next entry. They begin with the version `first`.
@@ -45,13 +70,12 @@ impl Replica {
             && self.has_operator_key(*client)
     }
 
-    /// The caller of the entry that is being dispatched (M1).
+    /// Names the callers of the next entries that are dispatched (M1).
     #[inline]
-    pub(super) fn caller_of(&self, entry: &Request) -> Caller {
-        let is_open =
-            self.dispatch.table().access.as_deref().is_none_or(AccessList::is_sealed_open);
-        Caller::new(entry.id.session, entry.client.unmarked())
-            .with_operate(is_open || entry.client.is_marked_as_operator())
+    pub(in crate::replica) fn callers(&self) -> Callers {
+        let access = self.dispatch.table().access.as_deref();
+        let is_open = access.is_none_or(AccessList::is_sealed_open);
+        Callers { cluster: self.membership.cluster_id(), is_open }
     }
 
     /// The caller of a read without an entry, under the access list in force.

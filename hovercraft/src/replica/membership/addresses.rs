@@ -20,7 +20,8 @@ pub(super) struct Senders {
     leader: Option<(NodeId, SocketAddr)>,
     newest: (Term, Round),
     moves: u64,
-    /// The sender of the current or last message, for routing votes. The fast path does not update it.
+    /// The sender of the current or last message, for routing votes. Appends, acknowledgements and
+    /// aggregates do not update it.
     pub(super) current: Option<(NodeId, SocketAddr)>,
     pub(super) protocols: Protocols,
     /// The last member that asked to join with a new incarnation, and its source address.

@@ -1,45 +1,45 @@
 //! The leader turns unordered requests into log entries (HovercRaft paper, "ordering", and design HC4, HC6, HC7).
 
-use planted::Plant;
 use r2p2::Instant;
 use r2p2::request_id::ClientAddress;
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, NodeId, NodeSet};
+use raft_core::ids::{LogIndex, NodeId};
 use raft_core::raft::ProposeError;
 
-use super::repliers::work_of;
+use super::entries::{Changed, Ended, EntryWriter, Moment, Run};
 use crate::copies::Reach;
-use crate::entry::{EntryKind, Request};
+use crate::entry::EntryKind;
 use crate::log_time::{LastStamp, micros};
-use crate::replica::log::{bind, is_inline};
 use crate::replica::{Mode, Replica};
-use crate::spans::Span;
-use crate::store::BodyRef;
+use crate::spans::{Span, nanoseconds};
+use crate::store::{BodyRef, Stored};
 use crate::trace::Phase;
 
-/// What is the same for all entries that are appended at one moment.
+/// The state of one call of [`Replica::order`].
 struct Burst {
-    stamp: LastStamp,
-    eligible: NodeSet,
+    moment: Moment,
     /// The last index that the congestion window allows (HC20e).
     window_end: LogIndex,
     /// Whether the burst has reached that index.
     is_window_full: bool,
     /// A request that has arrived after these times, local and in the log, has not expired (HC8).
-    young_after: Instant,
+    young_after_ns: u64,
     young_from_us: u64,
-    /// Whether access control, ordered sessions, detours or the write throttle can affect a request.
+    /// Whether ordered sessions, detours or the write throttle can affect a request.
     has_rules: bool,
+    /// Whether the last choice of a replier has failed.
+    lacks_replier: bool,
 }
 
-/// The fields of an entry that a rule can change.
-#[derive(Clone, Copy)]
-struct Terms {
-    kind: EntryKind,
-    above_floor: u16,
-    is_operator: bool,
-    /// The replier of a detour (HC27c).
-    detour: Option<NodeId>,
+impl Burst {
+    /// Whether a request that came in this burst needs no check of its age or its number. Intake has just checked it,
+    /// and other clients cannot fill its session.
+    #[inline(always)]
+    fn trusts(&self, stored: Stored<'_>) -> bool {
+        stored.key().id.session != 0
+            && nanoseconds(stored.origin().age_from) > self.young_after_ns
+            && stored.origin().age_log_us >= self.young_from_us
+    }
 }
 
 /// Why a waiting request is not appended.
@@ -87,16 +87,20 @@ impl Replica {
         let stamp_us = self.note_own_time(now);
         let expiry = self.dispatch.limits().unordered_expiry;
         let mut burst = Burst {
-            stamp: LastStamp { stamp_us, appended_at: now, term: self.core.term() },
-            eligible,
+            moment: Moment {
+                stamp: LastStamp { stamp_us, appended_at: now, term: self.core.term() },
+                eligible,
+                leader: self.settings.me,
+                inlines: self.settings.mode == Mode::Raft,
+            },
             window_end: window_end.unwrap_or(LogIndex::from_wire(u64::MAX)),
             is_window_full: false,
-            young_after: now.saturating_sub(expiry),
+            young_after_ns: self.trace.now_ns().saturating_sub(nanoseconds(expiry)),
             young_from_us: (self.heard.passed_us() + 1).saturating_sub(micros(expiry)),
-            has_rules: self.intake.checks_access()
-                || self.dispatch.table().has_ordered_sessions()
+            has_rules: self.dispatch.table().has_ordered_sessions()
                 || self.intake.affects_ordering()
                 || self.catch_up.is_throttling(),
+            lacks_replier: false,
         };
         // A request of an ordered session may release the requests that were held for it.
         while self.order_waiting(&mut burst)
@@ -117,41 +121,52 @@ impl Replica {
     fn order_waiting(&mut self, burst: &mut Burst) -> bool {
         let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
-            next = self.store.next_waiting(Some(at));
-            let stored = self.store.get(at);
-            let origin = stored.origin();
-            // Intake has just checked such a request, and other clients cannot fill its session.
-            let is_checked = self.store.is_fresh(at)
-                && stored.key().id.session != 0
-                && origin.age_from > burst.young_after
-                && origin.age_log_us >= burst.young_from_us
-                && self.core.last_index() < burst.window_end;
-            let appended = if is_checked && !burst.has_rules && origin.client.key().is_none() {
-                let (kind, above_floor) = (origin.kind, origin.above_floor);
-                self.append_entry(
-                    burst,
-                    at,
-                    Terms { kind, above_floor, is_operator: false, detour: None },
-                )
+            let run = self.unchanged_run(burst, at);
+            let appended = if run.count > 0 {
+                self.append_run(burst, &run, None)
             } else {
-                self.append_under_rules(burst, at, is_checked)
+                next = self.store.next_waiting(Some(at));
+                self.append_under_rules(burst, at).map(|()| next)
             };
-            if matches!(appended, Err(NotNow::Stop)) {
-                return false;
+            match appended {
+                Ok(after) => next = after,
+                Err(NotNow::Skip) => {}
+                Err(NotNow::Stop) => return false,
             }
         }
         !burst.is_window_full
     }
 
+    /// The waiting requests from `first` on that no rule holds back or changes.
+    #[inline(always)]
+    fn unchanged_run(&self, burst: &Burst, first: BodyRef) -> Run {
+        let mut run = Run { first, count: 0, is_operator: false, changed: None };
+        if burst.has_rules {
+            return run;
+        }
+        let trusted = self.store.fresh_from(first).take_while(|&it| burst.trusts(it));
+        if self.intake.checks_access() {
+            let is_operator = |it: Stored<'_>| {
+                self.marks_operator(it.key().id.session, &it.origin().client, it.origin().kind)
+            };
+            run.is_operator = is_operator(self.store.get(first));
+            let is_alike =
+                |it| self.is_permitted_unchanged(it) && is_operator(it) == run.is_operator;
+            run.count = trusted.take_while(|&it| is_alike(it)).count();
+        } else {
+            run.count = trusted.take_while(|it| it.origin().client.key().is_none()).count();
+        }
+        let window = burst.window_end.since(self.core.last_index());
+        Run { count: run.count.min(usize::try_from(window).unwrap_or(usize::MAX)), ..run }
+    }
+
     /// Applies the rules that only some requests or clusters have, and appends the request if they allow it.
     #[inline(never)]
-    fn append_under_rules(
-        &mut self,
-        burst: &mut Burst,
-        at: BodyRef,
-        is_checked: bool,
-    ) -> Result<(), NotNow> {
-        let now = burst.stamp.appended_at;
+    fn append_under_rules(&mut self, burst: &mut Burst, at: BodyRef) -> Result<(), NotNow> {
+        let now = burst.moment.stamp.appended_at;
+        let is_checked = self.store.is_fresh(at)
+            && burst.trusts(self.store.get(at))
+            && self.core.last_index() < burst.window_end;
         if !is_checked {
             self.check_again(burst, at)?;
         }
@@ -174,7 +189,8 @@ impl Replica {
         let is_copied = asked.as_ref().is_some_and(|it| it.is_copied_only(self.dispatch.limits()));
         let above_floor = asked.map_or(origin.above_floor, |asked| asked.above_floor);
         let is_operator = self.marks_operator(key.id.session, &origin.client, kind);
-        self.append_entry(burst, at, Terms { kind, above_floor, is_operator, detour })?;
+        let changed = Some(Changed { kind, above_floor });
+        self.append_run(burst, &Run { first: at, count: 1, is_operator, changed }, detour)?;
         if is_copied {
             self.intake.expect_copies_until(now + Reach::longest(self.dispatch.limits()));
         }
@@ -193,7 +209,7 @@ impl Replica {
                 return Err(NotNow::Stop);
             }
         }
-        let (now, origin) = (burst.stamp.appended_at, self.store.origin(at));
+        let (now, origin) = (burst.moment.stamp.appended_at, self.store.origin(at));
         if burst.is_window_full && origin.kind != EntryKind::Open {
             return Err(NotNow::Skip);
         }
@@ -233,58 +249,45 @@ impl Replica {
         }
     }
 
-    /// Appends one request, unless the log or every replier's queue is full.
-    #[inline(always)]
-    fn append_entry(&mut self, burst: &Burst, at: BodyRef, terms: Terms) -> Result<(), NotNow> {
-        let Terms { kind, above_floor, is_operator, detour } = terms;
+    /// Appends a run or its beginning, unless the log or every replier's queue is full. Returns the waiting request that
+    /// follows the appended ones. `detour` is the replier of a detour (HC27c).
+    #[inline(never)]
+    fn append_run(
+        &mut self,
+        burst: &mut Burst,
+        run: &Run,
+        detour: Option<NodeId>,
+    ) -> Result<Option<BodyRef>, NotNow> {
+        let Moment { eligible, leader, .. } = burst.moment;
+        let kind = run.changed.map_or(self.store.get(run.first).origin().kind, |it| it.kind);
         let chosen = match detour {
-            None => self.ordering.repliers.choose_for(kind, burst.eligible, self.settings.me),
+            None if !burst.lacks_replier => {
+                self.ordering.repliers.choose_for(kind, eligible, leader)
+            }
             detour => detour,
         };
-        let replier = match chosen {
-            Some(replier) => replier,
-            None => self.choose_with_own_progress(kind, burst.eligible).ok_or(NotNow::Stop)?,
-        };
-        let stored = self.store.get(at);
-        let (key, origin) = (stored.key(), stored.origin());
-        let inlines = self.settings.mode == Mode::Raft;
-        let marked = is_operator.then(|| origin.client.marked_as_operator());
-        let client = marked.as_ref().unwrap_or(&origin.client);
-        let request = || Request {
-            id: key.id,
-            client: *client,
-            plain: origin.plain,
-            kind,
-            hash: key.hash,
-            len: stored.len(),
-            above_floor: if planted::is(Plant::Hc6aShort) && key.id.session != 0 {
-                0
-            } else {
-                above_floor
-            },
-            stamp_us: burst.stamp.stamp_us,
-            replier,
-            inline: inlines && is_inline(stored.len()),
-        };
-        let index = match self.core.propose_with(request) {
-            Ok(index) => index,
+        let replier = chosen.or_else(|| self.choose_with_own_progress(kind, &burst.moment));
+        let replier = replier.ok_or(NotNow::Stop)?;
+        self.spans.begin(Span::Ordered, self.trace.now_ns());
+        let Self { core, meta, unapplied, store, ordering, spans, .. } = self;
+        let repliers = &mut ordering.repliers;
+        let writer = EntryWriter { core, meta, unapplied, store, repliers, spans };
+        match writer.append(&burst.moment, run, replier) {
+            Ok(Ended { next, lacks_replier }) => {
+                burst.lacks_replier = lacks_replier;
+                Ok(next)
+            }
             Err(error) => {
                 self.counters.log_full += u64::from(error == ProposeError::Full);
-                return Err(NotNow::Stop);
+                Err(NotNow::Stop)
             }
-        };
-        let LastStamp { appended_at: now, term, .. } = burst.stamp;
-        self.ordering.repliers.assign(work_of(&request()));
-        bind(&mut self.meta, &mut self.unapplied, &request(), at, term, (now, now));
-        self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());
-        self.store.pin(at, index);
-        Ok(())
+        }
     }
 
     /// Chooses again with the leader's real applied index, when all queues seem full.
     #[cold]
-    fn choose_with_own_progress(&mut self, kind: EntryKind, eligible: NodeSet) -> Option<NodeId> {
+    fn choose_with_own_progress(&mut self, kind: EntryKind, moment: &Moment) -> Option<NodeId> {
         self.report_applied(self.me(), self.dispatch.applied());
-        self.ordering.repliers.choose_for(kind, eligible, self.settings.me)
+        self.ordering.repliers.choose_for(kind, moment.eligible, moment.leader)
     }
 }

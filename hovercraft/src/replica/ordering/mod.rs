@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `append.rs` | which waiting requests are appended (HC4, HC6a) |
+//! | `entries.rs` | the stage that writes a run of them to the log |
 //! | `ordered_sessions.rs` | requests that must wait for a predecessor (HC22b) |
 //! | `sequencer.rs` | the queues that hold them |
 //! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
@@ -18,6 +19,7 @@ use crate::entry::Request;
 use crate::replier::{Repliers, Work};
 
 mod append;
+mod entries;
 mod light_load;
 mod log_time;
 mod ordered_sessions;

@@ -1,12 +1,12 @@
 //! Which members may be chosen as repliers, and how far each has applied the log (design HC3a, HC4).
 
-use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, Member, NodeSet};
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
 
 use crate::access::CLUSTER;
 use crate::entry::{EntryKind, Request};
 use crate::replica::{Core, Replica, is_leader};
-use crate::replier::{Assigned, Work};
+use crate::replier::{Assigned, Load, Work};
 
 impl Replica {
     /// Reports the leader's own applied index, capped at the highest one that a member has reported. A follower's
@@ -61,9 +61,13 @@ impl Replica {
         let core = &self.core;
         if is_leader(core) {
             let held = (core.first_index().prev(), core.last_index());
-            self.ordering.repliers.report_assigned(member, applied, held, |before, last| {
-                work_between(core, before, last)
-            });
+            self.ordering.repliers.report_assigned(
+                member,
+                applied,
+                held,
+                #[inline(always)]
+                |before, last| load_between(core, member.id, before, last),
+            );
         }
     }
 
@@ -78,24 +82,46 @@ impl Replica {
     }
 }
 
-/// The work of the entries after `before`, up to `last`.
+/// What the entries after `before`, up to `last`, add to the queue of `node`.
 #[inline(always)]
-fn work_between(core: &Core, before: LogIndex, last: LogIndex) -> impl Iterator<Item = Assigned> {
+fn load_between(core: &Core, node: NodeId, before: LogIndex, last: LogIndex) -> Load {
     let (older, newer) = core.entries(before.next(), last);
-    older.iter().chain(newer).map(|entry| match &entry.payload {
-        Payload::Command(request) => work_of(request),
-        _ => Assigned(Work::Nothing, None),
-    })
+    let mut load = Load::default();
+    let mut rest = older;
+    while let [Entry { payload: Payload::Command(request), .. }, later @ ..] = rest
+        && request.kind == EntryKind::Write
+    {
+        load.add(node, Assigned { work: Work::Write, replier: Some(request.replier) });
+        rest = later;
+    }
+    if rest.is_empty() && newer.is_empty() { load } else { add_any(load, node, rest, newer) }
+}
+
+/// Adds entries of any kind. It is a function of its own, so that the loop over writes has no call and no jump table.
+#[inline(never)]
+fn add_any(
+    mut load: Load,
+    node: NodeId,
+    older: &[Entry<Request>],
+    newer: &[Entry<Request>],
+) -> Load {
+    for entry in older.iter().chain(newer) {
+        if let Payload::Command(request) = &entry.payload {
+            load.add(node, work_of(request));
+        }
+    }
+    load
 }
 
 /// The cluster's own entries get no reply, so they name no replier that counts.
 #[inline(always)]
 pub(super) fn work_of(request: &Request) -> Assigned {
-    match request.kind {
-        EntryKind::Read => Assigned(Work::Read(request.replier), None),
-        EntryKind::Open if request.client == CLUSTER => Assigned(Work::Write, None),
-        EntryKind::Write | EntryKind::Open | EntryKind::Close => {
-            Assigned(Work::Write, Some(request.replier))
-        }
+    if request.kind == EntryKind::Read {
+        return Assigned { work: Work::Read(request.replier), replier: None };
     }
+    if request.kind == EntryKind::Open && request.client == CLUSTER {
+        core::hint::cold_path();
+        return Assigned { work: Work::Write, replier: None };
+    }
+    Assigned { work: Work::Write, replier: Some(request.replier) }
 }

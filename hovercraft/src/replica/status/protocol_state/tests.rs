@@ -66,9 +66,8 @@ fn whatever_decides_enters() {
         }),
         ("repliers", |it| it.ordering.reset_repliers()),
         ("somebody asked again", |it| {
-            let meta = it.meta.get_mut(LogIndex::from_wire(5)).unwrap();
             let client = ClientAddress { ip: [1; 16], port: 2 };
-            meta.asked_again = Some(Box::new(AnswerTo { client, ..AnswerTo::default() }));
+            it.meta.put_retry(LogIndex::from_wire(5), AnswerTo { client, ..AnswerTo::default() });
         }),
         ("heard", |it| it.heard.hear(u64::MAX / 4)),
         ("a leader heard", |it| it.heard.hear_leader(Term::from_wire(9), 0)),

@@ -1,0 +1,166 @@
+//! Chooses the replier of an entry from the queues (R1, R2).
+
+use core::num::NonZeroU16;
+
+use planted::Plant;
+use raft_core::ids::{NodeId, NodeSet};
+
+use super::{Favoured, ReplierPolicy, Repliers, Shortest};
+use crate::entry::EntryKind;
+
+impl Repliers {
+    /// Chooses the replier for the next entry among the `eligible` nodes. `None` if all their queues are full (R2).
+    #[inline(always)]
+    pub fn choose(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
+        if self.shortest.eligible == eligible
+            && let Some(chosen) = self.next_of(self.shortest.nodes)
+        {
+            let queue = self.queue(chosen);
+            // If the queues are empty the leader is chosen, and if they are full no node is.
+            if 0 < queue && (queue < self.bound || self.has_room(chosen)) {
+                self.pass_turn(chosen);
+                return Some(chosen);
+            }
+        }
+        self.choose_and_note(eligible, leader)
+    }
+
+    /// For the requests of this burst.
+    pub(crate) fn favour(&mut self, favoured: Favoured) {
+        self.favoured = favoured;
+    }
+
+    /// Whether [`Self::choose_for`] may choose otherwise than [`Self::choose`]. An entry never makes this true.
+    #[inline(always)]
+    pub(crate) fn has_preferences(&self) -> bool {
+        self.favoured != Favoured::Nothing || self.links.matter() || self.spares_leader
+    }
+
+    /// [`Self::choose`], unless such a request is the leader's.
+    #[inline(always)]
+    pub(crate) fn choose_for(
+        &mut self,
+        kind: EntryKind,
+        eligible: NodeSet,
+        leader: NodeId,
+    ) -> Option<NodeId> {
+        let is_favoured = match self.favoured {
+            Favoured::Nothing => false,
+            Favoured::Writes => kind != EntryKind::Read,
+            Favoured::Anything => true,
+        };
+        if is_favoured && eligible.contains(leader) && self.has_room(leader) {
+            return Some(leader);
+        }
+        if self.links.matter() && kind == EntryKind::Write {
+            return self.choose_by_link(eligible, leader);
+        }
+        if self.spares_leader {
+            self.set_spared(kind == EntryKind::Read);
+        }
+        self.choose(eligible, leader)
+    }
+
+    /// Those of `nodes` that can be chosen now (R1).
+    pub(crate) fn with_room(&self, nodes: NodeSet) -> NodeSet {
+        among(nodes, |node| self.has_room(node))
+    }
+
+    /// Chooses the replier of a detour among `nodes`, regardless of the policy (HC27c). `None` if none has capacity.
+    #[cold]
+    pub(crate) fn choose_detour(&mut self, nodes: NodeSet) -> Option<NodeId> {
+        let open = self.with_room(nodes);
+        let least = open.iter().map(|node| self.queue(node)).min()?;
+        let chosen = self.next_of(among(open, |node| self.queue(node) == least))?;
+        self.pass_turn(chosen);
+        Some(chosen)
+    }
+
+    #[inline(never)]
+    fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
+        let candidates = self.candidates(eligible, leader);
+        let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
+        // The nodes with capacity, the shortest of their queues and its node, and whether all reported queues are
+        // empty.
+        let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
+        let mut shortest = NodeSet::EMPTY;
+        for node in candidates.iter() {
+            are_empty &= self.depth(node).unwrap_or(0) == 0;
+            if self.has_room(node) {
+                open.insert(node);
+                let queue = queue(node);
+                if queue < least {
+                    (least, shortest) = (queue, NodeSet::only(node));
+                } else if queue == least {
+                    shortest.insert(node);
+                }
+            }
+        }
+        let chosen = if self.policy == ReplierPolicy::Random {
+            open.iter().nth(self.draw(open.iter().count())?)?
+        } else if self.policy == ReplierPolicy::Jbsq && are_empty && open.contains(leader) {
+            return Some(leader);
+        } else if open.is_empty() {
+            return None;
+        } else {
+            if self.slack > 0 {
+                shortest = among(open, |node| queue(node) - least <= self.slack);
+            }
+            self.shortest = Shortest { eligible, nodes: shortest };
+            self.next_of(shortest)?
+        };
+        self.pass_turn(chosen);
+        Some(chosen)
+    }
+
+    /// Whose turn it is.
+    #[inline(always)]
+    fn next_of(&self, nodes: NodeSet) -> Option<NodeId> {
+        let bits = nodes.to_wire();
+        let later = bits & self.later;
+        let next = NonZeroU16::new(if later == 0 { bits } else { later })?;
+        NodeId::new(u8::try_from(next.trailing_zeros()).ok()?)
+    }
+
+    /// Makes the node after `chosen` the next in turn.
+    #[inline(always)]
+    fn pass_turn(&mut self, chosen: NodeId) {
+        self.later = (u16::MAX - 1) << chosen.place();
+    }
+
+    pub(super) fn candidates(&self, eligible: NodeSet, leader: NodeId) -> NodeSet {
+        match self.policy {
+            ReplierPolicy::Leader => eligible.and(NodeSet::only(leader)),
+            ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating | ReplierPolicy::Random => eligible,
+        }
+    }
+
+    /// R1.
+    #[inline(always)]
+    pub(super) fn has_room(&self, node: NodeId) -> bool {
+        let reported = self.applied[node.place()].is_some();
+        let queue = self.queue(node);
+        let owed = || queue.saturating_sub(self.of_others(node));
+        // The window is at least the bound.
+        let has_room = queue < self.bound
+            || (queue < self.window && owed() < self.bound)
+            || planted::is(Plant::Hc4Bound);
+        (reported && has_room) || planted::is(Plant::H10)
+    }
+
+    /// A number below `count`; `None` when there is none (xorshift).
+    fn draw(&mut self, count: usize) -> Option<usize> {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        let drawn = self.random.checked_rem(u64::try_from(count).ok()?)?;
+        usize::try_from(drawn).ok()
+    }
+}
+
+#[inline]
+pub(super) fn among(nodes: NodeSet, is_taken: impl Fn(NodeId) -> bool) -> NodeSet {
+    let mut taken = NodeSet::EMPTY;
+    nodes.iter().filter(|&node| is_taken(node)).for_each(|node| taken.insert(node));
+    taken
+}

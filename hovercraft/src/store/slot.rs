@@ -1,0 +1,154 @@
+//! The slot that holds one body from its arrival until its release, and the handle to it.
+
+use core::num::NonZeroU32;
+use core::slice::from_ref;
+
+use prefetch_index::prefetch_index;
+use r2p2::Instant;
+use r2p2::buffer::Body;
+use r2p2::request_id::{ClientAddress, RequestId};
+use raft_core::ids::LogIndex;
+
+use super::places::Home;
+use super::{BodyKey, Origin};
+use crate::entry::EntryKind;
+
+/// A handle to a body. It is valid while the body is pinned, or right after a lookup.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct BodyRef(pub(super) NonZeroU32);
+
+/// The slot that holds no body. Its links are the two ends of the waiting list.
+pub(super) const ENDS: usize = 0;
+
+#[derive(Clone, Debug)]
+pub(super) struct Slot {
+    pub(super) key: BodyKey,
+    pub(super) home: Home,
+    pub(super) body: Body,
+    pub(super) len: u32,
+    pub(super) origin: Origin,
+    /// Entries of the log, not yet applied here, that name it.
+    pub(super) pins: u32,
+    /// Index of the last such entry.
+    pub(super) logged_at: LogIndex,
+    /// Whether the client's own copy came (S3).
+    pub(super) from_client: bool,
+    pub(super) waiting: bool,
+    /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
+    /// (HC5).
+    pub(super) again: Option<Box<Origin>>,
+    /// Index of the last applied entry that named it. It is zero in a free slot.
+    pub(super) kept_at: LogIndex,
+    /// The neighbours in the waiting list.
+    pub(super) older: Option<BodyRef>,
+    pub(super) younger: Option<BodyRef>,
+    pub(super) used: bool,
+    /// Burst in which the client's copy came as the first, or [`UNCHECKED`](super::UNCHECKED).
+    pub(super) burst: u64,
+}
+
+/// A stored body, read in place.
+#[derive(Clone, Copy)]
+pub(crate) struct Stored<'a>(pub(super) &'a Slot);
+
+impl BodyRef {
+    #[inline(always)]
+    pub(super) fn new(number: u32) -> Option<Self> {
+        NonZeroU32::new(number).map(Self)
+    }
+
+    /// The index of its slot.
+    #[inline(always)]
+    pub(super) fn place(self) -> usize {
+        self.0.get() as usize
+    }
+}
+
+/// The index of the slot that a link points to.
+#[inline(always)]
+pub(super) fn place_of(link: Option<BodyRef>) -> usize {
+    link.map_or(ENDS, BodyRef::place)
+}
+
+impl Slot {
+    pub(super) fn free() -> Self {
+        Self {
+            key: BodyKey { id: RequestId::default(), hash: 0 },
+            home: Home::default(),
+            body: Body::default(),
+            len: 0,
+            origin: Origin {
+                client: ClientAddress::default(),
+                plain: false,
+                kind: EntryKind::Write,
+                above_floor: 0,
+                age_from: Instant::ZERO,
+                age_log_us: 0,
+            },
+            pins: 0,
+            logged_at: LogIndex::ZERO,
+            from_client: false,
+            waiting: false,
+            again: None,
+            kept_at: LogIndex::ZERO,
+            older: None,
+            younger: None,
+            used: false,
+            burst: 0,
+        }
+    }
+
+    /// Fills a free slot, except for the key and the bytes. `burst` is set if the body comes from its client.
+    #[inline(always)]
+    pub(super) fn occupy(&mut self, origin: Origin, len: u32, burst: Option<u64>) {
+        debug_assert!(self.pins == 0 && self.again.is_none(), "S1: a free slot is in no entry");
+        self.origin = origin;
+        self.len = len;
+        self.from_client = burst.is_some();
+        self.used = true;
+        self.burst = burst.unwrap_or(0);
+    }
+
+    /// A free slot was last used thousands of requests ago, and spans three cache lines.
+    #[inline(always)]
+    pub(super) fn prefetch(&self) {
+        prefetch_index(from_ref(&self.key), 0);
+        prefetch_index(from_ref(&self.origin), 0);
+        prefetch_index(from_ref(&self.body), 0);
+        prefetch_index(from_ref(&self.used), 0);
+    }
+
+    /// Whether it is kept for lagging nodes since the entry at `index`.
+    #[inline(always)]
+    pub(super) fn is_kept_at(&self, index: LogIndex) -> bool {
+        self.kept_at == index && self.pins == 0 && !self.waiting && self.used
+    }
+}
+
+impl<'a> Stored<'a> {
+    #[inline(always)]
+    pub(crate) fn key(self) -> &'a BodyKey {
+        &self.0.key
+    }
+
+    #[inline(always)]
+    pub(crate) fn origin(self) -> &'a Origin {
+        &self.0.origin
+    }
+
+    #[inline(always)]
+    pub(crate) fn body(self) -> &'a Body {
+        &self.0.body
+    }
+
+    #[inline(always)]
+    pub(crate) fn len(self) -> u32 {
+        self.0.len
+    }
+
+    /// Where the client's own packets came from, if they came here.
+    #[inline(always)]
+    pub(crate) fn sender(self) -> Option<&'a ClientAddress> {
+        self.0.from_client.then_some(&self.0.origin.client)
+    }
+}
