@@ -59,7 +59,8 @@ fn passes(node: &Node, path: &str) {
 fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer() {
     // A standby thread takes over the network half, which then behaves as with `threads: split`.
     let line = "[+]network-thread ok\n[-]application-thread failed: stalled for ";
-    let entry = "executing entry 1";
+    // Entry 1 opens the client's session.
+    let entry = "executing entry 2";
     for threads in ["split", "inline"] {
         let (node, mut client, go_on) = waiting(threads);
         passes(&node, "/livez");
