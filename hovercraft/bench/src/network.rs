@@ -123,7 +123,14 @@ impl Wire for Links<'_> {
                 self.packets += 1;
                 switch.push(self.from, packet);
             }
-            _ => self.answer(to, packet, &[]),
+            // A node that is joining is known only by its address.
+            _ => match (0..self.sent.len()).find(|&place| address(place) == to) {
+                Some(place) => {
+                    self.packets += 1;
+                    self.sent[place].push(self.from, false, &[packet]);
+                }
+                None => self.answer(to, packet, &[]),
+            },
         }
     }
 
