@@ -21,7 +21,6 @@ use r2p2::buffer::{Pool, copy_short};
 use r2p2::opening::OpeningReply;
 use r2p2::pacing::{self, LongSends};
 use r2p2::refusal::Reason;
-use r2p2::request_id::RequestId;
 use r2p2::service::events::Caller;
 use r2p2::service::{ChangesState, Context, Outcome, Service};
 use r2p2::signed;
@@ -30,7 +29,7 @@ use raft_core::ids::LogIndex;
 use crate::command::{AnswerTo, Completion, Execute, Install, Tell, Told};
 use crate::limits::Limits;
 use crate::ring::Command;
-use crate::spans::{Moment, Spans};
+use crate::spans::Spans;
 use crate::table::Slot;
 use crate::totals::Refusals;
 use crate::trace::{Phase, Trace};
@@ -57,7 +56,6 @@ use last_reply::LastReply;
 use leaving::{Leaving, Until};
 use long_replies::LongReplies;
 use snapshots::Handed;
-use timing::Begun;
 
 /// The callback that sends a packet. Its arguments are destination, header and payload.
 pub type Transmit<'a> = dyn FnMut(SocketAddr, &[u8], &[u8]) + 'a;
@@ -113,7 +111,6 @@ pub struct Application<S> {
     finished: Finished,
     trace: Trace,
     spans: Spans,
-    begun: Begun,
     run: timing::Run,
     handed: Handed<S>,
 }
@@ -151,7 +148,6 @@ impl<S: Service + 'static> Application<S> {
             finished: Finished::default(),
             trace: Trace::default(),
             spans: Spans::default(),
-            begun: Begun::default(),
             run: timing::Run::default(),
             handed: Handed::default(),
             settings,
@@ -318,14 +314,14 @@ impl<S: Service + 'static> Application<S> {
         let phase = if execute.read { Phase::Queried } else { Phase::Executed };
         let executed = execute.reported_index();
         self.done = Done::Ran { ended, executed };
-        self.begun = Begun::Execution;
+        self.run.add_execution();
         let Some(to) = &execute.answer else {
-            return self.trace.record(phase, execute.index, &RequestId::default());
+            return self.trace.record_index(phase, execute.index);
         };
         self.trace_request(phase, execute.index, to);
         self.finished.add(to, execute.replicated);
         if self.is_in_time(now, to, execute.stamp_us) {
-            self.begun = Begun::Answer(Moment::of(to.asked));
+            self.run.add_answer(to.asked);
             self.send(now, to, execute.stamp_us, ended, executed, transmit);
         }
     }
@@ -388,13 +384,11 @@ impl<S: Service + 'static> Application<S> {
     #[inline(always)]
     fn keep(&mut self, slot: Slot, execute: &Execute, ended: Ended) {
         let keep_max = execute.reply_keep_max as usize;
-        let (kept, reply) = (self.kept.at(slot), self.reply.bytes());
-        if kept.result == KeptResult::NotKept {
-            self.long_replies.release(slot);
-        }
+        let (kept, reply) = (self.kept.at(slot), self.reply.written());
         kept.index = execute.index;
         kept.reported = execute.reported_index();
         if let Ended::Reply(outcome) = ended
+            && kept.result != KeptResult::NotKept
             && kept.is_made_for(reply.len())
             && reply.len() <= keep_max
         {
@@ -403,6 +397,7 @@ impl<S: Service + 'static> Application<S> {
             *copied = copied.wrapping_add(reply.len() as u64);
             return kept.result = KeptResult::Reply(outcome);
         }
+        core::hint::cold_path();
         self.keep_resized(slot, execute, ended);
     }
 
@@ -410,7 +405,10 @@ impl<S: Service + 'static> Application<S> {
     #[inline(never)]
     fn keep_resized(&mut self, slot: Slot, execute: &Execute, ended: Ended) {
         let keep_max = execute.reply_keep_max as usize;
-        let (kept, reply) = (self.kept.at(slot), self.reply.bytes());
+        let (kept, reply) = (self.kept.at(slot), self.reply.written());
+        if kept.result == KeptResult::NotKept {
+            self.long_replies.release(slot);
+        }
         kept.bytes.clear();
         kept.let_go(reply.len());
         kept.result = match ended {

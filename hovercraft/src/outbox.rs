@@ -277,20 +277,28 @@ impl Outbox {
     #[inline]
     pub(crate) fn poll_command(&mut self) -> Option<Command> {
         if !self.commands.is_empty() {
-            append(&mut self.polled, &mut self.commands);
+            self.queue_for_polling();
         }
         self.polled.pop_front()
     }
 
-    /// Puts all commands behind those of `to`.
+    #[inline(never)]
+    fn queue_for_polling(&mut self) {
+        self.polled.extend(self.commands.drain(..));
+    }
+
+    /// Puts all commands behind those of `to`. If that is empty, the two only exchange their buffers.
     #[inline]
-    pub(crate) fn move_commands(&mut self, to: &mut VecDeque<Command>) {
-        if !self.polled.is_empty() {
-            to.append(&mut self.polled);
+    pub(crate) fn move_commands(&mut self, to: &mut Vec<Command>) {
+        if to.is_empty() && self.polled.is_empty() {
+            return core::mem::swap(to, &mut self.commands);
         }
-        if !self.commands.is_empty() {
-            append(to, &mut self.commands);
-        }
+        self.append_commands(to);
+    }
+
+    #[cold]
+    fn append_commands(&mut self, to: &mut Vec<Command>) {
+        to.extend(self.polled.drain(..).chain(self.commands.drain(..)));
     }
 
     #[inline(always)]
@@ -355,17 +363,6 @@ impl Outbox {
 fn execute_of(command: &mut Command) -> &mut Execute {
     let Command::Execute(execute) = command else { unreachable!("it was just put there") };
     execute
-}
-
-/// Moves all commands. If `to` is empty, the two only exchange their buffers.
-#[inline]
-fn append(to: &mut VecDeque<Command>, commands: &mut Vec<Command>) {
-    if to.is_empty() {
-        let spare = Vec::from(core::mem::take(to));
-        *to = core::mem::replace(commands, spare).into();
-    } else {
-        to.extend(commands.drain(..));
-    }
 }
 
 #[cfg(test)]

@@ -168,27 +168,17 @@ impl Spans {
     /// A span from a time to another one in nanoseconds; counted by [`Self::flush`] at the latest.
     #[inline]
     pub(crate) fn took(&mut self, span: Span, since: Instant, now_ns: u64) {
-        self.begin(span, now_ns);
-        self.add(since);
+        self.took_each(span, since, now_ns, 1);
     }
 
-    /// Sets the kind and the end of the spans that [`Self::add`] counts.
+    /// [`Self::took`] for `count` equal spans.
     #[inline(always)]
-    pub(crate) fn begin(&mut self, span: Span, now_ns: u64) {
-        if self.run.place != span.place() || self.run.now_ns != now_ns {
+    pub(crate) fn took_each(&mut self, span: Span, since: Instant, now_ns: u64, count: usize) {
+        let (place, times) = (span.place(), u32::try_from(count).unwrap_or(u32::MAX));
+        if self.run.place != place || self.run.now_ns != now_ns || self.run.since != since {
             self.flush();
         }
-        (self.run.place, self.run.now_ns) = (span.place(), now_ns);
-    }
-
-    /// A span that began at `since`.
-    #[inline(always)]
-    pub(crate) fn add(&mut self, since: Instant) {
-        if self.run.since != since {
-            self.flush();
-            self.run.since = since;
-        }
-        self.run.times = self.run.times.wrapping_add(1);
+        self.run = Run { place, since, now_ns, times: self.run.times.wrapping_add(times) };
     }
 
     /// Counts what waits to be counted.

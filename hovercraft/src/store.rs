@@ -21,7 +21,7 @@ use core::time::Duration;
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::{Body, Pool};
-use r2p2::request_id::ClientAddress;
+use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::LogIndex;
 
 use crate::QUEUE_MIN;
@@ -171,7 +171,7 @@ impl Store {
         };
         debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
         let slot = &mut self.slots[at.place()];
-        (slot.key, slot.home) = (key, self.places.home(&key));
+        (slot.key, slot.home) = (key, self.places.home(&key.id));
         self.places.insert(slot.home, &key, at);
         slot.occupy(origin, body.size(), from_client.then_some(self.burst));
         slot.body = body;
@@ -179,42 +179,53 @@ impl Store {
         Ok(at)
     }
 
-    /// Inserts a copy of a body. Returns false, and changes nothing, if it is stored already or anything is full.
+    /// Inserts a copy of a body. Returns `None`, and changes nothing, if it is stored already or anything is full.
     #[inline(always)]
     pub(crate) fn insert_new(
         &mut self,
-        key: BodyKey,
+        id: RequestId,
+        hash: impl Fn() -> u64,
         origin: impl FnOnce() -> Origin,
         bytes: &[u8],
         from_client: bool,
         pool: &mut Pool,
-    ) -> bool {
-        let Ok(len) = u32::try_from(bytes.len()) else { return false };
-        let home = self.places.home(&key);
-        if !self.has_room(bytes.len()) {
-            return false;
-        }
-        let Some((&at, later)) = self.free.split_last() else { return false };
+    ) -> Option<BodyRef> {
+        let len = u32::try_from(bytes.len()).ok().filter(|_| self.has_room(bytes.len()))?;
+        let (at, home) = (self.free.pop()?, self.places.home(&id));
         let slots = &mut self.slots[..];
-        if let Some(later) = later.get(later.len().wrapping_sub(AHEAD)) {
+        if let Some(later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
             slots[later.place()].prefetch();
         }
-        // The key is written once, to the free slot. No search finds it there yet.
-        (slots[at.place()].key, slots[at.place()].home) = (key, home);
-        if !self.places.is_unused(home) && is_stored(&self.places, slots, at) {
-            return false;
-        }
         let slot = &mut slots[at.place()];
-        self.places.insert(home, &slot.key, at);
-        self.free.pop();
+        (slot.key.id, slot.home) = (id, home);
         slot.occupy(origin(), len, from_client.then_some(self.burst));
         self.waiting.push_back(slots, at);
-        let is_copied = pool.copy_into(&mut slots[at.place()].body, bytes);
-        if !is_copied {
-            core::hint::cold_path();
+        let slot = &mut slots[at.place()];
+        let is_copied = pool.copy_into(&mut slot.body, bytes);
+        // This call comes last, because the registers would otherwise be saved around it.
+        slot.key.hash = hash();
+        if is_copied && self.places.insert_if_unused(slot.home, at) {
+            return Some(at);
+        }
+        self.insert_unless_stored(at, is_copied, pool)
+    }
+
+    /// Completes [`Self::insert_new`] for a body whose place has another one. Undoes it if that is the same body, or if
+    /// the bytes were not copied.
+    #[cold]
+    fn insert_unless_stored(
+        &mut self,
+        at: BodyRef,
+        is_copied: bool,
+        pool: &mut Pool,
+    ) -> Option<BodyRef> {
+        let Slot { key, home, .. } = self.slots[at.place()];
+        let is_kept = is_copied && self.find(&key).is_none();
+        self.places.insert(home, &key, at);
+        if !is_kept {
             self.drop_waiting(at, pool);
         }
-        is_copied
+        is_kept.then_some(at)
     }
 
     /// Ends the burst. Bodies that have arrived so far are no longer fresh.
@@ -389,13 +400,6 @@ impl Store {
         places.remove(slot.home, at);
         free.push(at);
     }
-}
-
-/// Whether a body with the key in the free slot `at` is stored.
-#[cold]
-fn is_stored(places: &Places, slots: &[Slot], at: BodyRef) -> bool {
-    let key = &slots[at.place()].key;
-    places.find(key, |other| slots[other.place()].key == *key).is_some()
 }
 
 #[cfg(test)]

@@ -251,6 +251,14 @@ impl Trace {
         }
     }
 
+    /// Keeps an event that names no request.
+    #[inline(always)]
+    pub(crate) fn record_index(&mut self, phase: Phase, index: LogIndex) {
+        let Some(ring) = self.ring.as_deref() else { return };
+        let step = phase as u8 | RUN;
+        ring.finish(ring.begin(1), [self.now_ns, 1, index.to_wire(), step.into()]);
+    }
+
     /// Keeps [`Phase::Received`] and [`Phase::Complete`] for a request of a session.
     #[inline(always)]
     pub(crate) fn record_whole(&mut self, session: u64, number: u64) {

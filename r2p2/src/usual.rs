@@ -50,16 +50,19 @@ impl<'a> UsualRequest<'a> {
     pub fn parse(datagram: &'a [u8]) -> Option<Self> {
         let (head, body) = datagram.split_first_chunk::<EXTENDED_LEN>()?;
         let [first, session, number, last] = words(head);
-        let is_fast = first & FIRST[1] == FIRST[0] && last & LAST[1] == LAST[0];
-        let above_floor = last >> 32 & 0xFFFF;
-        let is_named = (first >> 16 ^ number) & 0xFFFF == 0 && number > above_floor;
+        // The constants are swapped instead of the words, which the compiler then need not swap.
+        let matches =
+            |word: u64, [value, mask]: [u64; 2]| word.to_be() & mask.to_be() == value.to_be();
+        let above_floor = u16::from_be_bytes([head[26], head[27]]);
+        let is_named = head[4..6] == head[22..24] && number > above_floor.into();
+        let is_fast = matches(first, FIRST) && matches(last, LAST);
         if !is_fast || !is_named || session == 0 || body.len() > EXTENDED_PAYLOAD {
             return None;
         }
         Some(Self {
             session,
             number,
-            above_floor: u16::from_be_bytes([head[26], head[27]]),
+            above_floor,
             reads: head[2] & 1 != 0,
             repeats: head[29] & REPEATS != 0,
             copies: head[29] & COPIES != 0,

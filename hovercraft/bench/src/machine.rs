@@ -3,7 +3,6 @@
 
 use core::net::SocketAddr;
 use core::ops::Range;
-use std::collections::VecDeque;
 
 use hovercraft::access::Signer;
 use hovercraft::application::{Application, ApplicationCounters, ApplicationSettings};
@@ -64,7 +63,7 @@ pub(crate) trait Wire {
 pub(crate) struct Machine {
     pub replica: Replica,
     pub application: Application<Running>,
-    commands: VecDeque<Command>,
+    commands: Vec<Command>,
     pub signer: Signer,
     /// See [`Self::use_defaults`].
     pub has_defaults: bool,
@@ -143,7 +142,7 @@ impl Machine {
             application: Application::new(service, settings),
             signer: Signer::default(),
             has_defaults: false,
-            commands: VecDeque::with_capacity(1 << 12),
+            commands: Vec::with_capacity(1 << 12),
         };
         machine.count_spans();
         if shape.sessions > 0 {
@@ -210,17 +209,18 @@ impl Machine {
                 wire.answer(to, head, payload);
             }
         };
-        let mut commands = self.commands.iter().peekable();
-        while let Some(command) = commands.next() {
+        let mut rest = &self.commands[..];
+        while let [command, later @ ..] = rest {
             match command {
                 Command::Execute(execute) => {
                     self.application.handle_execute(now, heard, execute, &mut transmit)
                 }
                 rare => self.application.handle_command(now, heard, rare.clone(), &mut transmit),
             }
-            if !commands.peek().is_some_and(|next| self.application.runs_on_to(next)) {
+            if !later.first().is_some_and(|next| self.application.runs_on_to(next)) {
                 self.application.handled(now);
             }
+            rest = later;
         }
         self.commands.clear();
         if self.application.deadline().is_some_and(|deadline| deadline <= now) {

@@ -6,7 +6,6 @@ use r2p2::service::events::{Caller, Event, MachineStatus};
 use r2p2::service::{Context, Service};
 use raft_core::ids::LogIndex;
 
-use super::timing::Begun;
 use super::{Application, Done};
 use crate::ring::Events;
 
@@ -56,7 +55,8 @@ impl<S: Service + 'static> Application<S> {
         if events.is_caller() && !self.stopped {
             return;
         }
-        (self.started, self.begun) = (events.index, Begun::Execution);
+        self.started = events.index;
+        self.run.add_execution();
         if events.complete_entry() || self.stopped {
             (self.applied, self.log_time_us) = (self.started, context.log_time_us);
         }

@@ -48,6 +48,13 @@ impl LastReply {
         self.shared = Some(body);
     }
 
+    /// The reply that the service has just written.
+    #[inline]
+    pub(super) fn written(&self) -> &[u8] {
+        debug_assert!(self.shared.is_none(), "the reply is still in the buffer");
+        &self.buffer
+    }
+
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
         self.shared.as_deref().unwrap_or(&self.buffer)

@@ -6,7 +6,6 @@ use r2p2::Instant;
 use r2p2::service::{Service, Snapshot};
 
 use super::kept::KeptReplies;
-use super::timing::Begun;
 use super::{Application, Install};
 use crate::snapshot::{Start, Taken};
 
@@ -51,7 +50,7 @@ impl<S: Service + 'static> Application<S> {
     /// [`Self::handled`] counts the time as for any snapshot.
     pub fn state(&mut self, now: Instant) -> Option<Box<dyn Snapshot>> {
         self.trace.at(now);
-        self.begun = Begun::Snapshot;
+        self.run.add_snapshot();
         if self.stopped { None } else { self.detach() }
     }
 
@@ -73,7 +72,7 @@ impl<S: Service + 'static> Application<S> {
         }
         let Some(service) = self.detach() else { return };
         self.counters.snapshots_taken += 1;
-        self.begun = Begun::Snapshot;
+        self.run.add_snapshot();
         let kept = if self.stopped { KeptReplies::default() } else { self.kept.share() };
         self.handed.taken = Some(start.taken(kept, service));
     }
@@ -92,7 +91,7 @@ impl<S: Service + 'static> Application<S> {
         self.applied = install.index;
         self.log_time_us = install.stamp_us;
         self.counters.snapshots_applied += 1;
-        self.begun = Begun::Snapshot;
+        self.run.add_snapshot();
         self.done = super::Done::Nothing;
     }
 }

@@ -81,7 +81,7 @@ fn a_quick_service_is_timed_by_the_run_and_a_slow_request_is_still_seen() {
             application.handled(now);
         }
     }
-    assert_eq!(readings, 64 + 800 / 8 + 36);
+    assert_eq!(readings, 64 + 800 / 32 + 36);
     let [applied, answered] = [Span::Applied, Span::Answered].map(|span| reader.read(span));
     assert_eq!([&applied, &answered].map(|one| one.counts.iter().sum::<u64>()), [900; 2]);
     assert_eq!((applied.counts[..4].iter().sum::<u64>(), applied.sum), (899, clock));

@@ -12,35 +12,42 @@ use crate::command::Execute;
 use crate::ring::Command;
 use crate::spans::{Moment, Span, Spans};
 
-/// What the command that was done last had behind it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Begun {
-    /// Nothing that is counted.
-    #[default]
-    Nothing,
-    /// An execution.
-    Execution,
-    /// One that is answered; since when it was in this node's log.
-    Answer(Moment),
-    /// A snapshot that was taken, or taken over: what every request behind it waited for.
-    Snapshot,
-}
-
 /// Executions between two readings of the clock, at most.
-const RUN_MAX: usize = 8;
+const RUN_MAX: u32 = 32;
 
 /// Runs begin after so many readings in a row at which an execution took no longer than this in the mean. Above that
 /// time, a reading costs less than 3 % of an execution.
 const QUICK_FOR: u32 = 64;
 const QUICK_NS: u64 = 2_000;
 
-/// Executions since the last reading, but for the last one.
+/// The work since the last reading of the clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Run {
-    untimed: u32,
-    /// Of those that were answered, as [`Begun::Answer`].
-    logged: ArrayVec<Moment, RUN_MAX>,
+    executions: u32,
+    /// For each one that was answered, since when it was in this node's log.
+    logged: ArrayVec<Moment, { RUN_MAX as usize }>,
+    /// Whether a snapshot was taken or installed. Every later request has waited for it.
+    has_snapshot: bool,
+    /// The number of quick readings in a row.
     quick: u32,
+}
+
+impl Run {
+    #[inline(always)]
+    pub(super) fn add_execution(&mut self) {
+        self.executions = self.executions.wrapping_add(1);
+    }
+
+    /// The execution is answered. Its request has been in this node's log since `logged`.
+    #[inline(always)]
+    pub(super) fn add_answer(&mut self, logged: Instant) {
+        // It is full only if the driver measures nothing.
+        let _ = self.logged.try_push(Moment::of(logged));
+    }
+
+    pub(super) fn add_snapshot(&mut self) {
+        self.has_snapshot = true;
+    }
 }
 
 impl<S: Service + 'static> Application<S> {
@@ -59,50 +66,32 @@ impl<S: Service + 'static> Application<S> {
     /// [`Self::runs_on_to`] for an execution.
     #[inline]
     pub fn runs_on_execute(&mut self, next: &Execute) -> bool {
-        let run = &mut self.run;
-        if next.answer.as_ref().is_some_and(|to| to.plain)
-            || run.quick < QUICK_FOR
-            || run.untimed as usize + 1 == RUN_MAX
-            || self.stopped
-            || !self.long.is_empty()
-        {
-            return false;
-        }
-        if let Begun::Answer(logged) = self.begun {
-            run.logged.push(logged);
-        } else if !matches!(self.begun, Begun::Execution) {
-            return false;
-        }
-        run.untimed = run.untimed.wrapping_add(1);
-        true
+        self.run.quick == QUICK_FOR
+            && (1..RUN_MAX).contains(&self.run.executions)
+            && !next.answer.as_ref().is_some_and(|to| to.plain)
+            && !self.stopped
+            && self.long.is_empty()
     }
 
     /// Passes the time after [`Self::handle_command`], and records the spans that ended with the command.
     pub fn handled(&mut self, now: Instant) {
-        let begun = core::mem::take(&mut self.begun);
-        if matches!(begun, Begun::Nothing) {
-            return;
-        }
-        if matches!(begun, Begun::Snapshot) {
+        let run = &mut self.run;
+        if core::mem::take(&mut run.has_snapshot) {
             let stall = now.as_nanos().saturating_sub(self.trace.now_ns().into());
             let us = u64::try_from(stall / 1_000).unwrap_or(u64::MAX);
             let longest = &mut self.counters.snapshot_stall_max_us;
             *longest = us.max(*longest);
-            return;
         }
+        let Some(others) = core::mem::take(&mut run.executions).checked_sub(1) else { return };
         let (begin, now) = (Moment::of_ns(self.trace.now_ns()), Moment::of(now));
-        let (took_ns, untimed) = (now.ns_since(begin), core::mem::take(&mut self.run.untimed));
-        let is_quick = took_ns <= QUICK_NS * u64::from(untimed + 1);
-        self.run.quick = if is_quick { QUICK_FOR.min(self.run.quick + 1) } else { 0 };
-        if untimed == 0 {
+        let is_quick = now.ns_since(begin) <= QUICK_NS * (u64::from(others) + 1);
+        run.quick = if is_quick { QUICK_FOR.min(run.quick + 1) } else { 0 };
+        if others == 0 {
             self.spans.record(Span::Applied, begin, now);
         } else {
-            self.spans.record_run(Span::Applied, (begin, now), untimed, is_quick);
-            self.spans.record_each(Span::Answered, &self.run.logged, now);
-            self.run.logged.clear();
+            self.spans.record_run(Span::Applied, (begin, now), others, is_quick);
         }
-        if let Begun::Answer(logged) = begun {
-            self.spans.record(Span::Answered, logged, now);
-        }
+        self.spans.record_each(Span::Answered, &run.logged, now);
+        run.logged.clear();
     }
 }

@@ -15,19 +15,14 @@ use hovercraft_types::keys::BodyHasher;
 use super::Replica;
 use crate::entry::Request;
 use crate::store::BodyKey;
-use crate::table::Slot;
+use crate::table::{Slot, Table};
 use crate::wire::{FAST_HASHES, body_hash};
 
 impl Replica {
     /// The hash under which this node stores a client's request. `session` is 0 without a session (B1, B3).
     #[inline]
     pub(super) fn hash_body(&self, session: u64, body: &[u8]) -> u64 {
-        let hasher = self.keys.hasher();
-        if session != 0 && self.dispatch.table().level() >= FAST_HASHES {
-            hasher.fast_hash(body)
-        } else {
-            body_hash(hasher.key(), body)
-        }
+        hash_body(self.dispatch.table(), self.keys.hasher(), session, body)
     }
 
     /// Whether `slot` holds the reply to another body than that of this entry (B4).
@@ -42,6 +37,16 @@ impl Replica {
         stored.map(|at| self.store.body(at)).is_none_or(|body| {
             differs(body_hash(hasher.key(), body)) && differs(hasher.fast_hash(body))
         })
+    }
+}
+
+/// [`Replica::hash_body`] for a stage that borrows parts of the replica.
+#[inline(always)]
+pub(super) fn hash_body(table: &Table, hasher: &BodyHasher, session: u64, body: &[u8]) -> u64 {
+    if session != 0 && table.level() >= FAST_HASHES {
+        hasher.fast_hash(body)
+    } else {
+        body_hash(hasher.key(), body)
     }
 }
 

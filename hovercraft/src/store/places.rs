@@ -4,6 +4,7 @@
 //! hash to be computed. IDs may be chosen freely, so a place has one body and no chain (HC13).
 
 use r2p2::index::Index;
+use r2p2::request_id::RequestId;
 
 use super::{BodyKey, BodyRef};
 
@@ -37,24 +38,28 @@ impl Places {
         Self { by_id, mask: len - 1, by_hash: Index::new(slots + 1) }
     }
 
-    /// The place of a key's ID.
+    /// The place of an ID.
     #[inline(always)]
-    pub(super) fn home(&self, key: &BodyKey) -> Home {
-        let first = key.id.session.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 51;
-        let place = first.wrapping_add(key.id.number) as u16 & self.mask;
+    pub(super) fn home(&self, id: &RequestId) -> Home {
+        let first = id.session.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 51;
+        let place = first.wrapping_add(id.number) as u16 & self.mask;
         Home(place)
     }
 
-    /// Whether no stored body has this home.
+    /// Adds a body if no stored one has this home. That needs no hash. Returns whether it did.
     #[inline(always)]
-    pub(super) fn is_unused(&self, home: Home) -> bool {
-        let place = self.by_id[usize::from(home.0)];
-        place.body.is_none() && place.displaced == 0
+    pub(super) fn insert_if_unused(&mut self, home: Home, at: BodyRef) -> bool {
+        let place = &mut self.by_id[usize::from(home.0)];
+        let is_unused = place.body.is_none() && place.displaced == 0;
+        if is_unused {
+            place.body = Some(at);
+        }
+        is_unused
     }
 
     #[inline(always)]
     pub(super) fn find(&self, key: &BodyKey, is_it: impl Fn(BodyRef) -> bool) -> Option<BodyRef> {
-        let place = self.by_id[usize::from(self.home(key).0)];
+        let place = self.by_id[usize::from(self.home(&key.id).0)];
         match place.body {
             Some(at) if is_it(at) => Some(at),
             _ if place.displaced == 0 => None,
@@ -66,14 +71,13 @@ impl Places {
     }
 
     /// Adds a body. `home` is that of its key.
-    #[inline(always)]
     pub(super) fn insert(&mut self, home: Home, key: &BodyKey, at: BodyRef) {
         let place = &mut self.by_id[usize::from(home.0)];
         if place.body.is_none() {
             place.body = Some(at);
         } else {
             place.displaced += 1;
-            insert_by_hash(&mut self.by_hash, key, at);
+            self.by_hash.insert(key.bucket(), at.0.get());
         }
     }
 
@@ -90,19 +94,12 @@ impl Places {
 }
 
 #[cold]
-fn insert_by_hash(index: &mut Index, key: &BodyKey, at: BodyRef) {
-    index.insert(key.bucket(), at.0.get());
-}
-
-#[cold]
 fn remove_by_hash(index: &mut Index, at: BodyRef) {
     index.remove(at.0.get());
 }
 
 #[cfg(test)]
 mod tests {
-    use r2p2::request_id::RequestId;
-
     use super::*;
 
     #[test]
@@ -112,7 +109,7 @@ mod tests {
         for gone in all {
             let mut places = Places::new(4);
             let found = |places: &Places| all.map(|at| places.find(&key(at), |other| other == at));
-            let home = places.home(&key(gone));
+            let home = places.home(&key(gone).id);
             all.iter().for_each(|&at| places.insert(home, &key(at), at));
             places.remove(home, gone);
             assert_eq!(found(&places), all.map(|at| (at != gone).then_some(at)));

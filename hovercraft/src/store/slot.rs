@@ -20,32 +20,39 @@ pub struct BodyRef(pub(super) NonZeroU32);
 /// The slot that holds no body. Its links are the two ends of the waiting list.
 pub(super) const ENDS: usize = 0;
 
+/// The fields are grouped by the stage that reads them. The last group is all that applying and releasing need.
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub(super) struct Slot {
-    pub(super) key: BodyKey,
-    pub(super) home: Home,
-    pub(super) body: Body,
-    pub(super) len: u32,
     pub(super) origin: Origin,
-    /// Entries of the log, not yet applied here, that name it.
-    pub(super) pins: u32,
-    /// Index of the last such entry.
-    pub(super) logged_at: LogIndex,
-    /// Whether the client's own copy came (S3).
-    pub(super) from_client: bool,
-    pub(super) waiting: bool,
-    /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
-    /// (HC5).
-    pub(super) again: Option<Box<Origin>>,
-    /// Index of the last applied entry that named it. It is zero in a free slot.
-    pub(super) kept_at: LogIndex,
+    /// Burst in which the client's copy came as the first, or [`UNCHECKED`](super::UNCHECKED).
+    pub(super) burst: u64,
     /// The neighbours in the waiting list.
     pub(super) older: Option<BodyRef>,
     pub(super) younger: Option<BodyRef>,
+
+    pub(super) key: BodyKey,
+    /// Index of the last entry that pins it.
+    pub(super) logged_at: LogIndex,
+
+    pub(super) body: Body,
+    /// Index of the last applied entry that named it. It is zero in a free slot.
+    pub(super) kept_at: LogIndex,
+    /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
+    /// (HC5).
+    pub(super) again: Option<Box<Origin>>,
+    /// Entries of the log, not yet applied here, that name it.
+    pub(super) pins: u32,
+    pub(super) len: u32,
+    pub(super) home: Home,
+    /// Whether the client's own copy came (S3).
+    pub(super) from_client: bool,
+    pub(super) waiting: bool,
     pub(super) used: bool,
-    /// Burst in which the client's copy came as the first, or [`UNCHECKED`](super::UNCHECKED).
-    pub(super) burst: u64,
 }
+
+// Slots are most of an idle node's memory.
+const _: () = assert!(size_of::<Slot>() <= 184);
 
 /// A stored body, read in place.
 #[derive(Clone, Copy)]
@@ -109,7 +116,7 @@ impl Slot {
         self.burst = burst.unwrap_or(0);
     }
 
-    /// A free slot was last used thousands of requests ago, and spans three cache lines.
+    /// A free slot was last used thousands of requests ago, and spans three or four cache lines.
     #[inline(always)]
     pub(super) fn prefetch(&self) {
         prefetch_index(from_ref(&self.key), 0);
@@ -121,7 +128,7 @@ impl Slot {
     /// Whether it is kept for lagging nodes since the entry at `index`.
     #[inline(always)]
     pub(super) fn is_kept_at(&self, index: LogIndex) -> bool {
-        self.kept_at == index && self.pins == 0 && !self.waiting && self.used
+        self.kept_at == index && self.pins == 0 && !self.waiting
     }
 }
 

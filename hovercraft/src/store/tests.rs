@@ -60,3 +60,18 @@ fn hc5a_a_dropped_retry_of_a_read_has_its_own_expiry_counter() {
     assert_eq!(store.counters.unordered_expired, 1);
     assert_eq!(store.retries_expired, 1);
 }
+
+#[test]
+fn s2_a_new_body_that_is_refused_leaves_the_store_as_it_was() {
+    let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 20 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(128));
+    let (origin, id) = (store.slots[0].origin, RequestId::default());
+    let mut insert = |hash, bytes: &[u8]| {
+        let at = store.insert_new(id, || hash, || origin, bytes, true, &mut pool);
+        (at.is_some(), store.unordered(), store.find(&BodyKey { id, hash }).is_some(), pool.used())
+    };
+    assert_eq!(insert(1, &[1; 40]), (true, 1, true, 64));
+    assert_eq!(insert(1, &[1; 40]), (false, 1, true, 64), "the same body");
+    assert_eq!(insert(2, &[2; 100]), (false, 1, false, 64), "the pool has no buffer");
+    assert_eq!(insert(3, &[3; 40]), (true, 2, true, 128), "another body with that ID");
+}

@@ -30,12 +30,18 @@ impl Index {
 
     #[inline(always)]
     pub(super) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Option<u32> {
+        self.find_map(hash, |position| is_it(position).then_some(position))
+    }
+
+    /// The first result of `check` for a position whose key may have this hash.
+    #[inline(always)]
+    pub(super) fn find_map<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         let mut place = self.home(hash);
         loop {
-            let position = self.places[place].checked_sub(1)?;
-            if is_it(position) {
-                return Some(position);
+            if let Some(found) = check(self.places[place].checked_sub(1)?) {
+                return Some(found);
             }
+            core::hint::cold_path();
             place = self.after(place);
         }
     }

@@ -27,11 +27,15 @@ const PAGE: usize = 8;
 /// Sessions for which memory is reserved at the start.
 const RESERVED_MAX: usize = 1 << 16;
 
+/// The same for the pages. Unlike a long vector, they occupy memory before their first use, because the allocator writes
+/// beside each.
+const IN_PAGES_MAX: usize = 1 << 10;
+
 impl Sessions {
     pub(super) fn new(sessions_max: u32, seed: u64) -> Self {
         let capacity = places(sessions_max);
         Self {
-            all: Pages::with_capacity(capacity.min(RESERVED_MAX)),
+            all: Pages::with_capacity(capacity.min(IN_PAGES_MAX)),
             free: Vec::with_capacity(capacity.min(RESERVED_MAX)),
             index: Index::new(capacity),
             order: Order::with_capacity(capacity.min(RESERVED_MAX)),
@@ -112,7 +116,7 @@ impl Sessions {
 
     /// The session, when it is open at `now_us`.
     pub(super) fn find(&self, number: u64, now_us: u64, expiry_us: u64) -> Option<&Session> {
-        let session = self.get(self.place_of(number)?);
+        let session = self.held(number)?;
         (now_us.saturating_sub(session.touched_us) <= expiry_us).then_some(session)
     }
 
@@ -133,7 +137,8 @@ impl Sessions {
     /// The session, when it is open as far as was applied.
     #[inline(always)]
     pub(super) fn held(&self, number: u64) -> Option<&Session> {
-        self.place_of(number).map(|place| self.get(place))
+        let check = |place| Some(self.get(place)).filter(|it| it.number() == number);
+        self.index.find_map(hash(self.seed, number), check)
     }
 
     #[inline(always)]

@@ -1,6 +1,5 @@
 //! Times each turn of a node's two halves, by replaying the packets that the node received.
 
-use std::collections::VecDeque;
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -89,7 +88,7 @@ fn keep_fastest(best: &mut Vec<Sample>, samples: Vec<Sample>) {
 /// A copy of a node, with tracing enabled as in a real one.
 struct Replay {
     machine: Machine,
-    commands: VecDeque<Command>,
+    commands: Vec<Command>,
     reply_bytes: usize,
     clock: Clock,
 }
@@ -97,7 +96,7 @@ struct Replay {
 impl Replay {
     fn new(mut machine: Machine, shape: Shape) -> Self {
         machine.use_defaults();
-        let commands = VecDeque::with_capacity(1 << 12);
+        let commands = Vec::with_capacity(1 << 12);
         Self { machine, commands, reply_bytes: shape.reply, clock: Clock::start() }
     }
 

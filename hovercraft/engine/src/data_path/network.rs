@@ -12,7 +12,6 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dataplane::backend::{ArrivedAt, Instant, Queue};
@@ -46,7 +45,7 @@ pub(crate) struct Network<Q> {
     replica: Replica,
     commands: Producer<Command>,
     /// The commands of this turn that are not yet in the ring.
-    handed: VecDeque<Command>,
+    handed: Vec<Command>,
     shared: Arc<Shared>,
     mailbox: Mailbox<NetworkQuestion>,
     /// Wakes the application thread. `None` if that thread never sleeps.
@@ -104,7 +103,7 @@ impl<Q: Queue> Network<Q> {
         Self {
             queue,
             replica,
-            handed: VecDeque::with_capacity(commands.buffer().capacity()),
+            handed: Vec::with_capacity(commands.buffer().capacity()),
             commands,
             shared,
             mailbox,

@@ -1,7 +1,5 @@
 //! Queues commands for the application half, and handles its completions.
 
-use std::collections::VecDeque;
-
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::ids::LogIndex;
@@ -35,7 +33,7 @@ impl Replica {
 
     /// Appends all queued commands to `to` at once. [`Self::poll_output`] then returns only packets.
     #[inline]
-    pub fn move_commands(&mut self, to: &mut VecDeque<Command>) {
+    pub fn move_commands(&mut self, to: &mut Vec<Command>) {
         self.outbox.move_commands(to);
     }
 

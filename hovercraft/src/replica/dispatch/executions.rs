@@ -102,14 +102,13 @@ impl Executions<'_> {
         let Self { core, store, dispatch, outbox, counters, spans, trace, .. } = self;
         // The entries after `handed` and up to `index` have commands, and are not yet in `pending` or the trace.
         let (mut handed, mut index) = (dispatch.dispatched, dispatch.dispatched);
-        spans.begin(Span::Committed, trace.now_ns());
         outbox.reserve_commands(2 * entries.len());
         let (metas, replier) =
             (&metas[..entries.len()], run.replier.map_or(u8::MAX, NodeId::number));
+        record_commits(spans, trace.now_ns(), metas);
         for place in 0..entries.len().min(RUN_MAX) {
             let (before, request, meta) = (index, request_of(&entries[place]), &metas[place]);
             index = LogIndex::from_wire(index.to_wire().wrapping_add(1));
-            spans.add(meta.arrived);
             let keep = dispatch.verdicts[place];
             let answers = request.replier.number() == replier || answers_for_others(core, index);
             if keep.is_none() && !answers {
@@ -128,6 +127,19 @@ impl Executions<'_> {
         }
         dispatch.note_handed_over(trace, handed, index);
         dispatch.dispatched = index;
+    }
+}
+
+/// Counts the time from each entry's arrival until now. Entries arrive in their order, so they have all arrived together
+/// if the first and the last have.
+#[inline(always)]
+fn record_commits(spans: &mut Spans, now_ns: u64, metas: &[EntryMeta]) {
+    let (Some(first), Some(last)) = (metas.first(), metas.last()) else { return };
+    if first.arrived == last.arrived {
+        return spans.took_each(Span::Committed, first.arrived, now_ns, metas.len());
+    }
+    for together in metas.chunk_by(|one, next| one.arrived == next.arrived) {
+        spans.took_each(Span::Committed, together[0].arrived, now_ns, together.len());
     }
 }
 

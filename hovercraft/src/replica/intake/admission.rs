@@ -3,18 +3,17 @@
 //! A new request of a session is copied from its packet into the store. Only a request that needs more than that is
 //! built as a message first: a retry, a duplicate, or one that is forwarded or refused. That never affects other requests.
 
-use planted::Plant;
 use r2p2::Instant;
 use r2p2::answer::AnswerForm;
 use r2p2::packet::Packet;
 use r2p2::refusal::Reason;
-use r2p2::request_id::{ClientAddress, RequestId};
+use r2p2::request_id::ClientAddress;
 use r2p2::usual::UsualRequest;
 
+use super::body_writer::BodyWriter;
 use super::packets::Arrival;
-use crate::entry::EntryKind;
 use crate::replica::{Replica, Stage};
-use crate::store::{BodyKey, Origin};
+use crate::store::BodyRef;
 use crate::strangers::{self, Verdict};
 
 impl Replica {
@@ -126,44 +125,22 @@ impl Replica {
     /// Returns false, and changes nothing, if the store or the tables know the request or the store is full.
     #[inline(always)]
     fn store_if_new(&mut self, arrival: &Arrival<'_>, request: &UsualRequest<'_>) -> bool {
-        let UsualRequest { session, number, above_floor, reads, body, .. } = *request;
-        let is_new = reads || self.dispatch.table().is_new(session, number);
-        if !(is_new || planted::is(Plant::Hc7dShort)) {
-            return false;
+        let Self { dispatch, keys, heard, store, pool, trace, counters, .. } = self;
+        let (table, hasher) = (dispatch.table(), keys.hasher());
+        let stage = BodyWriter { table, hasher, heard, store, pool, trace, counters };
+        let Some(at) = stage.store(arrival, request) else { return false };
+        if self.replication.recovery().len() > 0 || self.intake.detours.active > 0 {
+            self.note_stored(at);
         }
-        let hash = self.hash_body(session, body);
-        let key = || BodyKey {
-            id: RequestId { session, number, client: ClientAddress::default() },
-            hash,
-        };
-        let is_stored = self.store.insert_new(
-            key(),
-            #[inline(always)]
-            || Origin {
-                client: arrival.from.into(),
-                plain: false,
-                kind: if reads { EntryKind::Read } else { EntryKind::Write },
-                above_floor,
-                age_from: arrival.not_before,
-                age_log_us: self.heard.passed_by(arrival.not_before),
-            },
-            body,
-            true,
-            &mut self.pool,
-        );
-        if !is_stored {
-            return false;
-        }
-        if self.replication.recovery().len() > 0 {
-            self.end_recovery_of(&key());
-        }
-        if self.intake.detours.active > 0 {
-            self.note_session_used(arrival.from.into(), session);
-        }
-        self.trace.record_whole(session, number);
-        self.counters.body_bytes_copied =
-            self.counters.body_bytes_copied.wrapping_add(body.len() as u64);
         true
+    }
+
+    /// Tells the recovery of bodies and the detours about a new request.
+    #[cold]
+    fn note_stored(&mut self, at: BodyRef) {
+        let key = self.store.key(at);
+        self.end_recovery_of(&key);
+        self.note_session_used(self.store.origin(at).client, key.id.session);
     }
 
     /// Handles a session's request of one packet that is not simply stored.

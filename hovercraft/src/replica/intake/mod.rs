@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `access.rs` | client authentication and access lists (HC16) |
 //! | `admission.rs` | the checks of all request packets, and requests of one packet |
+//! | `body_writer.rs` | copies a session's new request into the store |
 //! | `packets.rs` | other packets: parsing, reassembly, queries and refusals (HC6d, HC10) |
 //! | `duplicates.rs` | early detection of retries and network duplicates (HC7c, HC7d) |
 //! | `forwarding.rs` | requests that reached only a follower |
@@ -36,6 +37,7 @@ mod access;
 mod access_lists;
 mod admission;
 mod announce;
+mod body_writer;
 mod continuation;
 mod deaf_leader;
 mod detours;

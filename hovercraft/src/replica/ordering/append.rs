@@ -12,7 +12,7 @@ use crate::entry::EntryKind;
 use crate::log_time::{LastStamp, micros};
 use crate::replica::{Mode, Replica};
 use crate::spans::{Span, nanoseconds};
-use crate::store::{BodyRef, Stored};
+use crate::store::{BodyRef, Origin, Stored};
 use crate::trace::Phase;
 
 /// The state of one call of [`Replica::order`].
@@ -137,27 +137,44 @@ impl Replica {
         !burst.is_window_full
     }
 
-    /// The waiting requests from `first` on that no rule holds back or changes.
+    /// The waiting requests from `first` on that have its age, and that no rule holds back or changes.
     #[inline(always)]
     fn unchanged_run(&self, burst: &Burst, first: BodyRef) -> Run {
         let mut run = Run { first, count: 0, is_operator: false, changed: None };
-        if burst.has_rules {
+        let stored = self.store.get(first);
+        if burst.has_rules || !burst.trusts(stored) {
             return run;
         }
-        let trusted = self.store.fresh_from(first).take_while(|&it| burst.trusts(it));
-        if self.intake.checks_access() {
-            let is_operator = |it: Stored<'_>| {
-                self.marks_operator(it.key().id.session, &it.origin().client, it.origin().kind)
-            };
-            run.is_operator = is_operator(self.store.get(first));
-            let is_alike =
-                |it| self.is_permitted_unchanged(it) && is_operator(it) == run.is_operator;
-            run.count = trusted.take_while(|&it| is_alike(it)).count();
-        } else {
+        let Origin { age_from, age_log_us, .. } = *stored.origin();
+        let trusted = self.store.fresh_from(first).take_while(|it| {
+            let origin = it.origin();
+            origin.age_from == age_from
+                && origin.age_log_us == age_log_us
+                && it.key().id.session != 0
+        });
+        if !self.intake.checks_access() {
             run.count = trusted.take_while(|it| it.origin().client.key().is_none()).count();
+        } else if let Some(is_operator) = self.mark_if_permitted(stored) {
+            // Only the key and the kind decide, unless the service reserves some requests for operators.
+            let Origin { client, kind, .. } = *stored.origin();
+            let key = client.key().filter(|_| self.machine.operator_requests().is_empty());
+            let is_alike = |it: Stored<'_>| {
+                (key.is_some() && it.origin().client.key() == key && it.origin().kind == kind)
+                    || self.mark_if_permitted(it) == Some(is_operator)
+            };
+            (run.is_operator, run.count) =
+                (is_operator, trusted.take_while(|&it| is_alike(it)).count());
         }
         let window = burst.window_end.since(self.core.last_index());
         Run { count: run.count.min(usize::try_from(window).unwrap_or(usize::MAX)), ..run }
+    }
+
+    /// Whether the request's entry gets the mark of an operator. `None` if access control changes or drops the request.
+    #[inline(never)]
+    fn mark_if_permitted(&self, stored: Stored<'_>) -> Option<bool> {
+        let Origin { client, kind, .. } = stored.origin();
+        self.is_permitted_unchanged(stored)
+            .then(|| self.marks_operator(stored.key().id.session, client, *kind))
     }
 
     /// Applies the rules that only some requests or clusters have, and appends the request if they allow it.
@@ -268,12 +285,14 @@ impl Replica {
         };
         let replier = chosen.or_else(|| self.choose_with_own_progress(kind, &burst.moment));
         let replier = replier.ok_or(NotNow::Stop)?;
-        self.spans.begin(Span::Ordered, self.trace.now_ns());
-        let Self { core, meta, unapplied, store, ordering, spans, .. } = self;
-        let repliers = &mut ordering.repliers;
-        let writer = EntryWriter { core, meta, unapplied, store, repliers, spans };
+        let before = self.core.last_index();
+        let Self { core, meta, unapplied, store, ordering, .. } = self;
+        let writer = EntryWriter { core, meta, unapplied, store, repliers: &mut ordering.repliers };
         match writer.append(&burst.moment, run, replier) {
             Ok(Ended { next, lacks_replier }) => {
+                let count = usize::try_from(self.core.last_index().since(before)).unwrap_or(0);
+                let since = self.store.get(run.first).origin().age_from;
+                self.spans.took_each(Span::Ordered, since, self.trace.now_ns(), count);
                 burst.lacks_replier = lacks_replier;
                 Ok(next)
             }

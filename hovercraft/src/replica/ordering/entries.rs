@@ -14,7 +14,6 @@ use crate::log_time::LastStamp;
 use crate::replica::Core;
 use crate::replica::log::is_inline;
 use crate::replier::Repliers;
-use crate::spans::Spans;
 use crate::store::{BodyRef, Store, Stored};
 
 /// What is the same for all entries that a leader appends at one moment.
@@ -27,7 +26,7 @@ pub(super) struct Moment {
     pub(super) inlines: bool,
 }
 
-/// Consecutive waiting requests that may be appended.
+/// Consecutive waiting requests that may be appended. They have the same age.
 #[derive(Clone, Copy)]
 pub(super) struct Run {
     pub(super) first: BodyRef,
@@ -60,7 +59,6 @@ pub(super) struct EntryWriter<'a> {
     pub(super) unapplied: &'a mut Unapplied,
     pub(super) store: &'a mut Store,
     pub(super) repliers: &'a mut Repliers,
-    pub(super) spans: &'a mut Spans,
 }
 
 impl EntryWriter<'_> {
@@ -72,7 +70,7 @@ impl EntryWriter<'_> {
         run: &Run,
         mut replier: NodeId,
     ) -> Result<Ended, ProposeError> {
-        let Self { core, meta, unapplied, store, repliers, spans } = self;
+        let Self { core, meta, unapplied, store, repliers } = self;
         let (before, Moment { stamp, eligible, leader, .. }) = (core.last_index(), *moment);
         let usual = EntryMeta { arrived: stamp.appended_at, stamp, ..EntryMeta::default() };
         let (places, mut bodies) = (meta.free_run(), store.pin_run(run.first));
@@ -84,7 +82,6 @@ impl EntryWriter<'_> {
             for place in places {
                 index = LogIndex::from_wire(index.to_wire().wrapping_add(1));
                 let (body, stored) = bodies.pin_next(index);
-                spans.add(stored.origin().age_from);
                 place.body = Some(body);
                 let request = log.push(request_of(stored, moment, replier));
                 if run.is_operator {

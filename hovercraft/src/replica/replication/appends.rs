@@ -317,7 +317,11 @@ impl Replica {
         }
         self.counters.body_bytes_copied += body.len() as u64;
         let origin = self.origin_of_recovered(now, &key);
-        if self.store.insert_new(key, || origin, body, false, &mut self.pool) {
+        if self
+            .store
+            .insert_new(key.id, || key.hash, || origin, body, false, &mut self.pool)
+            .is_some()
+        {
             return;
         }
         if let Some(body) = self.pool.copy(body).or_else(|| {

@@ -162,7 +162,7 @@ impl Host {
     /// Takes what the replica wants sent; every message of its own is one that a node reads.
     pub(crate) fn drain(&mut self, sent: &mut Vec<Sent>) {
         let begin = sent.len() + self.commands.len();
-        self.replica.move_commands(&mut self.commands);
+        self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, .. } => {

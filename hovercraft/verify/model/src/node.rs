@@ -258,8 +258,7 @@ impl Node {
     }
 
     fn drain(&mut self, sent: &mut Sent) -> VecDeque<Command> {
-        let mut commands = VecDeque::new();
-        self.replica.move_commands(&mut commands);
+        let commands = core::iter::from_fn(|| self.replica.poll_command()).collect();
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, .. } => {

@@ -39,7 +39,7 @@ fn address(place: usize) -> SocketAddr {
 
 impl Node {
     fn execute(&mut self, now: Instant) {
-        self.replica.move_commands(&mut self.commands);
+        self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
         while let Some(command) = self.commands.front() {
             let applied = command.entry_index().unwrap_or_default();
             if let (Command::Execute(_), Some(wish)) = (command, self.wish) {
@@ -120,7 +120,7 @@ impl Cluster {
         node.replica.tick(now);
         node.execute(now);
         node.replica.end_burst(now);
-        node.replica.move_commands(&mut node.commands);
+        node.commands.extend(core::iter::from_fn(|| node.replica.poll_command()));
         while let Some(output) = node.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, .. } => {
