@@ -13,6 +13,8 @@
 //! - L2. The numbers of stored messages and bytes are bounded. At the limit, the oldest retained message is evicted. If
 //!   there is none, the new message is rejected.
 //! - L3. The packets of a reply go only to the client that it was made for.
+//! - L4. A retained reply with index 0 is sent again in place of a later one with its ID. Two executions outside the
+//!   log can give different bytes, and a client cannot tell their packets apart (HC3d).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -174,7 +176,8 @@ impl LongSends {
     }
 
     /// Sends the packets of a message from index `first` on, replacing an earlier message with the same ID. A standard
-    /// R2P2 reply that is still in flight is not replaced, because the client would mix the packets of the two.
+    /// R2P2 reply that is still in flight is not replaced, because the client would mix the packets of the two. For
+    /// the same reason, a retained reply with index 0 is sent again in place of another one (L4).
     ///
     /// # Errors
     ///
@@ -183,20 +186,24 @@ impl LongSends {
         &mut self,
         now: Instant,
         to: SocketAddr,
-        form: Form,
-        body: Body,
+        mut form: Form,
+        mut body: Body,
         first: u16,
     ) -> Result<(), Full> {
-        let packets =
-            form.packets_before(self.trailer.max(trailer_to(to)), body.len()).ok_or(Full)?;
         let key = SendKey::new(&form, to);
         if let Some(old) = self.table.find(&key) {
             let answers = matches!(form, Form::PlainResponse { .. });
             if answers && !self.table.value(old).left.is_empty() {
                 return Ok(());
             }
-            self.remove(old);
+            let is_retained = !self.is_over(old, now);
+            let old = self.remove(old);
+            if is_retained && is_outside_log(&old.form) && is_outside_log(&form) {
+                (form, body) = (old.form, old.body);
+            }
         }
+        let packets =
+            form.packets_before(self.trailer.max(trailer_to(to)), body.len()).ok_or(Full)?;
         self.clear(DONE, now);
         while self.table.is_full() || self.bytes + body.len() > self.settings.bytes_max {
             let kept = self.table.first(KEPT).ok_or(Full)?;
@@ -360,8 +367,14 @@ impl LongSends {
         }
     }
 
-    fn remove(&mut self, place: Place) {
+    fn remove(&mut self, place: Place) -> Send {
         let (_, send) = self.table.remove(place);
         self.bytes -= send.body.len();
+        send
     }
+}
+
+/// Whether this is a reply with the extension that names no execution (L4).
+fn is_outside_log(form: &Form) -> bool {
+    matches!(form, Form::Response { executed: 0, .. } | Form::Failure { executed: 0, .. })
 }

@@ -21,6 +21,8 @@
 //! - M5. The packets of a standard R2P2 message differ only by index. A program may die in mid-message, and the next
 //!   one may reuse its port and ID. So a second first packet restarts the message, unless nothing else has arrived and
 //!   it may be a network duplicate. A later packet that differs from the stored one discards the message.
+//! - M6. Replies with index 0 can come from two executions. A later packet that differs from the stored one discards
+//!   such a reply too. So does a retry of a request that may run again.
 
 use core::hash::{Hash, Hasher};
 use core::ops::Range;
@@ -194,6 +196,20 @@ impl Reassembly {
     pub fn forget(&mut self, key: &MessageKey, pool: &mut Pool) {
         if let Some(place) = self.table.find(key) {
             self.remove(place, pool);
+        }
+    }
+
+    /// Discards the partial replies with index 0 to one request (M6).
+    pub(crate) fn forget_unindexed(&mut self, session: u64, number: u64, pool: &mut Pool) {
+        for list in [WAITING, ASKING] {
+            let mut next = self.table.first(list);
+            while let Some(place) = next {
+                next = self.table.next(place);
+                let key = self.table.key(place);
+                if (key.session, key.number, key.executed) == (session, number, 0) {
+                    self.remove(place, pool);
+                }
+            }
         }
     }
 

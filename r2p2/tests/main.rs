@@ -8,6 +8,7 @@ mod lossy_channel;
 mod plain_ids;
 mod published;
 mod reference_packets;
+mod repeated_reads;
 mod round_trips;
 mod server_scripts;
 mod shared_link;

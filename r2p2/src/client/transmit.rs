@@ -218,6 +218,13 @@ impl Client {
         };
         let open = self.requests.get(place);
         let form = self.form_to(place, to);
+        if let Form::Request { session, number, policy, .. } = form
+            && open.heard_at.is_some()
+            && policy != Policy::Replicated
+        {
+            // HC3d: a server that has dropped its reply executes the request again.
+            self.reassembly.forget_unindexed(session, number, &mut self.pool);
+        }
         let (long, len, tries) = (open.is_long(&form, self.trailer()), open.body.len(), open.tries);
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (now, plain) = (self.now, self.config.mode == Mode::Plain);

@@ -160,12 +160,15 @@ impl Partial {
         self.set.holes(self.packets)
     }
 
-    /// What `packet` is, as far as can be told (HC6d; M1, M5).
+    /// What `packet` is, as far as can be told (HC6d; M1, M5, M6).
     pub(super) fn fit(&self, now: Instant, packet: &Packet<'_>) -> Fit {
         let (first, plain) = (packet.header.place.index() == 0, packet.extension.is_none());
+        let is_unindexed = packet.header.kind == MessageKind::Response
+            && packet.extension.is_some_and(|extension| extension.executed == 0);
         match (self.fits(packet), first) {
             (false, true) => Fit::Restarts,
             (false, false) => Fit::Other,
+            (true, false) if (plain || is_unindexed) && self.contradicts(packet) => Fit::Ends,
             (true, _) if !plain => Fit::Part,
             (true, true) => {
                 // A request's later packets follow an ACK; those of an answer leave with the first, whose copy may come
@@ -174,7 +177,6 @@ impl Partial {
                 let copy = next && now < self.active_at + COPY_WITHIN;
                 if copy { Fit::Copy } else { Fit::Restarts }
             }
-            (true, false) if self.contradicts(packet) => Fit::Ends,
             (true, false) => Fit::Part,
         }
     }
