@@ -1,8 +1,9 @@
 //! Writes the Ethernet, VLAN, IPv4 and UDP headers of outgoing packets.
 //!
-//! A `Template` holds the fields and partial checksums that do not depend on the destination or the payload. A
-//! payload's length and sum are computed once for all its destinations ([`Addressing::payload`]). Each destination then
-//! costs a next-hop lookup, a copy of 42 or 46 bytes, and two sums of a few words.
+//! A `Template` holds the fields and partial checksums that do not depend on the destination port or the payload. Each
+//! sending thread caches one for each recent destination host, until the neighbour table changes. A payload's length and
+//! sum are computed once for all its destinations ([`Addressing::payload`]). Each destination then costs a copy of 42 or
+//! 46 bytes, and two sums of a few words.
 //!
 //! A packet whose next hop is unresolved can be held until ARP resolves it ([`Addressing::hold`]), as kernels do. So
 //! the first packet to a neighbour is not lost. Each sending thread holds its own packets in preallocated memory, and
@@ -28,6 +29,9 @@ pub const IPV4_HEADER_LEN: usize = IPV4_LEN;
 
 /// Time to live of unicast packets (RFC 1700).
 pub(super) const TTL: u8 = 64;
+
+/// The number of cached templates. All hosts of a /22 fit.
+const CACHED: usize = 1_024;
 
 /// The transmit offloads that the device performs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -58,6 +62,17 @@ pub enum Refused {
     Unreachable,
 }
 
+/// The template for one destination host. It fills one cache line.
+#[derive(Clone, Copy, Debug)]
+#[repr(align(64))]
+struct Cached {
+    template: Template,
+    /// The generation of the neighbour table for which the template is valid. Zero for none.
+    generation: u64,
+}
+
+const _: () = assert!(size_of::<Cached>() == 64);
+
 /// Writes the headers for one sending thread.
 #[derive(Debug)]
 pub struct Addressing {
@@ -67,6 +82,8 @@ pub struct Addressing {
     multicast: Template,
     /// The unicast template for held packets, which use no offloads.
     in_software: Template,
+    /// Indexed by the low bits of the host's address.
+    cache: Box<[Cached; CACHED]>,
     offload: Offload,
     payload_max: usize,
     held: Held<Ipv4Addr>,
@@ -80,10 +97,12 @@ impl Addressing {
         neighbours: TableReader<Ipv4Addr>,
         offload: Offload,
     ) -> Self {
+        let unicast = Template::new(config, offload, TTL);
         Self {
             neighbours,
             subnet,
-            unicast: Template::new(config, offload, TTL),
+            unicast,
+            cache: Box::new([Cached { template: unicast, generation: 0 }; CACHED]),
             multicast: Template::new(config, offload, config.multicast_ttl),
             in_software: Template::new(config, Offload::default(), TTL),
             offload,
@@ -139,9 +158,9 @@ impl Addressing {
         out: &mut [u8; HEADERS_MAX],
     ) -> Result<usize, Refused> {
         if let (None, SocketAddr::V4(to)) = (from, to)
-            && let Some((mac, template)) = self.resolved(&to)
+            && let Some(template) = self.template_for(to)
         {
-            let len = template.write(mac, &to, payload, out);
+            let len = template.write_to_port(to.port(), payload, out);
             self.counters.count(AddressingEvent::Addressed);
             return Ok(len);
         }
@@ -156,28 +175,41 @@ impl Addressing {
     #[inline(always)]
     pub(crate) fn write_frame(
         &mut self,
-        to: &SocketAddrV4,
+        to: SocketAddrV4,
         payload: [&[u8]; 2],
         out: &mut [u8],
     ) -> Option<usize> {
-        let (mac, template) = self.resolved(to)?;
-        let len = template.write_frame(mac, to, payload, out)?;
+        let len = self.template_for(to)?.write_frame(to.port(), payload, out)?;
         self.counters.count(AddressingEvent::Addressed);
         Some(len)
     }
 
-    /// The next hop and the template for a destination that is valid and resolved.
+    /// The template for a destination that is valid and resolved.
     #[inline(always)]
-    fn resolved(&self, to: &SocketAddrV4) -> Option<(MacAddress, &Template)> {
-        let ip = *to.ip();
+    fn template_for(&mut self, to: SocketAddrV4) -> Option<&Template> {
+        let (ip, generation) = (*to.ip(), self.neighbours.generation());
+        let place = ip.to_bits() as usize % CACHED;
         if to.port() == 0 {
             return None;
         }
-        if !is_one_host(ip) {
-            return Some((group_mac(to.ip())?, &self.multicast));
+        let cached = &self.cache[place];
+        if cached.generation != generation || cached.template.host() != ip {
+            self.cache_template(place, ip, generation)?;
         }
-        // The table has neither this host nor a broadcast address, so a hit needs no check for them.
-        Some((self.neighbours.find(self.subnet.next_hop(ip)?)?, &self.unicast))
+        Some(&self.cache[place].template)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn cache_template(&mut self, place: usize, ip: Ipv4Addr, generation: u64) -> Option<()> {
+        let template = if is_one_host(ip) {
+            // The table has neither this host nor a broadcast address, so a hit needs no check for them.
+            self.unicast.towards(self.neighbours.find(self.subnet.next_hop(ip)?)?, ip)
+        } else {
+            self.multicast.towards(ip.is_multicast().then(|| MacAddress::of_group(ip))?, ip)
+        };
+        self.cache[place] = Cached { template, generation };
+        Some(())
     }
 
     /// Like [`Self::write_as`], also for other sources and refusals.
@@ -338,13 +370,6 @@ impl Payload {
     pub(super) fn udp_len(len: usize) -> u16 {
         len.wrapping_add(UDP_LEN) as u16
     }
-}
-
-/// Not inlined, because the compiler would split every destination into its octets.
-#[cold]
-#[inline(never)]
-fn group_mac(ip: &Ipv4Addr) -> Option<MacAddress> {
-    ip.is_multicast().then(|| MacAddress::of_group(*ip))
 }
 
 /// The result of a next-hop lookup.

@@ -8,6 +8,8 @@ mod ffi;
 
 use core::net::Ipv4Addr;
 
+use zerocopy::byteorder::network_endian::U16;
+
 use super::wire::PROTOCOL_UDP;
 
 /// The unit of the vector code.
@@ -190,12 +192,26 @@ impl Sum {
     #[inline]
     #[must_use]
     pub fn is_intact(self) -> bool {
+        self.0 != 0 && self.is_zero_or_intact()
+    }
+
+    /// Like [`Self::is_intact`], for data that is known to have a nonzero byte.
+    #[inline(always)]
+    pub(super) fn is_zero_or_intact(self) -> bool {
         // Folding keeps the remainder by 0xffff, and gives zero only for zero. Multiplying by the inverse modulo 2^64
         // divides a multiple exactly, and maps any other number above the largest quotient.
         const INVERSE: u64 = 0xfffe_fffe_fffe_ffff;
         const _: () = assert!(INVERSE.wrapping_mul(0xffff) == 1);
-        (1..=u64::MAX / 0xffff).contains(&self.0.wrapping_mul(INVERSE))
+        self.0.wrapping_mul(INVERSE) <= u64::MAX / 0xffff
     }
+}
+
+/// The folded sum of two words.
+#[inline(always)]
+pub(super) fn add_words(one: U16, other: U16) -> U16 {
+    let [one, other] = [one, other].map(|word| u16::from_le_bytes(word.to_bytes()));
+    let (sum, carry) = one.overflowing_add(other);
+    U16::from_bytes(sum.wrapping_add(carry.into()).to_le_bytes())
 }
 
 /// UDP's pseudo-header (RFC 768); `len` is that of header and payload.

@@ -10,6 +10,8 @@
 //!   never torn.
 //! - A2. A read terminates, because it retries a slot only a few times. A slot that keeps changing counts as a miss.
 //! - A3. There is one writer, because [`TableWriter`] cannot be cloned.
+//! - A4. The generation rises after each change of a slot, and after a used flag was cleared. A reader may therefore
+//!   keep a result for as long as the generation that it read before the lookup.
 
 use core::fmt::Debug;
 use core::net::{Ipv4Addr, Ipv6Addr};
@@ -109,6 +111,8 @@ struct Table<A: Address> {
     slots: Box<[Slot<A>]>,
     /// The number of low bits of a hash that do not select the bucket.
     shift: u32,
+    /// Never zero (A4).
+    generation: AtomicU64,
     /// Addresses that senders want resolved.
     asked: [Request<A>; ASKED],
     /// Whether any entry of `asked` is set, so that the writer need not scan them.
@@ -187,6 +191,7 @@ impl<A: Address> TableWriter<A> {
         Self(Arc::new(Table {
             slots: (0..slots).map(slot).collect(),
             shift: u32::BITS - (slots / BUCKET).ilog2(),
+            generation: AtomicU64::new(1),
             asked: core::array::from_fn(request),
             any_asked: AtomicU32::new(0),
         }))
@@ -209,17 +214,27 @@ impl<A: Address> TableWriter<A> {
     /// Sets a slot, and clears its used flag.
     pub(super) fn set(&mut self, place: usize, ip: A, mac: MacAddress) {
         self.0.slots[place].write(ip, mac.to_bits());
+        self.raise_generation();
     }
 
     pub(super) fn clear(&mut self, place: usize) {
         self.0.slots[place].write(A::NONE, 0);
+        self.raise_generation();
+    }
+
+    fn raise_generation(&mut self) {
+        self.0.generation.fetch_add(1, Ordering::Release);
     }
 
     /// Returns and clears a slot's used flag.
     pub(super) fn take_use(&mut self, place: usize) -> bool {
         let mac = &self.0.slots[place].mac;
-        mac.load(Ordering::Relaxed) & USED != 0
-            && mac.fetch_and(!USED, Ordering::Relaxed) & USED != 0
+        let was_used = mac.load(Ordering::Relaxed) & USED != 0;
+        if was_used {
+            mac.fetch_and(!USED, Ordering::Relaxed);
+            self.raise_generation();
+        }
+        was_used
     }
 
     pub(super) fn is_used(&self, place: usize) -> bool {
@@ -265,6 +280,12 @@ impl NeighbourReader {
 }
 
 impl<A: Address> TableReader<A> {
+    /// A4.
+    #[inline(always)]
+    pub(super) fn generation(&self) -> u64 {
+        self.0.generation.load(Ordering::Acquire)
+    }
+
     #[inline(always)]
     pub(crate) fn find(&self, ip: A) -> Option<MacAddress> {
         for slot in &self.0.slots[self.0.bucket(ip)] {

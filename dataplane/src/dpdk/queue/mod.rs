@@ -167,13 +167,6 @@ impl Dpdk {
         }
     }
 
-    /// The fast path for a short packet to an IPv4 address. Returns false if the packet needs the general path.
-    #[inline(always)]
-    fn take_short(&mut self, to: &SocketAddr, head: &[u8], tail: &[u8]) -> bool {
-        let SocketAddr::V4(to) = to else { return false };
-        head.len() + tail.len() <= self.short_max && self.sender.take_short(to, head, tail)
-    }
-
     #[inline(never)]
     fn take_general(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
         if self.narrow.paths.may_limit(head.len() + tail.len()) {
@@ -341,15 +334,20 @@ impl Queue for Dpdk {
 
     #[inline(always)]
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
-        self.take_short(&to, head, tail)
-            || self.take_general(core::slice::from_ref(&to), head, tail) == 1
+        if let SocketAddr::V4(to) = to
+            && head.len() + tail.len() <= self.short_max
+            && self.sender.take_short(to, head, tail)
+        {
+            return true;
+        }
+        self.take_general(&[to], head, tail) == 1
     }
 
     #[inline]
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
-        match to.iter().position(|to| !self.take_short(to, head, tail)) {
-            None => to.len(),
-            Some(taken) => taken + self.take_general(&to[taken..], head, tail),
+        match *to {
+            [to] => self.send(to, head, tail).into(),
+            _ => self.take_general(to, head, tail),
         }
     }
 

@@ -111,7 +111,7 @@ impl Sender {
     /// Queues one packet whose payload has at most [`Self::short_max`] bytes. If its destination is not resolved or no
     /// buffer is free, this counts nothing and returns false. The caller then uses [`Self::take_as`] (T4).
     #[inline(never)]
-    pub(super) fn take_short(&mut self, to: &SocketAddrV4, head: &[u8], tail: &[u8]) -> bool {
+    pub(super) fn take_short(&mut self, to: SocketAddrV4, head: &[u8], tail: &[u8]) -> bool {
         let Some(ipv4) = &mut self.writers.ipv4 else { return false };
         let Some(mut packet) = self.spare.pop_or_allocate(&self.output.pool) else { return false };
         let written = packet.write(

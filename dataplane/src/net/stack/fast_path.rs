@@ -14,18 +14,23 @@ use crate::backend::ArrivedAt;
 use crate::net::checksum::Sum;
 use crate::net::receive::untag;
 use crate::net::wire::{
-    Ethernet, FRAGMENT, IPV4_LEN, IPV4_LEN_U16, Ipv4Udp, MacWord, PROTOCOL_UDP, SocketWord,
-    TYPE_IPV4, UDP_LEN,
+    ETHERNET_LEN, Ethernet, FRAGMENT, IPV4_LEN, IPV4_LEN_U16, Ipv4Udp, MacWord, PROTOCOL_UDP,
+    SocketWord, TYPE_IPV4, UDP_LEN,
 };
 use crate::net::{Checksum, DeviceSays, MacAddress, StackConfig};
 
 /// The offset of the addresses in an IPv4 header. They are followed by the UDP header.
 const ADDRESSES_AT: usize = 12;
 
+/// The length of all headers without a VLAN tag.
+const UNTAGGED_LEN: usize = ETHERNET_LEN + IPV4_LEN + UDP_LEN;
+
 /// The destination fields of the frames for the stack's addresses.
 #[derive(Debug)]
 pub(super) struct Expected {
     own: Destination,
+    /// Repeats the first group, or else `own`. Most requests go to that group.
+    first_group: Destination,
     groups: Box<[Destination]>,
 }
 
@@ -45,7 +50,8 @@ impl Expected {
         };
         let groups = (0..=u8::MAX).map(ArrivedAt::Group).zip(&config.groups);
         let own = destination((ArrivedAt::Own, &config.own));
-        Self { own, groups: groups.map(destination).collect() }
+        let groups: Box<[_]> = groups.map(destination).collect();
+        Self { own, first_group: *groups.first().unwrap_or(&own), groups }
     }
 
     #[inline(always)]
@@ -53,6 +59,10 @@ impl Expected {
         if self.own.socket == socket {
             return Some(&self.own);
         }
+        if self.first_group.socket == socket {
+            return Some(&self.first_group);
+        }
+        cold_path();
         self.groups.iter().find(|group| group.socket == socket)
     }
 }
@@ -72,7 +82,10 @@ impl Candidate<'_> {
     #[inline(always)]
     pub(crate) fn is_intact(&self) -> bool {
         let Ipv4Udp { ipv4, udp } = self.headers;
-        if self.device.ipv4 != Checksum::Good && !Sum::ZERO.and_words(ipv4.as_bytes()).is_intact() {
+        // Both sums include the protocol number.
+        if self.device.ipv4 != Checksum::Good
+            && !Sum::ZERO.and_words(ipv4.as_bytes()).is_zero_or_intact()
+        {
             return false;
         }
         if self.device.udp == Checksum::Good || udp.checksum == U16::ZERO {
@@ -80,7 +93,7 @@ impl Candidate<'_> {
         }
         let pseudo = Sum::ZERO.and_word(PROTOCOL_UDP.into()).and_word(udp.len.get());
         let headers = pseudo.and_words(&self.headers.as_bytes()[ADDRESSES_AT..]);
-        headers.and_bytes(self.datagram.bytes).is_intact()
+        headers.and_bytes(self.datagram.bytes).is_zero_or_intact()
     }
 }
 
@@ -102,15 +115,19 @@ impl Stack {
         frame: &'a [u8],
         device: DeviceSays,
     ) -> Option<Candidate<'a>> {
-        let (ethernet, mut packet) = Ethernet::ref_from_prefix(frame).ok()?;
-        if ethernet.kind != TYPE_IPV4 || device.vlan.or(self.config.vlan).is_some() {
+        // Any datagram has this many bytes, so one check covers the untagged headers.
+        let (ethernet, _) = Ethernet::ref_from_prefix(frame.get(..UNTAGGED_LEN)?).ok()?;
+        let is_untagged = device.vlan.is_none() && self.config.vlan.is_none();
+        let (headers, rest) = if ethernet.kind == TYPE_IPV4 && is_untagged {
+            Ipv4Udp::ref_from_prefix(&frame[ETHERNET_LEN..]).ok()?
+        } else {
             cold_path();
-            let Ok((_, TYPE_IPV4, untagged)) = untag(frame, device.vlan, self.config.vlan) else {
+            let Ok((_, TYPE_IPV4, packet)) = untag(frame, device.vlan, self.config.vlan) else {
                 return None;
             };
-            packet = untagged;
-        }
-        let (headers @ Ipv4Udp { ipv4, udp }, rest) = Ipv4Udp::ref_from_prefix(packet).ok()?;
+            Ipv4Udp::ref_from_prefix(packet).ok()?
+        };
+        let Ipv4Udp { ipv4, udp } = headers;
         // A length below that of the headers wraps, and is then too long.
         let len = ipv4.len.get();
         let bytes = rest.get(..usize::from(len).wrapping_sub(IPV4_LEN + UDP_LEN))?;
