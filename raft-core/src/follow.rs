@@ -234,7 +234,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return;
         }
         let index = self.to_acknowledge(append);
-        self.counters.acks_sent += 1;
+        self.counters.acks_sent = self.counters.acks_sent.wrapping_add(1);
         self.save_vote();
         let needs = self.disk.needs_entries(index);
         let (epoch, term, round) = (append.epoch, append.term, append.round);

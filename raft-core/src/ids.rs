@@ -1,6 +1,7 @@
 //! Newtypes for Raft's numbers. Each has only the arithmetic that makes sense for it.
 
 use core::fmt;
+use core::num::NonZeroU16;
 
 /// A Raft term. It never decreases on a node, and is zero before the first election.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -153,12 +154,6 @@ impl NodeId {
         1u16.wrapping_shl(self.0 as u32)
     }
 
-    /// The node of the lowest bit of a set; node 0 of an empty one.
-    fn of_lowest_bit(bits: u16) -> Self {
-        let at = bits.trailing_zeros().to_le_bytes()[0];
-        Self(if at < Self::MAX_NODES { at } else { 0 })
-    }
-
     /// All possible ids.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::MAX_NODES).map(Self)
@@ -233,10 +228,12 @@ impl NodeSet {
 
     /// Its members, lowest first.
     pub fn iter(self) -> impl Iterator<Item = NodeId> {
-        let possible = self.0 & NodeId::ALL_BITS;
-        core::iter::successors(Some(possible), |&rest| Some(rest & rest.wrapping_sub(1)))
-            .take_while(|&rest| rest != 0)
-            .map(NodeId::of_lowest_bit)
+        let mut rest = self.0 & NodeId::ALL_BITS;
+        core::iter::from_fn(move || {
+            let [lowest, ..] = NonZeroU16::new(rest)?.trailing_zeros().to_le_bytes();
+            rest &= rest - 1;
+            Some(NodeId(lowest))
+        })
     }
 
     /// From a bitmap out of a packet: bit `n` is node `n`.

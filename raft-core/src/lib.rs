@@ -92,6 +92,7 @@ mod log;
 mod membership;
 pub mod message;
 pub mod output;
+mod packing;
 pub mod progress;
 mod proposals;
 mod protocol_state;

@@ -189,6 +189,17 @@ impl<E: Copy> Log<E> {
         (&self.ring[first..], &self.ring[..=last])
     }
 
+    /// The entries after `previous`, up to the end of the log or of the ring. Empty if the first is not held.
+    #[inline(always)]
+    pub(crate) fn run_after(&self, previous: LogIndex) -> &[Entry<E>] {
+        if previous < self.base || previous >= self.last {
+            return &[];
+        }
+        let rest = &self.ring[self.place(previous.next())..];
+        let held = usize::try_from(self.last.to_wire() - previous.to_wire()).unwrap_or(usize::MAX);
+        &rest[..held.min(rest.len())]
+    }
+
     /// Term of the entry at `index`: known from the one before the first held on.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.last {

@@ -65,6 +65,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
         let entry = Entry { term: self.election.term, payload: Payload::Configuration };
         let epoch = self.log.push(entry);
+        self.packing.note_other(epoch);
         configuration.epoch = epoch;
         self.configurations.push(configuration);
         self.configurations.prune(self.log.base());

@@ -19,6 +19,7 @@ use planted::Plant;
 
 /// One follower.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[repr(align(64))] // Two cache lines. A loop over followers then needs no division by the size.
 pub struct Progress {
     /// The follower, with the incarnation that the configuration names.
     pub member: Member,

@@ -33,7 +33,7 @@ pub(crate) fn majority_above(
     loop {
         let (mut above, mut lowest) = (0, LogIndex::from_wire(u64::MAX));
         matches.clone().filter(|&matched| matched > held).for_each(|matched| {
-            above += 1;
+            above = usize::wrapping_add(above, 1);
             lowest = lowest.min(matched);
         });
         if above < needed {

@@ -26,6 +26,7 @@ use crate::ids::{LogIndex, Member, NodeId, Seq, Term};
 use crate::log::Log;
 use crate::message::Message;
 use crate::output::{Output, Outputs, Persist};
+use crate::packing::Packing;
 use crate::rounds::Leading;
 
 /// The state that an earlier run of this node left on stable storage. Use the default in memory mode.
@@ -108,6 +109,7 @@ pub struct Raft<E, C> {
     pub(crate) commit: Commit,
     pub(crate) disk: Durability,
     pub(crate) leading: Leading,
+    pub(crate) packing: Packing,
     /// See [`Self::set_replay_floor`].
     pub(crate) replay_floor: LogIndex,
     pub(crate) outputs: Outputs,
@@ -174,6 +176,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             commit: Commit::new(start.base),
             disk: Durability::new(log.last()),
             leading: Leading::new(),
+            packing: Packing::new(&config),
             replay_floor: LogIndex::ZERO,
             outputs: Outputs::with_capacity(outputs),
             omits_commits: false,
@@ -190,6 +193,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// [`Persist::Entries`]. Votes and snapshots are still submitted. By default a log is not volatile.
     pub fn set_volatile(&mut self, is_volatile: bool) {
         self.disk.is_volatile = is_volatile;
+    }
+
+    /// Declares that [`Command::wire_len`] is `len` for every command. A leader then sizes its appends without reading
+    /// their entries.
+    pub fn set_command_len(&mut self, len: usize) {
+        self.packing.set_command_len(len);
     }
 
     /// From now on, messages and writes cause no [`Output::Committed`]. The caller reads [`Self::commit`] after each
@@ -261,7 +270,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// If outputs of the previous input have not been drained.
     pub fn propose_no_op(&mut self) -> Result<LogIndex, ProposeError> {
         self.assert_drained();
-        self.append_payload(|| Payload::NoOp)
+        let index = self.append_payload(|| Payload::NoOp)?;
+        self.packing.note_other(index);
+        Ok(index)
     }
 
     /// Runs the timers that are due. Calling it early is harmless.

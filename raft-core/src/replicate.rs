@@ -11,6 +11,7 @@ use core::hint::cold_path;
 use planted::Plant;
 
 use crate::Instant;
+use crate::counters::Counters;
 use crate::election::Role;
 use crate::entry::{Command, Configuration, Entry, Payload};
 use crate::ids::{LogIndex, Member, NodeSet, Round, Seq, Term};
@@ -44,6 +45,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let term = self.election.term;
         let first = self.log.push(Entry { term, payload: Payload::NoOp });
         self.commit.name_first_of_term(first);
+        self.packing.note_other(first);
         self.leading.start(now, &self.config);
         self.follow_configuration();
         self.outputs.push(Output::BecameLeader { term, first });
@@ -320,28 +322,35 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// Returns whether one append, with the commit index, went to all followers.
     #[inline(always)]
     fn send_entries(&mut self) -> bool {
-        let mut to_all = false;
-        let last = self.log.last();
-        let mut wanted = self.first_to_serve();
-        while let Some(next) = wanted.take() {
-            let (previous, count) = (next.prev(), self.count_from(next));
-            let end = previous.plus(count.into());
-            let (commit, round) = (self.commit.index(), self.leading.round);
+        let (base, last) = (self.snapshot_floor(), self.log.last());
+        let (commit, round) = (self.commit.index(), self.leading.round);
+        let (mut to_all, mut wants_more) = (false, true);
+        while core::mem::take(&mut wants_more) {
+            // The append begins where the first follower that can accept entries needs it.
+            let (mut previous, mut count) = (LogIndex::ZERO, 0);
             let (mut to, mut left_out) = (NodeSet::EMPTY, false);
             for progress in &mut self.leading.followers {
-                if progress.next == next && progress.may_send() {
-                    progress.sent(end, commit, round);
-                    to.insert(progress.member.id);
-                } else {
-                    cold_path();
+                progress.needs_snapshot = progress.next <= base;
+                if progress.next > last || !progress.may_send() {
                     left_out = true;
+                    continue;
                 }
-                if progress.next <= last && wanted.is_none() && progress.may_send() {
-                    wanted = Some(progress.next);
+                if count == 0 {
+                    previous = progress.next.prev();
+                    count = self.packing.count_from(&self.log, progress.next);
+                } else if progress.next.prev() != previous {
+                    cold_path();
+                    (left_out, wants_more) = (true, true);
+                    continue;
                 }
+                progress.sent(previous.plus(count.into()), commit, round);
+                to.insert(progress.member.id);
+                wants_more |= progress.next <= last && progress.may_send();
             }
-            to_all |= !left_out;
-            self.send_append(to, self.append_after(previous, count, true));
+            if count > 0 {
+                to_all |= !left_out;
+                self.send_append(to, self.append_after(previous, count, true));
+            }
         }
         to_all
     }
@@ -350,63 +359,16 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     #[inline(always)]
     fn send_append(&mut self, to: NodeSet, append: Append) {
         let copies = u64::from(to.len());
-        self.counters.appends_sent += copies;
-        self.counters.entries_sent += copies * u64::from(append.count);
+        let Counters { appends_sent, entries_sent, .. } = &mut self.counters;
+        *appends_sent = appends_sent.wrapping_add(copies);
+        *entries_sent = entries_sent.wrapping_add(copies * u64::from(append.count));
         self.outputs.push(Output::Append { to, append, needs: Seq::ZERO });
-    }
-
-    /// The next entry of the first follower that can accept one. Marks followers that need a snapshot.
-    #[inline(always)]
-    fn first_to_serve(&mut self) -> Option<LogIndex> {
-        let (base, last) = (self.snapshot_floor(), self.log.last());
-        let mut wanted = None;
-        for progress in &mut self.leading.followers {
-            progress.needs_snapshot = progress.next <= base;
-            if wanted.is_none() && progress.next <= last && progress.may_send() {
-                wanted = Some(progress.next);
-            }
-        }
-        wanted
     }
 
     /// The append that begins at `next`, which is in the log. It is as long as the limits allow (L6).
     #[inline(always)]
     pub(crate) fn append_from(&self, next: LogIndex) -> Append {
-        self.append_after(next.prev(), self.count_from(next), true)
-    }
-
-    /// How many entries from `next` on fit into one append. The first one always does.
-    #[inline(always)]
-    fn count_from(&self, next: LogIndex) -> u16 {
-        if next == self.log.last() { 1 } else { self.count_fitting(next) }
-    }
-
-    #[inline(never)]
-    fn count_fitting(&self, next: LogIndex) -> u16 {
-        let most = self.config.append_entries_max;
-        let (first, second) = self.log.runs(next, next.prev().plus(most.into()));
-        let mut left = self.config.append_bytes;
-        let mut is_end = |entry: &Entry<E>| {
-            let Payload::Command(command) = &entry.payload else {
-                cold_path();
-                return matches!(entry.payload, Payload::Configuration);
-            };
-            left.checked_sub(command.wire_len()).map(|rest| left = rest).is_none()
-        };
-        let end = first.iter().position(&mut is_end);
-        let end = end.or_else(|| Some(first.len() + second.iter().position(is_end)?));
-        let is_configuration = |place: usize| {
-            let entry = self.log.get(next.plus(place as u64));
-            entry.is_some_and(|entry| matches!(entry.payload, Payload::Configuration))
-        };
-        let count = match end {
-            None => first.len() + second.len(),
-            Some(0) => 1,
-            // A configuration's value is long, so it goes alone, or behind the no-op of its term.
-            Some(1) if is_configuration(1) => 2,
-            Some(end) => end,
-        };
-        u16::try_from(count).unwrap_or(most)
+        self.append_after(next.prev(), self.packing.count_from(&self.log, next), true)
     }
 
     /// An append of `count` entries that follow `previous`, which this log knows.

@@ -145,6 +145,14 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.log.runs(from, to)
     }
 
+    /// Consecutive entries from the one after `previous` on. They end with the log, or where its ring wraps around. The
+    /// slice is empty only if the first entry is not retained.
+    #[must_use]
+    #[inline(always)]
+    pub fn entries_after(&self, previous: LogIndex) -> &[Entry<E>] {
+        self.log.run_after(previous)
+    }
+
     /// Term of the entry at `index`: known from the one before the first held on.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {

@@ -96,6 +96,9 @@ impl Model {
         for at in 0..last + 3 {
             let held = at > base && at <= last;
             assert_eq!(log.get(index(at)), held.then(|| &self.entries[at - 1]));
+            let after = if (base..last).contains(&at) { &self.entries[at..] } else { &[] };
+            let to_ring_end = CAPACITY - (at + 1) % CAPACITY;
+            assert_eq!(log.run_after(index(at)), &after[..after.len().min(to_ring_end)]);
             let known = at >= base && at <= last;
             assert_eq!(log.term_at(index(at)), known.then(|| self.term_at(at)));
             for term in 0..5 {

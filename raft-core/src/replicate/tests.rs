@@ -98,3 +98,38 @@ fn an_acknowledgement_says_what_is_new_about_its_sender() {
     let replaced = AckEffect { answers_new_round: true, ..nothing };
     assert_eq!(acknowledge(&mut raft, member(3, 1), 1), replaced);
 }
+
+/// The lengths of the appends for 200 commands, with `other` after the first 70.
+fn append_counts(command_len: Option<usize>, other: fn(&mut Raft<u64, ()>)) -> Vec<u16> {
+    let mut raft = leader(2, &[]);
+    raft.set_volatile(true);
+    command_len.into_iter().for_each(|len| raft.set_command_len(len));
+    raft.end_burst(NOW);
+    drain(&mut raft);
+    acknowledge(&mut raft, member(2, 1), 1);
+    drain(&mut raft);
+    for number in 0..200 {
+        if number == 70 {
+            other(&mut raft);
+            drain(&mut raft);
+        }
+        raft.propose(NOW, number).unwrap();
+    }
+    raft.end_burst(NOW);
+    let count = |output| match output {
+        Output::Append { append, .. } => Some(append.count),
+        _ => None,
+    };
+    drain(&mut raft).into_iter().filter_map(count).collect()
+}
+
+#[test]
+fn k1_a_known_command_length_changes_no_append() {
+    assert_eq!(append_counts(Some(8), |_| {}), [64, 64, 64, 8]);
+    let reconfigure = |raft: &mut Raft<u64, ()>| {
+        let next =
+            Configuration { learners: [member(5, 1)].into(), ..raft.configuration().clone() };
+        raft.propose_configuration(NOW, next).unwrap();
+    };
+    assert_eq!(append_counts(Some(8), reconfigure), append_counts(None, reconfigure));
+}
