@@ -12,15 +12,17 @@
 //! - R2. If no node can be chosen, the request stays unordered. It is not dropped here.
 //!
 //! The cost is one addition per appended entry, one check per candidate for each choice, and one visit per entry and
-//! node when the node reports.
+//! node when the node reports. Among writes, that visit compares one byte (`recent.rs`).
 
 use planted::Plant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
 
 mod choice;
 mod links;
+mod recent;
 
 use links::Links;
+use recent::RecentWrites;
 
 /// How a replier is chosen among the nodes whose queue is not full.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -109,9 +111,9 @@ pub struct Repliers {
     writes: u64,
     /// What `writes` was, or would have been, with each node's queue empty.
     emptied_at: [u64; NODES],
-    /// Total writes with a known replier, and what that total was, or would have been, when each node's queue had no
+    /// The writes with a known replier, and what their count was, or would have been, when each node's queue had no
     /// write that another node answers.
-    assigned: u64,
+    assigned: RecentWrites,
     none_of_others_at: [u64; NODES],
     /// Whether a read was appended since [`Self::take_has_read`].
     has_read: bool,
@@ -144,7 +146,7 @@ impl Repliers {
             bound: bound.into(),
             window: bound.into(),
             writes: 0,
-            assigned: 0,
+            assigned: RecentWrites::new(),
             none_of_others_at: [0; NODES],
             has_read: false,
             emptied_at: [0; NODES],
@@ -175,10 +177,11 @@ impl Repliers {
         self.shortest = Shortest::UNKNOWN;
         self.applied = [None; NODES];
         self.furthest = LogIndex::ZERO;
+        self.assigned = RecentWrites::new();
         if planted::is(Plant::H11) {
             self.applied = [Some(LogIndex::ZERO); NODES];
             self.emptied_at = [self.writes; NODES];
-            self.none_of_others_at = [self.assigned; NODES];
+            self.none_of_others_at = [0; NODES];
         }
     }
 
@@ -228,7 +231,7 @@ impl Repliers {
             Work::Write => {
                 self.writes = self.writes.wrapping_add(1);
                 if let Some(node) = replier {
-                    self.assigned = self.assigned.wrapping_add(1);
+                    self.assigned.push(node);
                     let at = &mut self.none_of_others_at[node.place()];
                     *at = at.wrapping_add(1);
                 }
@@ -253,7 +256,7 @@ impl Repliers {
 
     /// The writes in a node's queue that other nodes answer.
     fn of_others(&self, node: NodeId) -> u64 {
-        self.assigned.wrapping_sub(self.none_of_others_at[node.place()])
+        self.assigned.count().wrapping_sub(self.none_of_others_at[node.place()])
     }
 
     /// Records that `member` has applied all entries up to `applied`. `work` gives the cost of an index in the leader's
@@ -295,26 +298,55 @@ impl Repliers {
         if before.is_some_and(|before| applied <= before) {
             return;
         }
-        self.applied[at] = Some(applied);
-        self.furthest = self.furthest.max(applied);
-        self.shortest = Shortest::UNKNOWN;
-        let left = match before {
-            Some(before) if before >= base => {
-                let (done, given) = (load(before, applied), self.queue(node));
-                assert!(done.executed <= given, "R1: a node applied more than it was given");
-                let of_others = self.of_others(node).saturating_sub(done.of_others);
-                Load { executed: given - done.executed, of_others }
-            }
-            _ => {
-                core::hint::cold_path();
-                self.generation += u64::from(before.is_none());
-                let unknown = Load { executed: last.since(applied), of_others: 0 };
-                if applied < base { unknown } else { load(applied, last) }
-            }
-        };
+        if let Some(before) = before.filter(|&before| before >= base) {
+            return self.advance(node, applied, load(before, applied));
+        }
+        self.generation += u64::from(before.is_none());
+        let unknown = Load { executed: last.since(applied), of_others: 0 };
+        let left = if applied < base { unknown } else { load(applied, last) };
         // A queue can be longer than the total, with reads or with entries of earlier terms.
         self.emptied_at[at] = self.writes.wrapping_sub(left.executed);
-        self.none_of_others_at[at] = self.assigned.wrapping_sub(left.of_others);
+        self.none_of_others_at[at] = self.assigned.count().wrapping_sub(left.of_others);
+        self.set_applied(node, applied);
+    }
+
+    /// [`Self::report_assigned`] without the log. Returns false, and records nothing, if the log is needed.
+    #[inline(always)]
+    pub(crate) fn report_writes(
+        &mut self,
+        member: Member,
+        applied: LogIndex,
+        (base, last): (LogIndex, LogIndex),
+    ) -> bool {
+        let Some(before) = self.applied_by(member) else { return false };
+        if applied <= before {
+            return true;
+        }
+        if applied > last || before < base {
+            return false;
+        }
+        let Some(done) = self.assigned.load(member.id, (before, applied), last) else {
+            return false;
+        };
+        self.advance(member.id, applied, done);
+        true
+    }
+
+    /// Takes the entries that a node has applied since its last report out of its queue.
+    #[inline(always)]
+    fn advance(&mut self, node: NodeId, applied: LogIndex, done: Load) {
+        assert!(done.executed <= self.queue(node), "R1: a node applied more than it was given");
+        let (at, of_others) = (node.place(), done.of_others.min(self.of_others(node)));
+        self.emptied_at[at] = self.emptied_at[at].wrapping_add(done.executed);
+        self.none_of_others_at[at] = self.none_of_others_at[at].wrapping_add(of_others);
+        self.set_applied(node, applied);
+    }
+
+    #[inline(always)]
+    fn set_applied(&mut self, node: NodeId, applied: LogIndex) {
+        self.applied[node.place()] = Some(applied);
+        self.furthest = self.furthest.max(applied);
+        self.shortest = Shortest::UNKNOWN;
     }
 
     /// Forgets the report of a node's earlier incarnation.
@@ -344,6 +376,7 @@ impl Repliers {
 
     /// The applied index that this incarnation reported in this term.
     #[must_use]
+    #[inline]
     pub fn applied_by(&self, member: Member) -> Option<LogIndex> {
         let at = member.id.place();
         self.applied[at].filter(|_| self.lives[at] == member.incarnation)

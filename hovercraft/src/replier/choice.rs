@@ -79,36 +79,66 @@ impl Repliers {
     #[inline(never)]
     fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let candidates = self.candidates(eligible, leader);
-        let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
-        // The nodes with capacity, the shortest of their queues and its node, and whether all reported queues are
-        // empty.
-        let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
-        let mut shortest = NodeSet::EMPTY;
+        if self.policy == ReplierPolicy::Random {
+            return self.choose_at_random(candidates);
+        }
+        if self.policy == ReplierPolicy::Jbsq
+            && self.depth(leader).unwrap_or(0) == 0
+            && self.is_idle_with(candidates, leader)
+        {
+            return Some(leader);
+        }
+        let (mut least, mut shortest) = (u64::MAX, NodeSet::EMPTY);
         for node in candidates.iter() {
-            are_empty &= self.depth(node).unwrap_or(0) == 0;
-            if self.has_room(node) {
-                open.insert(node);
-                let queue = queue(node);
-                if queue < least {
-                    (least, shortest) = (queue, NodeSet::only(node));
-                } else if queue == least {
-                    shortest.insert(node);
-                }
+            if !self.has_room(node) {
+                continue;
+            }
+            let queue = self.weighted_queue(node, leader);
+            if queue < least {
+                (least, shortest) = (queue, NodeSet::EMPTY);
+            }
+            if queue == least {
+                shortest.insert(node);
             }
         }
-        let chosen = if self.policy == ReplierPolicy::Random {
-            open.iter().nth(self.draw(open.iter().count())?)?
-        } else if self.policy == ReplierPolicy::Jbsq && are_empty && open.contains(leader) {
-            return Some(leader);
-        } else if open.is_empty() {
-            return None;
-        } else {
-            if self.slack > 0 {
-                shortest = among(open, |node| queue(node) - least <= self.slack);
-            }
-            self.shortest = Shortest { eligible, nodes: shortest };
-            self.next_of(shortest)?
-        };
+        if self.slack > 0 {
+            shortest = self.within_slack(candidates, leader, least);
+        }
+        let chosen = self.next_of(shortest)?;
+        self.shortest = Shortest { eligible, nodes: shortest };
+        self.pass_turn(chosen);
+        Some(chosen)
+    }
+
+    /// Whether the leader can be chosen, and all reported queues are empty.
+    #[inline(always)]
+    fn is_idle_with(&self, candidates: NodeSet, leader: NodeId) -> bool {
+        candidates.iter().all(|node| self.depth(node).unwrap_or(0) == 0)
+            && candidates.contains(leader)
+            && self.has_room(leader)
+    }
+
+    /// A node's queue as it counts in this choice (HC4c).
+    #[inline(always)]
+    fn weighted_queue(&self, node: NodeId, leader: NodeId) -> u64 {
+        if self.is_spared && node == leader {
+            core::hint::cold_path();
+            return self.queue(node) + 1;
+        }
+        self.queue(node)
+    }
+
+    /// The candidates with capacity whose queues count as equal to the shortest one.
+    #[inline(always)]
+    fn within_slack(&self, candidates: NodeSet, leader: NodeId, least: u64) -> NodeSet {
+        let is_short = |node| self.weighted_queue(node, leader) - least <= self.slack;
+        among(candidates, |node| self.has_room(node) && is_short(node))
+    }
+
+    #[inline(never)]
+    fn choose_at_random(&mut self, candidates: NodeSet) -> Option<NodeId> {
+        let open = self.with_room(candidates);
+        let chosen = open.iter().nth(self.draw(open.iter().count())?)?;
         self.pass_turn(chosen);
         Some(chosen)
     }
@@ -142,10 +172,12 @@ impl Repliers {
         let queue = self.queue(node);
         let owed = || queue.saturating_sub(self.of_others(node));
         // The window is at least the bound.
-        let has_room = queue < self.bound
-            || (queue < self.window && owed() < self.bound)
-            || planted::is(Plant::Hc4Bound);
-        (reported && has_room) || planted::is(Plant::H10)
+        let has_room = || {
+            queue < self.bound
+                || (queue < self.window && owed() < self.bound)
+                || planted::is(Plant::Hc4Bound)
+        };
+        (reported && has_room()) || planted::is(Plant::H10)
     }
 
     /// A number below `count`; `None` when there is none (xorshift).

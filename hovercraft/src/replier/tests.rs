@@ -198,3 +198,63 @@ fn hc4c_a_leader_that_is_spared_has_its_turn_when_the_others_have_one_more() {
     let chosen: Vec<u8> = core::iter::from_fn(&mut read).collect();
     assert_eq!(chosen, [2, 3, 1, 2, 3, 1], "its room is as large as theirs");
 }
+
+/// Reports of remembered writes leave the same queues as reports that read the log.
+#[test]
+fn hc4_remembered_writes_agree_with_the_log() {
+    let mut random = 1_u64;
+    let mut draw = |below: u64| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (random >> 33) % below
+    };
+    let no_op = Assigned { work: Work::Nothing, replier: None };
+    let (mut remembers, mut log) = (three(ReplierPolicy::Jbsq, 8), vec![no_op]);
+    let (mut walks, mut without_log) = (remembers.clone(), 0);
+    for _ in 0..5_000 {
+        let longest = if draw(50) == 0 { 3_000 } else { 8 };
+        for _ in 0..draw(longest) {
+            let replier = node(u8::try_from(draw(3) + 1).unwrap());
+            let entry = match draw(10_000) {
+                0 => no_op,
+                1 => Assigned { work: Work::Write, replier: None },
+                2 => Assigned { work: Work::Read(replier), replier: None },
+                _ => Assigned { work: Work::Write, replier: Some(replier) },
+            };
+            remembers.assign(entry);
+            walks.assign(entry);
+            log.push(entry);
+        }
+        let (from, last) = (member(u8::try_from(draw(3) + 1).unwrap()), log.len() as u64);
+        let before = walks.applied(from.id).unwrap().to_wire();
+        let applied = index(before + draw(2 * (last - before) + 1));
+        let walk = |before: LogIndex, last: LogIndex| {
+            let [before, last] = [before, last].map(|it| usize::try_from(it.to_wire()).unwrap());
+            let mut load = Load::default();
+            log[before..last].iter().for_each(|&entry| load.add(from.id, entry));
+            load
+        };
+        walks.report_assigned(from, applied, held(0, last), walk);
+        if remembers.report_writes(from, applied, held(0, last)) {
+            without_log += u32::from(applied > index(before));
+        } else {
+            remembers.report_assigned(from, applied, held(0, last), walk);
+        }
+        let state = |it: &Repliers| (it.applied(from.id), it.depth(from.id), it.of_others(from.id));
+        assert_eq!(state(&remembers), state(&walks));
+    }
+    assert!(without_log > 1_000, "{without_log}");
+}
+
+#[test]
+fn hc4_the_writes_of_an_earlier_term_are_forgotten() {
+    let write = Assigned { work: Work::Write, replier: Some(node(1)) };
+    let mut repliers = three(ReplierPolicy::Jbsq, 8);
+    assert!(!repliers.report_writes(member(1), index(1), held(0, 1)), "a no-op");
+    repliers.report(member(1), index(1), held(0, 1), |_| Work::Nothing);
+    repliers.assign(write);
+    assert!(repliers.report_writes(member(1), index(2), held(0, 2)));
+    // The next term's no-op replaces the write, and is followed by no entry.
+    repliers.reset();
+    repliers.report(member(1), index(1), held(0, 2), |_| Work::Nothing);
+    assert!(!repliers.report_writes(member(1), index(2), held(0, 2)));
+}

@@ -1,17 +1,18 @@
 //! Which members may be chosen as repliers, and how far each has applied the log (design HC3a, HC4).
 
-use raft_core::entry::{Entry, Payload};
+use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
 
 use crate::access::CLUSTER;
 use crate::entry::{EntryKind, Request};
 use crate::replica::{Core, Replica, is_leader};
-use crate::replier::{Assigned, Load, Work};
+use crate::replier::{Assigned, Load, Repliers, Work};
 
 impl Replica {
     /// Reports the leader's own applied index, capped at the highest one that a member has reported. A follower's
     /// report is a round trip old, and many entries may have been appended since. Without the cap, the leader would
     /// always seem to have the shortest queue.
+    #[inline]
     pub(in crate::replica) fn report_own(&mut self) {
         self.report_applied(
             self.me(),
@@ -29,13 +30,19 @@ impl Replica {
 
     /// The voters that can be repliers. The configuration in force must name exactly one incarnation for each (HC3a,
     /// HC4).
+    #[inline(always)]
     pub(in crate::replica) fn eligible(&mut self) -> NodeSet {
-        let core = &self.core;
-        let configuration = core.configuration();
-        let stands = (configuration.epoch, self.ordering.repliers.generation());
-        if self.ordering.eligible.0 == stands {
-            return self.ordering.eligible.1;
+        let stands = (self.core.configuration().epoch, self.ordering.repliers.generation());
+        if self.ordering.eligible.0 != stands {
+            self.ordering.eligible = (stands, self.find_eligible());
+            self.ordering.repliers.set_repliers(self.ordering.eligible.1.len());
         }
+        self.ordering.eligible.1
+    }
+
+    #[cold]
+    fn find_eligible(&self) -> NodeSet {
+        let configuration = self.core.configuration();
         let mut set = NodeSet::EMPTY;
         // Only a learner or an outgoing voter can share a voter's ID.
         let change = configuration.is_joint() || !configuration.learners.is_empty();
@@ -47,9 +54,7 @@ impl Replica {
                 set.insert(member.id);
             }
         }
-        self.ordering.eligible = (stands, self.membership.trusted_of(set));
-        self.ordering.repliers.set_repliers(self.ordering.eligible.1.len());
-        self.ordering.eligible.1
+        self.membership.trusted_of(set)
     }
 
     pub(in crate::replica) fn forget_eligible(&mut self) {
@@ -57,17 +62,15 @@ impl Replica {
     }
 
     /// Notes a member's applied index, reported in this leader's term.
+    #[inline(always)]
     pub(in crate::replica) fn report_applied(&mut self, member: Member, applied: LogIndex) {
-        let core = &self.core;
-        if is_leader(core) {
-            let held = (core.first_index().prev(), core.last_index());
-            self.ordering.repliers.report_assigned(
-                member,
-                applied,
-                held,
-                #[inline(always)]
-                |before, last| load_between(core, member.id, before, last),
-            );
+        let (core, repliers) = (&self.core, &mut self.ordering.repliers);
+        if !is_leader(core) {
+            return;
+        }
+        let held = (core.first_index().prev(), core.last_index());
+        if !repliers.report_writes(member, applied, held) {
+            report_from_log(repliers, core, member, applied);
         }
     }
 
@@ -82,29 +85,19 @@ impl Replica {
     }
 }
 
+#[inline(never)]
+fn report_from_log(repliers: &mut Repliers, core: &Core, member: Member, applied: LogIndex) {
+    let held = (core.first_index().prev(), core.last_index());
+    repliers.report_assigned(member, applied, held, |before, last| {
+        load_between(core, member.id, before, last)
+    });
+}
+
 /// What the entries after `before`, up to `last`, add to the queue of `node`.
 #[inline(always)]
 fn load_between(core: &Core, node: NodeId, before: LogIndex, last: LogIndex) -> Load {
     let (older, newer) = core.entries(before.next(), last);
     let mut load = Load::default();
-    let mut rest = older;
-    while let [Entry { payload: Payload::Command(request), .. }, later @ ..] = rest
-        && request.kind == EntryKind::Write
-    {
-        load.add(node, Assigned { work: Work::Write, replier: Some(request.replier) });
-        rest = later;
-    }
-    if rest.is_empty() && newer.is_empty() { load } else { add_any(load, node, rest, newer) }
-}
-
-/// Adds entries of any kind. It is a function of its own, so that the loop over writes has no call and no jump table.
-#[inline(never)]
-fn add_any(
-    mut load: Load,
-    node: NodeId,
-    older: &[Entry<Request>],
-    newer: &[Entry<Request>],
-) -> Load {
     for entry in older.iter().chain(newer) {
         if let Payload::Command(request) = &entry.payload {
             load.add(node, work_of(request));
