@@ -12,7 +12,6 @@
 //! - T4. Every timestamp fits into a message (W2 of [`crate::wire`]). Time stops at the maximum, which any sender can
 //!   put into the log of a cluster without a key (HC13).
 
-use core::hint::cold_path;
 use core::time::Duration;
 
 use planted::Plant;
@@ -61,26 +60,36 @@ impl LastStamp {
     /// The stamp that an entry appended at `now` by the leader of `term`, elected at `elected_at`, gets, in
     /// microseconds.
     #[must_use]
+    #[inline(always)]
     pub(crate) fn stamp(
         &self,
         now: Instant,
         (term, elected_at): (Term, Instant),
         plain_window: Duration,
     ) -> u64 {
+        if self.term != term || term == Term::ZERO {
+            return self.first_of_term(now, elected_at, plain_window);
+        }
+        self.plus(nanoseconds(now).saturating_sub(nanoseconds(self.appended_at)) / 1_000)
+    }
+
+    /// The stamp of a leader that has appended no request yet.
+    #[cold]
+    #[inline(never)]
+    fn first_of_term(&self, now: Instant, elected_at: Instant, plain_window: Duration) -> u64 {
         if self.term == Term::ZERO {
             return 0; // T3
         }
-        if self.term != term && planted::is(Plant::Hc7eStamp) {
+        if planted::is(Plant::Hc7eStamp) {
             return micros(now);
         }
-        let passed_us = if self.term == term {
-            nanoseconds(now).saturating_sub(nanoseconds(self.appended_at)) / 1_000
-        } else {
-            cold_path();
-            let before = elected_at.saturating_sub(self.appended_at);
-            micros(before.min(plain_window * 2) + now.saturating_sub(elected_at)) // T2
-        };
-        // T4
+        let before = elected_at.saturating_sub(self.appended_at);
+        self.plus(micros(before.min(plain_window * 2) + now.saturating_sub(elected_at))) // T2
+    }
+
+    /// T4.
+    #[inline(always)]
+    fn plus(&self, passed_us: u64) -> u64 {
         self.stamp_us.saturating_add(passed_us).min(NUMBER_MAX - 1)
     }
 }

@@ -117,7 +117,7 @@ impl Outbox {
 
     #[inline(always)]
     fn push_to_nodes(&mut self, nodes: NodeSet, packet: Range<usize>, needs: Seq) {
-        if packet.len() > PATH_MIN {
+        if packet.end.wrapping_sub(packet.start) > PATH_MIN {
             self.long_destinations = self.long_destinations.or(nodes);
             if self.splitter.is_some() {
                 return self.push_halves(nodes, packet, needs);

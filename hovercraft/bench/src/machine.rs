@@ -195,7 +195,7 @@ impl Machine {
     /// The rest of the iteration, after all packets were received.
     pub(crate) fn end_turn(&mut self, now: Instant, wire: &mut impl Wire) {
         self.replica.end_burst(now);
-        if self.replica.deadline() <= now {
+        if self.replica.is_due(now) {
             self.replica.tick(now);
         }
         self.perform(wire);

@@ -137,7 +137,7 @@ pub struct Replica {
     encoder: Encoder,
     outbox: Outbox,
     /// When the first of the periodic samples is due (`turn.rs`).
-    samples_at: Instant,
+    samples_at_ns: u64,
 
     // Diagnostics, which every module records.
     counters: Counters,
@@ -171,7 +171,7 @@ impl Replica {
             heard: Heard::default(),
             encoder: Encoder::new(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
             outbox: Outbox::new(OUTBOX_BYTES, 2 * settings.commands_max as usize),
-            samples_at: Instant::ZERO,
+            samples_at_ns: 0,
             counters: Counters::default(),
             multicast_watch: MulticastWatch::default(),
             trace: Trace::default(),

@@ -6,6 +6,10 @@ use r2p2::Instant;
 
 use super::{Mode, Replica, Stage};
 use crate::outbox::Output;
+use crate::spans::nanoseconds;
+
+/// The deadline of a timer that is off, in nanoseconds.
+pub(super) const NEVER: u64 = u64::MAX;
 
 impl Replica {
     /// Ends a burst of packets. Orders the waiting requests, and queues the appends and acknowledgements for the whole
@@ -52,7 +56,7 @@ impl Replica {
         self.evict_for_space();
         self.pool.trim(now);
         self.hear_own(now);
-        if now >= self.samples_at {
+        if self.trace.now_ns() >= self.samples_at_ns {
             self.take_samples(now);
         }
         self.spans.flush();
@@ -67,7 +71,8 @@ impl Replica {
             next = self.monitor.sample_at();
         }
         next = next.min(self.watch_queue(now));
-        self.samples_at = next.min(self.heard.sample(now, self.dispatch.limits().unordered_expiry));
+        next = next.min(self.heard.sample(now, self.dispatch.limits().unordered_expiry));
+        self.samples_at_ns = saturating_ns(next);
     }
 
     /// Each stage is at most as far as the one before it. A follower's commit index may be above its durable index.
@@ -141,16 +146,38 @@ impl Replica {
     /// When [`Self::tick`] next has something to do.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        if self.is_silenced() {
-            return Instant::MAX;
+        match self.deadline_ns() {
+            NEVER => Instant::MAX,
+            at => Instant::from_nanos(at),
         }
-        let is_member = self.membership.stage() == Stage::Member;
-        let mut first = if is_member { self.core.deadline() } else { Instant::MAX };
-        // Most timers are off. As a cold branch, each of those costs one comparison.
+    }
+
+    /// Whether [`Self::deadline`] is reached.
+    #[must_use]
+    #[inline]
+    pub fn is_due(&self, now: Instant) -> bool {
+        self.deadline_ns() <= nanoseconds(now)
+    }
+
+    fn deadline_ns(&self) -> u64 {
+        if self.is_silenced() {
+            return NEVER;
+        }
+        let mut first = self.replication_deadline_ns();
+        if self.membership.stage() == Stage::Member {
+            first = first.min(saturating_ns(self.core.deadline()));
+        }
+        if self.store.has_waiting()
+            && let Some(at) = self.store.next_waiting(None)
+        {
+            let expiry = saturating_ns(self.unordered_for(self.leads()));
+            first = first.min(nanoseconds(self.store.origin(at).age_from).saturating_add(expiry));
+        }
+        // The other timers are mostly off. As a cold branch, each of them costs one comparison.
         let mut or = |other: Option<Instant>| {
             if let Some(other) = other {
                 cold_path();
-                first = first.min(other);
+                first = first.min(saturating_ns(other));
             }
         };
         or(Some(self.keys.rewrap_at()).filter(|at| at.as_secs() < u64::MAX));
@@ -162,9 +189,12 @@ impl Replica {
         self.replication_deadlines(&mut or);
         self.catch_up_deadlines(&mut or);
         self.intake_deadlines(&mut or);
-        if self.store.has_waiting() {
-            or(self.store.expires_at(self.unordered_for(self.leads())));
-        }
         first
     }
+}
+
+/// A time in nanoseconds, or [`NEVER`] if it is centuries away.
+#[inline(always)]
+fn saturating_ns(time: Instant) -> u64 {
+    if time.as_secs() < NEVER / 1_000_000_000 { nanoseconds(time) } else { NEVER }
 }

@@ -117,6 +117,12 @@ impl PinRun<'_> {
         self.next.map(|at| Stored(&self.slots[at.place()]))
     }
 
+    /// Whether that body is `at`.
+    #[inline(always)]
+    pub(crate) fn continues_with(&self, at: BodyRef) -> bool {
+        self.next == Some(at)
+    }
+
     /// Pins that body to the entry at `index` (S1, S2), and returns it.
     #[inline(always)]
     pub(crate) fn pin_next(&mut self, index: LogIndex) -> (BodyRef, Stored<'_>) {

@@ -201,7 +201,7 @@ impl<Q: Queue> Network<Q> {
         let synced = self.disk.as_mut().is_some_and(|disk| disk.tell(now, &mut self.replica));
         work += usize::from(synced);
         self.replica.end_burst(now);
-        if self.replica.deadline() <= now {
+        if self.replica.is_due(now) {
             self.replica.tick(now);
         }
         // Publish this before the commands, so that the thread that reads a command also sees it (HC3c).

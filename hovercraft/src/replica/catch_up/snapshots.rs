@@ -231,6 +231,7 @@ impl Replica {
         if self.has_no_snapshots() {
             return None;
         }
+        core::hint::cold_path();
         let chunks = self.catch_up.serve.is_ready().then_some(self.catch_up.chunks_due);
         [chunks, self.catch_up.fetch.deadline(), self.catch_up.serve.deadline()]
             .into_iter()

@@ -21,16 +21,16 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// Whether the application has stayed below `due` without progress for [`STALL_MAX`] election timeouts. A gap
+    /// Whether the application has had due entries and no progress for [`STALL_MAX`] election timeouts. A gap
     /// between two checks counts for at most a quarter of a timeout, because the whole process may have been paused.
     #[inline]
-    fn look(&mut self, now_ns: u64, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
+    fn look(&mut self, now_ns: u64, applied: LogIndex, is_due: bool, timeout: &Duration) -> bool {
         let looked = core::mem::replace(&mut self.looked, now_ns);
-        if applied != self.at || applied >= due {
+        if applied != self.at || !is_due {
             (self.at, self.lasts) = (applied, 0);
             return false;
         }
-        let timeout = nanoseconds(timeout);
+        let timeout = nanoseconds(*timeout);
         self.lasts += now_ns.saturating_sub(looked).min(timeout / 4);
         self.lasts >= timeout.saturating_mul(STALL_MAX)
     }
@@ -46,24 +46,29 @@ impl Replica {
         if diverged && self.leads() {
             self.step_aside(now);
         }
-        let (applied, disk_trouble) = (self.dispatch.applied, self.has_disk_trouble(now));
-        let core = &mut self.core;
+        let is_behind = self.is_application_behind();
+        self.core.set_campaign_delay(is_behind || diverged || self.has_disk_trouble(now));
+        if is_behind && self.leads() && !self.core.is_transferring() {
+            self.transfer_from_full(now);
+        }
+    }
+
+    /// Whether committed entries wait for an application that has stalled, or has let the log fill up.
+    #[inline(always)]
+    fn is_application_behind(&mut self) -> bool {
+        let (core, applied) = (&self.core, self.dispatch.applied);
+        // If every member is equally behind, the request is slow, not this leader.
+        let is_due = applied < core.commit()
+            && (!is_leader(core) || applied < self.ordering.repliers().furthest());
+        let timeout = &self.settings.election_timeout_max;
+        let is_stalled = self.dispatch.stall.look(self.trace.now_ns(), applied, is_due, timeout);
+        if applied >= core.commit() {
+            return false;
+        }
         let (room, reserve) = core.room();
         // Requests are refused (HC10) long before the ring itself is full.
         let refuses = core.last_index().since(applied) >= self.settings.in_system_max.into();
-        let timeout = self.settings.election_timeout_max;
-        // If every member is equally behind, the request is slow, not this leader.
-        let due = if is_leader(core) {
-            self.ordering.repliers().furthest().min(core.commit())
-        } else {
-            core.commit()
-        };
-        let is_stalled = self.dispatch.stall.look(self.trace.now_ns(), applied, due, timeout);
-        let is_full = (room <= reserve || refuses || is_stalled) && applied < core.commit();
-        core.set_campaign_delay(is_full || disk_trouble || diverged);
-        if is_full && is_leader(core) && !core.is_transferring() {
-            self.transfer_from_full(now);
-        }
+        is_stalled || refuses || room <= reserve
     }
 
     #[cold]

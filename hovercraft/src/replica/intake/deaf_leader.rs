@@ -68,8 +68,8 @@ impl DeafLeader {
 
     /// Called at the end of each burst.
     pub(super) fn end_burst(&mut self, now: Instant) {
-        if core::mem::take(&mut self.declined) {
-            self.declined_at = Some(now);
+        if self.declined {
+            (self.declined, self.declined_at) = (false, Some(now));
         }
     }
 }
@@ -201,7 +201,9 @@ impl Replica {
     /// (N2).
     #[inline]
     pub(in crate::replica) fn check_deaf_leader(&mut self, now: Instant) {
-        let Some(missed) = self.intake.deaf_leader.missed.take() else { return };
+        let Some(missed) = self.intake.deaf_leader.missed else { return };
+        core::hint::cold_path();
+        self.intake.deaf_leader.missed = None;
         if !missed.read_on {
             self.intake.deaf_leader.missed = Some(Missed { read_on: true, ..missed });
         } else if self.intake.deaf_leader.group_heard == missed.heard {

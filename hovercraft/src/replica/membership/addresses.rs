@@ -54,14 +54,15 @@ impl Senders {
 
     /// Notes the source address of an append. A replayed append changes nothing (HC13).
     #[inline]
-    pub(super) fn hear_leader(&mut self, head: &Head, from: SocketAddr, append: &Append) {
+    pub(super) fn hear_leader(&mut self, head: &Head, from: &SocketAddr, append: &Append) {
         let (leader, round) = (head.sender.id, (append.term, append.round));
         if round <= self.newest || head.way != Way::Direct {
             return;
         }
+        core::hint::cold_path();
         self.newest = round;
-        if self.leader != Some((leader, from)) {
-            self.leader = Some((leader, from));
+        if self.leader != Some((leader, *from)) {
+            self.leader = Some((leader, *from));
             self.moves += 1;
         }
     }
@@ -179,7 +180,7 @@ mod tests {
         let head = Head { sender, ..Head::default() };
         let mut at = Senders::default();
         for (term, round, from, is) in [(3, 7, 0, 0), (3, 7, 1, 0), (2, 9, 1, 0), (3, 8, 1, 1)] {
-            at.hear_leader(&head, places[from], &append(term, round));
+            at.hear_leader(&head, &places[from], &append(term, round));
             assert_eq!(at.leader, Some((leader, places[is])), "term {term}, round {round}");
         }
         assert_eq!(at.moves, 2);

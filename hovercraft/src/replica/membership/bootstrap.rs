@@ -9,7 +9,7 @@ use raft_core::raft::Start;
 
 use super::releases::FirstUpgrade;
 use crate::birth::{self, Birth, Output, Standing};
-use crate::entry::Request;
+use crate::entry::{ENTRY_LEN, Request};
 use crate::replica::{Arrival, Core, Mode, Replica, Settings, Stage, is_leader};
 use crate::wire::{self, GroupConfig, Head, PACKET_MAX, Report, ReportHead, Way};
 
@@ -235,7 +235,10 @@ impl Replica {
         self.core = Core::new(me, config, birth, start, seed, now);
         self.core.set_volatile(!self.storage.is_on_disk());
         self.core.omit_commit_outputs();
-        self.samples_at = Instant::ZERO;
+        if self.settings.mode != Mode::Raft {
+            self.core.set_command_len(ENTRY_LEN);
+        }
+        self.samples_at_ns = 0;
         self.membership.stage = Stage::Member;
     }
 

@@ -209,7 +209,7 @@ impl Membership {
 
     /// Notes the source address of an append.
     #[inline]
-    pub(super) fn hear_leader(&mut self, head: &Head, from: SocketAddr, append: &Append) {
+    pub(super) fn hear_leader(&mut self, head: &Head, from: &SocketAddr, append: &Append) {
         self.senders.hear_leader(head, from, append);
     }
 

@@ -76,9 +76,14 @@ impl Protocols {
     pub(super) fn hear(&mut self, head: &Head) {
         // The first release sends 0.
         let [.., high, low] = head.state_hash.to_be_bytes();
-        self.fields[head.sender.id.place()] = head.state_hash;
+        let at = head.sender.id.place();
+        let is_same_life = self.said[at].is_some_and(|it| it.0 == head.sender.incarnation);
+        if is_same_life && self.fields[at] == head.state_hash {
+            return;
+        }
+        core::hint::cold_path();
         let said = u16::from_be_bytes([high, low]).max(1);
-        self.said[head.sender.id.place()] = Some((head.sender.incarnation, said));
+        (self.fields[at], self.said[at]) = (head.state_hash, Some((head.sender.incarnation, said)));
         if said >= FAST {
             self.fast.insert(head.sender.id);
         } else {

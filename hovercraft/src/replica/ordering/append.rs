@@ -66,22 +66,11 @@ impl Replica {
         if !self.is_access_in_force(now) || !self.is_service_ready(now) {
             return;
         }
-        if self.store.has_waiting() {
-            self.store.expire(
-                now,
-                self.heard.passed_us(),
-                self.unordered_for(true),
-                &mut self.pool,
-            );
-        }
         let eligible = self.eligible();
         self.report_own();
         self.ordering.repliers.set_slack(self.replication.aggregator_slack());
         let window_end = self.open_window();
-        if self.store.unordered() == 0 {
-            return;
-        }
-        self.ordering.repliers.favour(self.favoured());
+        let Some(oldest) = self.store.next_waiting(None) else { return };
         let before = self.core.last_index();
         // Entries that are appended at the same moment share one timestamp.
         let stamp_us = self.note_own_time(now);
@@ -102,6 +91,14 @@ impl Replica {
                 || self.catch_up.is_throttling(),
             lacks_replier: false,
         };
+        if !burst.trusts(self.store.get(oldest)) {
+            let (passed_us, expiry) = (self.heard.passed_us(), self.unordered_for(true));
+            self.store.expire(now, passed_us, expiry, &mut self.pool);
+            if !self.store.has_waiting() {
+                return;
+            }
+        }
+        self.ordering.repliers.favour(self.favoured());
         // A request of an ordered session may release the requests that were held for it.
         while self.order_waiting(&mut burst)
             && !self.ordering.sequencer.is_empty()

@@ -27,6 +27,7 @@ mod repliers;
 mod sequencer;
 mod window;
 
+use log_time::OwnTime;
 pub(super) use sequencer::{Held, LaneState};
 use sequencer::{Sequencer, SequencerCounters};
 use window::Window;
@@ -39,8 +40,7 @@ pub(super) struct Ordering {
     eligible: ((LogIndex, u64), NodeSet),
     /// Whether the light-load rules can apply: replies are short, and no aggregator is configured.
     may_be_light: bool,
-    /// The log time that this node last computed as leader, cached by local time and term.
-    own_time: Option<((Instant, Term), u64)>,
+    own_time: OwnTime,
     elected_at: Instant,
     sequencer: Sequencer,
     /// The term for which the sequencer's lanes hold, and when its requests are next checked for expiry.
@@ -57,7 +57,7 @@ impl Ordering {
             repliers: Repliers::new(settings.replier_policy(), settings.bound, settings.seed),
             eligible: ((LogIndex::ZERO, u64::MAX), NodeSet::EMPTY),
             may_be_light: false,
-            own_time: None,
+            own_time: OwnTime::default(),
             elected_at: now,
             sequencer: Sequencer::default(),
             sequenced_in: Term::ZERO,

@@ -5,11 +5,12 @@ use core::hint::cold_path;
 
 use planted::Plant;
 use r2p2::Instant;
-use raft_core::entry::{Entry, Payload};
-use raft_core::ids::{LogIndex, Term};
+use raft_core::entry::{Configuration, Entry, Payload};
+use raft_core::ids::{LogIndex, Member, Term};
 use raft_core::message::Append;
 
 use super::CHUNK_BYTES_PER_TURN;
+use super::binding::BodyLookup;
 use super::messages::Verified;
 use crate::access::CLUSTER;
 use crate::entry::Request;
@@ -17,10 +18,29 @@ use crate::parked::{Came, ParkedAppend};
 use crate::replica::log::key_of;
 use crate::replica::{Arrival, Replica, body_hashes};
 use crate::store::BodyKey;
-use crate::wire::{self, AppendMessage, Bodies, GroupConfig, Head};
+use crate::wire::{self, AppendMessage, Bodies, GroupConfig, Head, Way};
 
 /// The interval at which parked appends are retried.
 const CHECK_PARKED_EVERY: Instant = Instant::from_millis(10);
+
+/// A new or a parked append, with borrowed contents.
+struct Received<'a> {
+    from: Member,
+    append: &'a Append,
+    /// Its earliest possible arrival (HC3c).
+    arrived: Instant,
+    entries: &'a [Entry<Request>],
+    /// The value of its last entry, if that is a configuration.
+    configuration: Option<&'a Configuration<GroupConfig>>,
+}
+
+impl<'a> Received<'a> {
+    fn of(parked: &'a ParkedAppend<GroupConfig>) -> Self {
+        let ParkedAppend { from, ref append, arrived, ref entries, ref configuration, .. } =
+            *parked;
+        Self { from, append, arrived, entries, configuration: configuration.as_ref() }
+    }
+}
 
 impl Replica {
     /// Handles a packet that claims to be an append.
@@ -33,8 +53,8 @@ impl Replica {
     ) {
         let mut entries = core::mem::take(&mut self.replication.scratch);
         match wire::parse_append(arrival.bytes, self.parser_key(verified), &mut entries) {
-            Ok((head, message)) if self.hear_member(&head, arrival).is_some() => {
-                entries = self.on_append_message(now, arrival, &head, &message, entries);
+            Ok((ref head, ref message)) if self.hear_member(head, arrival).is_some() => {
+                self.on_append_message(now, arrival, head, message, &mut entries);
             }
             Ok(_) => self.on_stranger(now, arrival),
             Err(error) => {
@@ -46,7 +66,7 @@ impl Replica {
         self.replication.scratch = entries;
     }
 
-    /// Stores the bodies that a member's append carries, and handles it. Returns `entries` for reuse.
+    /// Stores the bodies that a member's append carries, and handles it.
     #[inline(always)]
     fn on_append_message(
         &mut self,
@@ -54,42 +74,39 @@ impl Replica {
         arrival: &Arrival<'_>,
         head: &Head,
         message: &AppendMessage<'_>,
-        mut entries: Vec<Entry<Request>>,
-    ) -> Vec<Entry<Request>> {
-        let AppendMessage { append, configuration, bodies, .. } = *message;
+        entries: &mut [Entry<Request>],
+    ) {
+        let AppendMessage { append, configuration, bodies, .. } = message;
         self.heard.hear_leader(append.term, head.log_time_us);
-        self.membership.hear_leader(head, arrival.from, &append);
-        let mut arrived = ParkedAppend {
-            from: head.sender,
-            append,
-            came: Came::of(arrival.from, head.way, &append),
-            // HC3c: if this process was paused, the packet arrived long before it was read.
-            arrived: arrival.not_before.min(now),
-            entries: Vec::new(),
-            configuration: None,
-        };
-        if let Some(bytes) = configuration {
+        self.membership.hear_leader(head, &arrival.from, append);
+        let decoded;
+        let configuration = if let Some(bytes) = configuration {
             cold_path();
-            let Ok(configuration) = wire::configuration::decode(bytes) else {
-                self.counters.bad_packets += 1;
-                return entries;
-            };
-            arrived.configuration = Some(configuration);
-        }
-        self.mark_inline(&mut entries);
+            decoded = wire::configuration::decode(bytes);
+            let Ok(configuration) = &decoded else { return self.counters.bad_packets += 1 };
+            Some(configuration)
+        } else {
+            None
+        };
+        self.mark_inline(entries);
         if !bodies.is_empty() {
-            self.take_inline(now, &entries, bodies);
+            self.take_inline(now, entries, *bodies);
         }
-        arrived.entries = entries;
-        self.on_append(now, &arrived);
-        arrived.entries
+        if head.way != Way::Direct {
+            self.replication.aggregation.came = Came::of(arrival.from, head.way, append);
+        }
+        // HC3c: if this process was paused, the packet arrived long before it was read.
+        let arrived = arrival.not_before.min(now);
+        self.on_append(
+            now,
+            &Received { from: head.sender, append, arrived, entries, configuration },
+        );
     }
 
-    /// Handles a new or a parked append.
-    #[inline(never)]
-    fn on_append(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
-        self.replication.aggregation.came = arrived.came;
-        let ParkedAppend { append, entries, .. } = arrived;
+    /// Handles a new or a parked append. The caller has noted whether it came through an aggregator.
+    #[inline(always)]
+    fn on_append(&mut self, now: Instant, arrived: &Received<'_>) {
+        let Received { append, entries, .. } = *arrived;
         let last = self.core.last_index();
         if append.term < self.core.term() {
             self.feed_part(now, arrived, Append { count: 0, ..*append });
@@ -112,8 +129,8 @@ impl Replica {
     /// Parks an append that continues a parked one, and is therefore not a mismatch (HC1a). Acknowledges the verified
     /// prefix.
     #[cold]
-    fn park_behind(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
-        let ParkedAppend { from, append, ref entries, .. } = *arrived;
+    fn park_behind(&mut self, now: Instant, arrived: &Received<'_>) {
+        let Received { from, append: &append, entries, .. } = *arrived;
         self.park(arrived, append, entries);
         self.answer_with_verified(now, arrived);
         self.want_missing(now, from, append.previous_index, entries);
@@ -121,13 +138,8 @@ impl Replica {
 
     /// Appends the `present` entries before the first missing body, and parks the rest.
     #[cold]
-    fn cut_at_missing_body(
-        &mut self,
-        now: Instant,
-        arrived: &ParkedAppend<GroupConfig>,
-        mut present: usize,
-    ) {
-        let ParkedAppend { from, append, ref entries, .. } = *arrived;
+    fn cut_at_missing_body(&mut self, now: Instant, arrived: &Received<'_>, mut present: usize) {
+        let Received { from, append: &append, entries, .. } = *arrived;
         while let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
             && (request.client, request.len) == (CLUSTER, 0)
             && self.log_matches(append.previous_index, append.previous_term)
@@ -159,28 +171,15 @@ impl Replica {
 
     /// The number of leading entries that are already in the log or whose bodies are in the store (HC1a). Notes those
     /// bodies for the entries that are new.
-    #[inline(never)]
+    #[inline(always)]
     fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
         if planted::is(Plant::H27) {
             return entries.len();
         }
         let held =
             if previous < self.core.last_index() { self.count_held(previous, entries) } else { 0 };
-        let (store, new) = (&self.store, &entries[held..]);
-        let found = self.replication.found.begin(previous.plus(held as u64));
-        // Requests mostly arrive here in the same order as at the leader.
-        let mut next = store.next_waiting(None);
-        let missing = new.iter().position(|entry| {
-            let Payload::Command(request) = &entry.payload else { return false };
-            let expected = next.filter(|&at| store.is_of(at, request));
-            let Some(body) = expected.or_else(|| store.find_to_bind(&key_of(entry)?)) else {
-                return true;
-            };
-            next = store.waiting_behind(body);
-            found.push(body);
-            false
-        });
-        held + missing.unwrap_or(new.len())
+        let lookup = BodyLookup { store: &self.store, found: &mut self.replication.found };
+        held + lookup.find(previous.plus(held as u64), &entries[held..])
     }
 
     /// The number of leading entries that are already in the log. It will be truncated at the first entry that
@@ -194,8 +193,8 @@ impl Replica {
     }
 
     /// Parks the entries after the first `present`, and asks for their missing bodies.
-    fn park_rest(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, present: usize) {
-        let ParkedAppend { from, append, ref entries, .. } = *arrived;
+    fn park_rest(&mut self, now: Instant, arrived: &Received<'_>, present: usize) {
+        let Received { from, append: &append, entries, .. } = *arrived;
         let cut_at = append.previous_index.plus(present as u64);
         let cut_term = present.checked_sub(1).map_or(append.previous_term, |at| entries[at].term);
         // A rejected append is not parked, because its entries may belong to another history.
@@ -215,16 +214,16 @@ impl Replica {
     }
 
     /// Parks the end of `whole`, which has the header `append` and the entries `rest`.
-    fn park(&mut self, whole: &ParkedAppend<GroupConfig>, append: Append, rest: &[Entry<Request>]) {
-        let ParkedAppend { from, came, arrived, ref configuration, .. } = *whole;
-        let rest = rest.iter().copied();
-        self.replication.parked.park(from, append, came, arrived, rest, configuration.clone());
+    fn park(&mut self, whole: &Received<'_>, append: Append, rest: &[Entry<Request>]) {
+        let Received { from, arrived, configuration, .. } = *whole;
+        let (came, rest) = (self.replication.aggregation.came, rest.iter().copied());
+        self.replication.parked.park(from, append, came, arrived, rest, configuration.cloned());
     }
 
     /// Passes the round, commit index and epoch of a parked append to the core, as an empty append at the verified
     /// index.
-    fn answer_with_verified(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>) {
-        let (core, append) = (&self.core, arrived.append);
+    fn answer_with_verified(&mut self, now: Instant, arrived: &Received<'_>) {
+        let (core, append) = (&self.core, *arrived.append);
         if core.term() != append.term {
             return;
         }
@@ -236,16 +235,16 @@ impl Replica {
 
     /// [`Self::feed`] for the rare callers, which share one copy of its code.
     #[cold]
-    fn feed_part(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, append: Append) {
+    fn feed_part(&mut self, now: Instant, arrived: &Received<'_>, append: Append) {
         self.feed(now, arrived, append);
     }
 
     /// Passes the first `append.count` entries of `arrived` to the core, under the header `append`.
     #[inline(always)]
-    fn feed(&mut self, now: Instant, arrived: &ParkedAppend<GroupConfig>, mut append: Append) {
+    fn feed(&mut self, now: Instant, arrived: &Received<'_>, mut append: Append) {
         let mut entries = &arrived.entries[..append.count.into()];
         let is_whole = entries.len() == arrived.entries.len();
-        let configuration = arrived.configuration.as_ref().filter(|_| is_whole);
+        let configuration = arrived.configuration.filter(|_| is_whole);
         if self.storage.is_on_disk() {
             if self.stops_at_conflict(arrived.from, &append, entries) {
                 return;
@@ -284,7 +283,8 @@ impl Replica {
                 self.want_missing(now, parked.from, previous, &parked.entries);
                 return self.replication.parked.put_back(parked);
             }
-            self.on_append(now, &parked);
+            self.replication.aggregation.came = parked.came;
+            self.on_append(now, &Received::of(&parked));
             self.replication.parked.done(parked.entries);
         }
     }

@@ -3,7 +3,6 @@
 use core::hint::cold_path;
 use core::net::SocketAddr;
 
-use planted::Plant;
 use r2p2::Instant;
 use r2p2::request_id::RequestId;
 use raft_core::entry::Payload;
@@ -11,9 +10,10 @@ use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
 use raft_core::message::{Append, Message};
 use raft_core::output::Output as CoreOutput;
 
-use crate::log_meta::EntryMeta;
-use crate::replica::log::{bind, key_of};
+use super::append_source::AppendSource;
+use super::binding::BodyBinder;
 use crate::replica::{Mode, Replica, is_leader};
+use crate::spans::nanoseconds;
 use crate::trace::Phase;
 use crate::wire::{Ack, Head, Ticket, Way};
 
@@ -109,6 +109,13 @@ impl Replica {
                 CoreOutput::BecameFollower { term, .. } => self.on_became_follower(term),
                 // `follow_commit` reads the index.
                 CoreOutput::Committed(_) => {}
+                CoreOutput::Send {
+                    to,
+                    message: Message::Ack { epoch, term, index, round },
+                    needs,
+                } => {
+                    self.route_ack(now, to, Ack { epoch, term, index, round }, needs);
+                }
                 CoreOutput::Send { to, message, needs } => {
                     self.route_message(now, to, message, needs)
                 }
@@ -125,33 +132,43 @@ impl Replica {
         durable
     }
 
-    /// Sends a message of the core, or holds it until the write `needs` is durable.
+    /// Sends an acknowledgement of the core, or holds it until the write `needs` is durable.
     #[inline(never)]
+    fn route_ack(&mut self, now: Instant, to: NodeId, ack: Ack, needs: Seq) {
+        self.replication.applied_sent = (self.dispatch.applied(), nanoseconds(now));
+        if let Some((at, ticket)) = self.answers_aggregator(ack.epoch, ack.index) {
+            self.send_or_hold(now, Route::Switch(at, ticket), ack.into(), needs);
+        } else if self.storage.is_on_disk() {
+            self.send_when_durable(now, Route::Node(to), ack.into(), needs);
+        } else {
+            self.send_ack(to, &self.head(now), ack, needs);
+        }
+    }
+
+    /// The same for the core's other messages.
+    #[cold]
     fn route_message(&mut self, now: Instant, to: NodeId, message: Message, needs: Seq) {
-        let route = self.route_of(to, &message);
+        let route = match (message, self.membership.sender()) {
+            // A candidate that joined while this voter was partitioned has no known address, and may need this vote.
+            (Message::Vote { .. }, Some((id, at)))
+                if id == to && self.address_of(id) != Some(at) =>
+            {
+                Route::Address(at)
+            }
+            _ => Route::Node(to),
+        };
+        self.send_or_hold(now, route, message, needs);
+        if matches!(message, Message::Reject { .. }) {
+            self.replication.applied_sent = (self.dispatch.applied(), nanoseconds(now));
+        }
+    }
+
+    #[inline(never)]
+    fn send_or_hold(&mut self, now: Instant, route: Route, message: Message, needs: Seq) {
         if self.storage.is_on_disk() {
             self.send_when_durable(now, route, message, needs);
         } else {
             self.send_message(route, self.head(now), &message, needs);
-        }
-        if matches!(message, Message::Ack { .. } | Message::Reject { .. }) {
-            self.replication.applied_sent = (self.dispatch.applied(), now);
-        }
-    }
-
-    #[inline(always)]
-    fn route_of(&self, to: NodeId, message: &Message) -> Route {
-        match *message {
-            Message::Ack { epoch, index, .. } => {
-                let switch = self.answers_aggregator(epoch, index);
-                switch.map_or(Route::Node(to), |(at, ticket)| Route::Switch(at, ticket))
-            }
-            // A candidate that joined while this voter was partitioned has no known address, and may need this vote.
-            Message::Vote { .. } => match self.membership.sender() {
-                Some((id, at)) if id == to && self.address_of(id) != Some(at) => Route::Address(at),
-                _ => Route::Node(to),
-            },
-            _ => Route::Node(to),
         }
     }
 
@@ -163,23 +180,27 @@ impl Replica {
         message: &Message,
         needs: Seq,
     ) {
+        if let (Route::Node(to), Message::Ack { epoch, term, index, round }) = (route, *message) {
+            return self.send_ack(to, &head, Ack { epoch, term, index, round }, needs);
+        }
         if let Route::Switch(_, ticket) = route {
             head.way = Way::Switch(ticket);
         }
-        let len = if let Message::Ack { epoch, term, index, round } = *message {
-            // Only acknowledgements use the faster MAC, so that an election does not depend on earlier messages.
-            let is_fast = |to| self.membership.understand_fast_mac(NodeSet::only(to));
-            let fast = matches!(route, Route::Node(to) if is_fast(to));
-            let encoder = if fast { self.keys.fast() } else { &self.encoder };
-            encoder.ack(self.outbox.next_message(), &head, Ack { epoch, term, index, round })
-        } else {
-            cold_path();
-            self.encoder.raft(self.outbox.next_message(), &head, message)
-        };
+        let len = self.encoder.raft(self.outbox.next_message(), &head, message);
         match route {
             Route::Node(to) => self.outbox.written_to_nodes(NodeSet::only(to), len, needs),
             Route::Address(at) | Route::Switch(at, _) => self.outbox.written_to(at, len),
         }
+    }
+
+    /// Only acknowledgements use the faster MAC, so that an election does not depend on earlier messages.
+    #[inline(always)]
+    fn send_ack(&mut self, to: NodeId, head: &Head, ack: Ack, needs: Seq) {
+        let to = NodeSet::only(to);
+        let encoder =
+            if self.membership.understand_fast_mac(to) { self.keys.fast() } else { &self.encoder };
+        let len = encoder.ack(self.outbox.next_message(), head, ack);
+        self.outbox.written_to_nodes(to, len, needs);
     }
 
     /// Sends an append through the aggregator, directly, or both.
@@ -223,27 +244,9 @@ impl Replica {
     #[inline(never)]
     fn bind_appended(&mut self, now: Instant, arrived: Instant) {
         let Self { core, meta, store, unapplied, replication, .. } = self;
-        let (before, term) = (meta.last(), core.term());
-        let mut found = replication.found.after(before).iter().copied();
-        let (mut index, mut are_all_requests) = (before, true);
-        let (older, newer) = core.entries(before.next(), core.last_index());
-        for run in [older, newer] {
-            for entry in run {
-                index = index.next();
-                let Payload::Command(request) = &entry.payload else {
-                    cold_path();
-                    are_all_requests = false;
-                    let stamp = *meta.last_stamp();
-                    meta.push(EntryMeta { arrived, stamp, ..EntryMeta::default() });
-                    continue;
-                };
-                let body = found.next().or_else(|| store.find_to_bind(&key_of(entry)?));
-                let body = body.expect("HC1a: no entry without its body");
-                debug_assert!(store.is_of(body, request) || planted::is(Plant::H8), "F1");
-                store.pin(body, index);
-                bind(meta, unapplied, request, body, term, (now, arrived));
-            }
-        }
+        let (before, found) = (meta.last(), &replication.found);
+        let are_all_requests =
+            BodyBinder { core, found, meta, unapplied, store }.bind(now, arrived);
         replication.found.clear();
         let phase = if is_leader(core) { Phase::Ordered } else { Phase::Appended };
         if are_all_requests {
@@ -339,42 +342,16 @@ impl Replica {
         append: &Append,
     ) -> usize {
         let head = Head { way, ..self.head(now) };
-        let core = &self.core;
         let encoder = if fast { self.keys.fast() } else { &self.encoder };
-        let mut writer = encoder.append(self.outbox.next_message(), &head, append);
-        let (older, newer) = core.entries(append.previous_index.next(), append.last_index());
-        writer.entries(older);
-        let mut last = older.last();
-        if !newer.is_empty() {
-            cold_path();
-            writer.entries(newer);
-            last = newer.last();
-        }
-        if last.is_some_and(|last| matches!(last.payload, Payload::Configuration)) {
-            cold_path();
-            let configuration = core.configuration_at(append.last_index());
-            self.replication.configuration_bytes.clear();
-            let encoded = crate::wire::configuration::encode(
-                configuration,
-                &mut self.replication.configuration_bytes,
-            );
-            encoded.expect("a configuration in the log was checked");
-            writer.configuration(&self.replication.configuration_bytes);
-        }
-        if self.settings.mode == Mode::Raft {
-            for (place, entry) in older.iter().chain(newer).enumerate() {
-                if !matches!(entry.payload, Payload::Command(request) if request.inline) {
-                    continue;
-                }
-                let meta = self.meta.get(append.previous_index.plus(1 + place as u64));
-                let applied = || self.store.find(&key_of(entry)?);
-                // A released body is left out. A follower that needs it recovers it.
-                if let Some(body) = meta.and_then(|meta| meta.body).or_else(applied) {
-                    writer.body(place, self.store.body(body));
-                }
-            }
-        }
-        writer.finish()
+        let writer = encoder.append(self.outbox.next_message(), &head, append);
+        let source = AppendSource {
+            core: &self.core,
+            meta: &self.meta,
+            store: &self.store,
+            configuration_bytes: &mut self.replication.configuration_bytes,
+            inlines: self.settings.mode == Mode::Raft,
+        };
+        source.write(append, writer)
     }
 
     /// Drops the parked appends of earlier terms, and ends the recovery of their bodies.

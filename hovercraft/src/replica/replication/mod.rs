@@ -6,7 +6,8 @@
 //! | `notices.rs` | the same for notices, and for messages that arrive in halves (HC27d) |
 //! | `acks.rs` | acknowledgements, rejections and votes |
 //! | `appends.rs` | a follower's appends, parked while a body is missing (HC1a) |
-//! | `found.rs` | the bodies that were looked up for the current append |
+//! | `binding.rs` | the stages that find and pin the bodies of new entries (HC1a) |
+//! | `append_source.rs` | the stage that copies entries into an append |
 //! | `bodies.rs` | body recovery (HC1d, HC6c) |
 //! | `core_outputs.rs` | outputs of the Raft core: messages, log changes and role changes (HC1a, HC8) |
 //! | `progress.rs` | reports of applied and fully replicated indexes (HC1d, HC4) |
@@ -26,14 +27,16 @@ use super::{Replica, Settings};
 use crate::entry::Request;
 use crate::parked::Parked;
 use crate::recovery::{LostBody, Recovery};
+use crate::spans::nanoseconds;
 use crate::wire::{CHUNK_LEN, ENTRIES_MAX, GroupConfig, Joiner, PACKET_MAX, Packet};
 
 mod acks;
 mod aggregation;
+mod append_source;
 mod appends;
+mod binding;
 mod bodies;
 mod core_outputs;
-mod found;
 mod messages;
 mod notices;
 mod offload;
@@ -44,8 +47,8 @@ pub(super) mod test_hooks;
 
 use aggregation::Aggregation;
 pub(super) use aggregation::AggregationState;
+use binding::Found;
 pub(super) use core_outputs::Route;
-use found::Found;
 use tail_probe::TailProbe;
 
 /// Bytes of bodies sent to other nodes per turn. This bounds the cost of recovery for a leader (HC6c).
@@ -64,12 +67,12 @@ pub(super) struct Replication {
     recovery: Recovery,
     lost_body: Option<LostBody>,
     chunk_bytes_left: usize,
-    /// The applied index that this node last reported to its leader, and when.
-    applied_sent: (LogIndex, Instant),
+    /// The applied index that this node last reported to its leader, and when, in nanoseconds.
+    applied_sent: (LogIndex, u64),
     /// Every member has acknowledged the log up to here. A follower has the value that its leader last reported.
     held_by_all: LogIndex,
-    /// The `held_by_all` that this leader last reported, and when any news is next worth a report.
-    held_by_all_sent: (LogIndex, Instant),
+    /// The `held_by_all` that this leader last reported, and when any news is next worth a report, in nanoseconds.
+    held_by_all_sent: (LogIndex, u64),
     /// Set when this node becomes leader of a log without a configuration (HC7a).
     wants_configuration: bool,
     /// The commit index that was last traced.
@@ -109,12 +112,12 @@ impl Replication {
             recovery: Recovery::new(settings.wants_max, settings.seed),
             lost_body: None,
             chunk_bytes_left: CHUNK_BYTES_PER_TURN,
-            applied_sent: (LogIndex::ZERO, now),
+            applied_sent: (LogIndex::ZERO, nanoseconds(now)),
             held_by_all: LogIndex::ZERO,
-            held_by_all_sent: (LogIndex::ZERO, now + progress::HELD_AFTER),
+            held_by_all_sent: (LogIndex::ZERO, nanoseconds(now) + progress::HELD_AFTER_NS),
             wants_configuration: false,
             commit_traced: LogIndex::ZERO,
-            tail_probe: TailProbe::default(),
+            tail_probe: TailProbe::new(),
             joiner: Joiner::default(),
             aggregation: Aggregation::new(settings, now),
             scratch: Vec::with_capacity(ENTRIES_MAX),
@@ -189,14 +192,18 @@ impl Replication {
 }
 
 impl Replica {
-    /// Passes each deadline of replication to `or`.
+    /// The first of the timers that every request sets, in nanoseconds.
+    #[inline(always)]
+    pub(super) fn replication_deadline_ns(&self) -> u64 {
+        self.applied_deadline_ns().min(self.replication.tail_probe.due_ns())
+    }
+
+    /// Passes each other deadline of replication to `or`.
     #[inline(always)]
     pub(super) fn replication_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {
         let replication = &self.replication;
         or(replication.recovery.deadline());
         or((!replication.parked.is_empty()).then_some(replication.parked_check));
-        or(self.applied_deadline());
-        or(replication.tail_probe.deadline());
         or(self.aggregator_deadline());
     }
 }

@@ -4,15 +4,17 @@
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
 
+use crate::replica::turn::NEVER;
 use crate::replica::{Replica, is_leader};
+use crate::spans::nanoseconds;
 use crate::wire::{Head, PACKET_MAX};
 
 /// The leader reports `held_by_all` after this many new entries, or at the latest after this time.
 const HELD_ENTRIES: u64 = 512;
-pub(super) const HELD_AFTER: Instant = Instant::from_millis(100);
+pub(super) const HELD_AFTER_NS: u64 = 100_000_000;
 
 /// How long a new applied index may wait for an acknowledgement to carry it.
-const REPORT_AFTER: Instant = Instant::from_millis(2);
+const REPORT_AFTER_NS: u64 = 2_000_000;
 
 impl Replica {
     /// Releases the bodies of entries that every member has acknowledged and this node has applied (HC1d).
@@ -31,7 +33,9 @@ impl Replica {
     #[inline(always)]
     pub(in crate::replica) fn send_held_by_all(&mut self, now: Instant) {
         let (held, (told, due)) = (self.replication.held_by_all, self.replication.held_by_all_sent);
-        if is_leader(&self.core) && held > told && (held.since(told) >= HELD_ENTRIES || now >= due)
+        if is_leader(&self.core)
+            && held > told
+            && (held.since(told) >= HELD_ENTRIES || self.trace.now_ns() >= due)
         {
             self.report_held_by_all(now);
         }
@@ -45,7 +49,7 @@ impl Replica {
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.held_by_all(&mut packet, &self.head(now), term, index);
         self.outbox.to_nodes(others, &packet[..len], Seq::ZERO);
-        self.replication.held_by_all_sent = (index, now + HELD_AFTER);
+        self.replication.held_by_all_sent = (index, nanoseconds(now) + HELD_AFTER_NS);
     }
 
     /// Notes the leader's report. An entry that all members hold and this node has applied is final under any later
@@ -67,7 +71,9 @@ impl Replica {
         if is_leader(&self.core) || applied <= told {
             return;
         }
-        if applied.since(told) >= u64::from(self.settings.bound / 4) || now >= at + REPORT_AFTER {
+        if applied.since(told) >= u64::from(self.settings.bound / 4)
+            || self.trace.now_ns() >= at + REPORT_AFTER_NS
+        {
             self.report_applied_to_leader(now);
         }
     }
@@ -79,15 +85,15 @@ impl Replica {
         let len = self.encoder.applied(&mut packet, &self.head(now), self.core.term());
         self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);
         self.counters.reports_sent += 1;
-        self.replication.applied_sent = (self.dispatch.applied(), now);
+        self.replication.applied_sent = (self.dispatch.applied(), nanoseconds(now));
     }
 
     /// When a separate report of the applied index is due.
     #[inline(always)]
-    pub(super) fn applied_deadline(&self) -> Option<Instant> {
+    pub(super) fn applied_deadline_ns(&self) -> u64 {
         let (core, (told, at)) = (&self.core, self.replication.applied_sent);
         let follows = !is_leader(core) && core.leader().is_some();
-        (follows && self.dispatch.applied() > told).then(|| at + REPORT_AFTER)
+        if follows && self.dispatch.applied() > told { at + REPORT_AFTER_NS } else { NEVER }
     }
 
     pub(super) fn on_applied(&mut self, head: &Head, term: Term) {

@@ -3,13 +3,12 @@
 //! A follower reports a gap as soon as the next append arrives. Nothing follows the last append, so the leader times
 //! how long entries take to commit, and sends an overdue append again. Heartbeats remain as the fallback.
 
-use core::time::Duration;
-
 use r2p2::Instant;
 use r2p2::rtt::Rtt;
 use raft_core::ids::LogIndex;
 
 use crate::replica::Replica;
+use crate::replica::turn::NEVER;
 
 /// A commit is overdue when it is at least this much later than expected, in nanoseconds.
 const MARGIN: u64 = 500_000;
@@ -18,7 +17,7 @@ const MARGIN: u64 = 500_000;
 const PROBES_MAX: u32 = 6;
 
 /// The one entry whose commit is being timed.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct TailProbe {
     /// Zero when there is none.
     index: LogIndex,
@@ -26,7 +25,7 @@ pub(super) struct TailProbe {
     since: u64,
     probes: u32,
     /// When the next probe is due. It follows from the other fields.
-    due: Option<Instant>,
+    due_ns: u64,
     /// The time from an append to its commit.
     pub(super) rtt: Rtt,
     /// Appends sent again. Total.
@@ -34,14 +33,23 @@ pub(super) struct TailProbe {
 }
 
 impl TailProbe {
+    pub(super) fn new() -> Self {
+        let rtt = Rtt::default();
+        Self { index: LogIndex::ZERO, since: 0, probes: 0, due_ns: NEVER, rtt, retransmitted: 0 }
+    }
+
     /// A new term has begun.
     pub(super) fn reset(&mut self) {
-        (self.index, self.due) = (LogIndex::ZERO, None);
+        (self.index, self.due_ns) = (LogIndex::ZERO, NEVER);
     }
 
     #[inline]
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.due
+    pub(super) fn due_ns(&self) -> u64 {
+        self.due_ns
+    }
+
+    fn is_due(&self, now_ns: u64) -> bool {
+        self.due_ns != NEVER && self.due_ns <= now_ns
     }
 
     /// Sets the number of probes that were sent for the timed entry, and when the next one is due.
@@ -49,10 +57,8 @@ impl TailProbe {
     fn set_probes(&mut self, probes: u32) {
         self.probes = probes;
         let is_armed = self.index > LogIndex::ZERO && probes < PROBES_MAX && self.rtt.is_known();
-        self.due = is_armed.then(|| {
-            let wait = self.rtt.timeout_ns(MARGIN) * ((2 << probes) - 1);
-            Duration::from_nanos(self.since.saturating_add(wait))
-        });
+        let wait = || self.rtt.timeout_ns(MARGIN) * ((2 << probes) - 1);
+        self.due_ns = if is_armed { self.since.saturating_add(wait()) } else { NEVER };
     }
 
     fn count_probe(&mut self) {
@@ -83,7 +89,7 @@ impl Replica {
 
     /// Sends overdue appends again.
     pub(in crate::replica) fn probe_tail(&mut self, now: Instant, sent_heartbeat: bool) {
-        if self.replication.tail_probe.deadline().is_none_or(|due| due > now) {
+        if !self.replication.tail_probe.is_due(self.trace.now_ns()) {
             return;
         }
         self.replication.tail_probe.count_probe();
@@ -94,7 +100,7 @@ impl Replica {
             self.drain_core(now, now);
         }
         // After a stall, one probe is enough.
-        while self.replication.tail_probe.deadline().is_some_and(|due| due <= now) {
+        while self.replication.tail_probe.is_due(self.trace.now_ns()) {
             self.replication.tail_probe.count_probe();
         }
     }

@@ -48,8 +48,8 @@ pub(in crate::replica) fn park(it: &mut Replica, came: Option<Came>) {
 
 /// Moves this module's timers.
 pub(in crate::replica) fn delay_timers(it: &mut Replica, by: Duration) {
-    it.replication.applied_sent.1 += by;
-    it.replication.held_by_all_sent.1 += by;
+    it.replication.applied_sent.1 += crate::spans::nanoseconds(by);
+    it.replication.held_by_all_sent.1 += crate::spans::nanoseconds(by);
     it.replication.parked_check += by;
 }
 

@@ -68,6 +68,12 @@ impl AppendWriter<'_> {
         entries::write_all(places, run);
     }
 
+    /// The number of entries that are still to come.
+    #[inline(always)]
+    pub(crate) fn missing(&self) -> usize {
+        self.missing.into()
+    }
+
     /// The configuration whose entry was the last one.
     ///
     /// # Panics
