@@ -85,7 +85,7 @@ impl Replica {
             window_end: window_end.unwrap_or(LogIndex::from_wire(u64::MAX)),
             is_window_full: false,
             young_after_ns: self.trace.now_ns().saturating_sub(nanoseconds(expiry)),
-            young_from_us: (self.heard.passed_us() + 1).saturating_sub(micros(expiry)),
+            young_from_us: self.heard.passed_us().saturating_add(1).saturating_sub(micros(expiry)),
             has_rules: self.dispatch.table().has_ordered_sessions()
                 || self.intake.affects_ordering()
                 || self.catch_up.is_throttling(),
@@ -305,5 +305,31 @@ impl Replica {
     fn choose_with_own_progress(&mut self, kind: EntryKind, moment: &Moment) -> Option<NodeId> {
         self.report_applied(self.me(), self.dispatch.applied());
         self.ordering.repliers.choose_for(kind, moment.eligible, moment.leader)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::ids::Term;
+
+    use super::*;
+    use crate::command::Completion;
+    use crate::replica::fixtures;
+    use crate::wire::NUMBER_MAX;
+
+    #[test]
+    fn hc13_a_leader_orders_requests_after_the_log_time_has_saturated() {
+        let (mut replica, now) = (fixtures::replica(Instant::ZERO), Instant::from_secs(1));
+        for term in (10..20).map(Term::from_wire) {
+            replica.heard.hear_leader(term, 0);
+            replica.heard.hear_leader(term, NUMBER_MAX - 1);
+        }
+        assert_eq!(replica.heard.passed_us(), u64::MAX);
+        replica.heard.sample(now, Instant::ZERO);
+        let last = replica.core.last_index();
+        replica.completed(now, Completion { commands: 3, applied: last, stopped: false });
+        fixtures::request(&mut replica, now, 20, b"new", 0);
+        replica.end_burst(now);
+        assert_eq!(replica.core.last_index(), last.next(), "the older request has expired");
     }
 }
