@@ -144,7 +144,12 @@ impl Outbox {
 }
 
 impl Replica {
-    /// As [`Self::move_commands`].
+    /// As [`Self::drain_commands`].
+    pub fn move_commands(&mut self, to: &mut VecDeque<ring::Command>) {
+        to.extend(core::iter::from_fn(|| self.poll_command()));
+    }
+
+    /// As [`Self::drain_commands`].
     pub fn take_commands(&mut self, to: &mut VecDeque<Command>) {
         to.extend(core::iter::from_fn(|| self.poll_command()).map(Command::from_ring));
     }

@@ -40,7 +40,7 @@ pub enum Output<'a> {
         packet: &'a [u8],
     },
     /// For the application half, in the released form. It does not occur after
-    /// [`Replica::move_commands`](crate::replica::Replica::move_commands).
+    /// [`Replica::drain_commands`](crate::replica::Replica::drain_commands).
     Command(compat::Command),
 }
 
@@ -289,7 +289,7 @@ impl Outbox {
 
     /// Puts all commands behind those of `to`. If that is empty, the two only exchange their buffers.
     #[inline]
-    pub(crate) fn move_commands(&mut self, to: &mut Vec<Command>) {
+    pub(crate) fn drain_commands(&mut self, to: &mut Vec<Command>) {
         if to.is_empty() && self.polled.is_empty() {
             return core::mem::swap(to, &mut self.commands);
         }

@@ -239,7 +239,7 @@ impl Machine {
     }
 
     fn perform(&mut self, wire: &mut impl Wire) {
-        self.replica.move_commands(&mut self.commands);
+        self.replica.drain_commands(&mut self.commands);
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, needs: _ } => wire.to_nodes(nodes, packet),

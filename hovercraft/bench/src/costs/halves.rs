@@ -138,7 +138,7 @@ impl Replay {
         if replica.deadline() <= now {
             replica.tick(now);
         }
-        replica.move_commands(&mut self.commands);
+        replica.drain_commands(&mut self.commands);
         while let Some(output) = replica.poll_output() {
             match output {
                 Output::ToNodes { packet, .. } | Output::ToClient { packet, .. } => {

@@ -270,7 +270,7 @@ impl<Q: Queue> Network<Q> {
 
     /// Performs the replica's outputs in order. Returns their number.
     fn perform(&mut self) -> usize {
-        self.replica.move_commands(&mut self.handed);
+        self.replica.drain_commands(&mut self.handed);
         let mut done = self.handed.len();
         while let Some(output) = self.replica.poll_output() {
             done += 1;

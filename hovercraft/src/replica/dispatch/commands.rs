@@ -33,8 +33,8 @@ impl Replica {
 
     /// Appends all queued commands to `to` at once. [`Self::poll_output`] then returns only packets.
     #[inline]
-    pub fn move_commands(&mut self, to: &mut Vec<Command>) {
-        self.outbox.move_commands(to);
+    pub fn drain_commands(&mut self, to: &mut Vec<Command>) {
+        self.outbox.drain_commands(to);
     }
 
     /// Takes the oldest queued command.
