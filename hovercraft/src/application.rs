@@ -312,7 +312,7 @@ impl<S: Service + 'static> Application<S> {
             self.keep(slot, execute, ended);
         }
         let phase = if execute.read { Phase::Queried } else { Phase::Executed };
-        let executed = execute.reported_index();
+        let executed = self.index_in_reply(execute);
         self.done = Done::Ran { ended, executed };
         self.run.add_execution();
         let Some(to) = &execute.answer else {

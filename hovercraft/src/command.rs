@@ -44,7 +44,7 @@ pub const WANTED_MAX: usize = 8;
 /// A committed entry to execute, or a [ReadIndex read](AnswerTo::is_read_index) that follows one.
 #[derive(Clone, Debug)]
 pub struct Execute {
-    /// Its log index. In mode `unreplicated` it is a counter that clients do not see.
+    /// Its log index. In mode `unreplicated` it is a counter that only some replies to reads name (HC3d).
     pub index: LogIndex,
     /// Whether the index is a real log index.
     pub replicated: bool,
@@ -116,7 +116,10 @@ pub struct Completion {
 }
 
 impl Execute {
-    /// The index that clients are told: 0 in mode `unreplicated`.
+    /// As `reply_keep_max`, marks a read of an ordered session in mode `unreplicated`. No reply to a read is kept.
+    pub(crate) const ORDERED_READ: u32 = u32::MAX;
+
+    /// The index that clients are told: 0 in mode `unreplicated`, apart from the reads of HC3d.
     #[must_use]
     pub fn reported_index(&self) -> u64 {
         if self.replicated { self.index.to_wire() } else { 0 }

@@ -1,5 +1,7 @@
 //! The application half's replies: first replies, and replies to retries from stored results (design HC3c, HC7d).
 
+use core::net::SocketAddr;
+
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::answer::{self, AnswerForm};
@@ -11,7 +13,7 @@ use r2p2::signed;
 use raft_core::ids::{LogIndex, NodeId};
 
 use super::{Application, Ended, KeptResult, Transmit, Until};
-use crate::command::{AnswerTo, Told};
+use crate::command::{AnswerTo, Execute, Told};
 use crate::log_time::micros;
 use crate::table::Slot;
 use crate::trace::Phase;
@@ -55,6 +57,24 @@ impl<S: Service + 'static> Application<S> {
     #[must_use]
     pub fn long_reply_bytes(&self) -> u32 {
         if self.replies_are_short() { 0 } else { self.long_reply_bytes }
+    }
+
+    /// The index that the reply in the buffer names.
+    #[inline(always)]
+    pub(super) fn index_in_reply(&self, execute: &Execute) -> u64 {
+        let names_index = execute.replicated || (execute.read && self.needs_index(execute));
+        if names_index { execute.index.to_wire() } else { 0 }
+    }
+
+    /// Whether the client of an unreplicated read must tell this execution from that of a retry (HC3d). The packets of
+    /// two long replies could mix. An ordered client needs the index in every reply once it has seen one (HC22e).
+    fn needs_index(&self, read: &Execute) -> bool {
+        let is_long = |to: &AnswerTo| {
+            let form = AnswerForm::new(&to.id(), to.plain).response_of(0, Outcome::Done);
+            !fits_one_packet(&form, to.client.socket(), self.reply.bytes().len())
+        };
+        read.reply_keep_max == Execute::ORDERED_READ
+            || (self.reply.bytes().len() > SHORT_MAX && read.answer.as_ref().is_some_and(is_long))
     }
 
     /// Answers the entry that was done last.
@@ -210,7 +230,7 @@ impl<S: Service + 'static> Application<S> {
         }
         let form = self.count_reply(to, outcome, executed);
         let address = to.client.socket();
-        if len <= form.payload_max() - signed::trailer_to(address) {
+        if fits_one_packet(&form, address, len) {
             return transmit(address, &form.single(), self.reply.bytes());
         }
         let body = self.reply.share(&mut self.pool, &mut self.counters.reply_bytes_copied);
@@ -267,4 +287,8 @@ impl<S: Service + 'static> Application<S> {
         self.counters.too_late += u64::from(!young);
         young
     }
+}
+
+fn fits_one_packet(form: &Form, to: SocketAddr, len: usize) -> bool {
+    len <= form.payload_max() - signed::trailer_to(to)
 }

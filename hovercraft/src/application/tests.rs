@@ -63,6 +63,25 @@ fn entry(index: u64, read: bool, request: &[u8]) -> Command {
 }
 
 #[test]
+fn hc3d_an_unreplicated_read_names_its_index_if_it_is_long_or_ordered() {
+    let indexes_in_packets = |read, len, reply_keep_max| {
+        let Command::Execute(execute) = entry(7, read, &vec![1; len]) else { unreachable!() };
+        let execute = Execute { replicated: false, reply_max: 1 << 20, reply_keep_max, ..execute };
+        let mut indexes = Vec::new();
+        let mut transmit = |_: SocketAddr, head: &[u8], _: &[u8]| {
+            indexes.push(u64::from_be_bytes(head[32..40].try_into().unwrap()));
+        };
+        let now = Instant::from_millis(1);
+        application().handle_command(now, 0, Command::Execute(execute), &mut transmit);
+        indexes
+    };
+    assert_eq!(indexes_in_packets(true, 1_432, 0), [0]);
+    assert_eq!(indexes_in_packets(true, 1_433, 0), [7, 7]);
+    assert_eq!(indexes_in_packets(true, 1, Execute::ORDERED_READ), [7]);
+    assert_eq!(indexes_in_packets(false, 1_433, 0), [0, 0], "a write is not executed again");
+}
+
+#[test]
 fn a_quick_service_is_timed_by_the_run_and_a_slow_request_is_still_seen() {
     use crate::spans::Span;
     let (mut application, spans) = (application(), Spans::new());

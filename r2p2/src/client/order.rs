@@ -41,7 +41,7 @@ pub(super) struct Order {
     reads: VecDeque<Read>,
     /// The log index of the last accepted reply to a read.
     read_index: u64,
-    /// Whether replies have log indexes. They have none in mode `unreplicated`.
+    /// Whether replies have log indexes. An unreplicated server of release 0.3.0 or earlier sends none.
     has_indexes: bool,
     /// The highest number of an answered request, and of a write that was sent and ended without a reply (O5).
     answered: u64,

@@ -24,7 +24,8 @@ pub struct Answer {
     /// The service's reply.
     pub body: Body,
     /// The log index at which the request was executed. 0 if it bypassed the log, or with standard R2P2. For a
-    /// [ReadIndex read](crate::ClientBuilder::read_index) it is the last index that the read has seen.
+    /// [ReadIndex read](crate::ClientBuilder::read_index) it is the last index that the read has seen. An
+    /// unreplicated server reports 0, or its own counter for a read that is ordered or has a reply of several packets.
     pub index: u64,
     /// The service's result. [`Outcome::Failed`] means an application-level error, which `body` describes. Standard
     /// R2P2 does not carry this field, so there it is always [`Outcome::Done`].

@@ -193,7 +193,14 @@ impl Replica {
         self.counters.ordered += 1;
         self.trace.record_more(Phase::HandedOver, index, &entry.id, entry.replier, 0);
         self.dispatch.dispatched = index;
-        let reply_keep_max = self.dispatch.keep_max(keep, &mut self.counters);
+        let table = &self.dispatch.table;
+        let is_ordered_read = keep.is_none()
+            && table.has_ordered_sessions()
+            && table.expected_number(entry.id.session).is_some();
+        let reply_keep_max = match is_ordered_read {
+            true => Execute::ORDERED_READ,
+            false => self.dispatch.keep_max(keep, &mut self.counters),
+        };
         self.outbox.reserve_commands(1);
         self.dispatch.pending.push(index);
         self.dispatch.outstanding += 1;

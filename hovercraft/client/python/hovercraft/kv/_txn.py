@@ -195,7 +195,7 @@ class Txn:
         self._request = _wire.TXN + _encode_list([_encode_compare(connection, compare) for compare in when])
         for ops in (self._then, self._otherwise):
             self._request += _encode_list([_encode_op(connection, op) for op in ops])
-        # The log index at which it has run. It stays 0 in mode `unreplicated`.
+        # The log index at which it has run. It is usually 0 in mode `unreplicated`.
         self.index = 0
 
     async def run(self) -> TxnResult:

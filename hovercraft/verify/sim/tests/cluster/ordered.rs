@@ -49,6 +49,8 @@ fn a_lost_packet_stalls_the_session_for_round_trips_and_not_for_timeouts() {
         assert!(lossy > whole / 4, "{mode:?}: {lossy} of {whole} writes");
     }
     // One read at a time would give 100.
-    let reads = answers(Knobs::usual(1, 3, Mode::Raft), 100, 10_000);
-    assert!(reads > 400, "{reads} reads");
+    for (mode, nodes) in [(Mode::Unreplicated, 1), (Mode::Raft, 3)] {
+        let reads = answers(Knobs::usual(1, nodes, mode), 100, 10_000);
+        assert!(reads > 400, "{mode:?}: {reads} reads");
+    }
 }
