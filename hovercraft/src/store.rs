@@ -78,12 +78,17 @@ pub struct StoreFull;
 /// An insertion prefetches the slot of the one that comes so much later.
 const AHEAD: usize = 3;
 
+/// The number of slots by which the free list is extended. They fill one page of it.
+const LISTED_AT_ONCE: u32 = 1_024;
+
 /// The bodies of one node.
 #[derive(Clone, Debug)]
 pub struct Store {
     /// The first one holds no body.
     slots: Box<[Slot]>,
     free: Vec<BodyRef>,
+    /// The slots above this one have never been in `free`, so that an idle node touches little of that list.
+    listed: u32,
     places: Places,
     waiting: WaitingList,
     kept: Fifo<Kept>,
@@ -103,12 +108,11 @@ impl Store {
     pub fn new(settings: StoreSettings) -> Self {
         let slots = settings.bodies_max as usize;
         let empty = Slot::free();
-        let mut free = Vec::with_capacity(slots);
-        free.extend((1..=settings.bodies_max).rev().filter_map(BodyRef::new));
-        Self {
+        let mut store = Self {
             spare: SpareBoxes::new(empty.origin),
             slots: vec![empty; slots + 1].into(),
-            free,
+            free: Vec::with_capacity(slots),
+            listed: 0,
             places: Places::new(slots),
             waiting: WaitingList::new(&settings),
             kept: Fifo::with_capacity(QUEUE_MIN.min(2 * slots)),
@@ -116,7 +120,19 @@ impl Store {
             burst: 1,
             retries_expired: 0,
             counters: StoreCounters::default(),
-        }
+        };
+        store.list_more_slots();
+        store
+    }
+
+    /// Adds slots that were never used to the free list. Returns false if there are none.
+    #[cold]
+    fn list_more_slots(&mut self) -> bool {
+        let slots_max = u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX);
+        let before = self.listed;
+        self.listed = before.saturating_add(LISTED_AT_ONCE).min(slots_max);
+        self.free.extend((before..self.listed).rev().filter_map(|below| BodyRef::new(below + 1)));
+        self.listed > before
     }
 
     /// Finds a body in any state.
@@ -136,7 +152,7 @@ impl Store {
     #[must_use]
     pub fn find_to_bind(&self, key: &BodyKey) -> Option<BodyRef> {
         if planted::is(Plant::H8) {
-            let same_id = |slot: &Slot| slot.used && slot.key.id == key.id;
+            let same_id = |slot: &Slot| slot.is_used() && slot.key.id == key.id;
             let at = || self.slots.iter().position(same_id).and_then(|at| u32::try_from(at).ok());
             return self.find(key).or_else(|| at().and_then(BodyRef::new));
         }
@@ -161,7 +177,7 @@ impl Store {
             pool.give_back(body);
             return Err(StoreFull);
         }
-        if self.free.is_empty() {
+        if self.free.is_empty() && !self.list_more_slots() {
             self.evict_kept(pool);
         }
         let Some(at) = self.free.pop() else {
@@ -173,7 +189,7 @@ impl Store {
         let slot = &mut self.slots[at.place()];
         (slot.key, slot.home) = (key, self.places.home(&key.id));
         self.places.insert(slot.home, &key, at);
-        slot.occupy(origin, body.size(), from_client.then_some(self.burst));
+        slot.occupy(origin, from_client.then_some(self.burst));
         slot.body = body;
         self.waiting.push_back(&mut self.slots, at);
         Ok(at)
@@ -190,7 +206,9 @@ impl Store {
         from_client: bool,
         pool: &mut Pool,
     ) -> Option<BodyRef> {
-        let len = u32::try_from(bytes.len()).ok().filter(|_| self.has_room(bytes.len()))?;
+        if !self.has_room(bytes.len()) {
+            return None;
+        }
         let (at, home) = (self.free.pop()?, self.places.home(&id));
         let slots = &mut self.slots[..];
         if let Some(later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
@@ -198,29 +216,26 @@ impl Store {
         }
         let slot = &mut slots[at.place()];
         (slot.key.id, slot.home) = (id, home);
-        slot.occupy(origin(), len, from_client.then_some(self.burst));
+        slot.occupy(origin(), from_client.then_some(self.burst));
+        if !pool.copy_into(&mut slot.body, bytes) {
+            core::hint::cold_path();
+            self.free.push(at);
+            return None;
+        }
         self.waiting.push_back(slots, at);
-        let slot = &mut slots[at.place()];
-        let is_copied = pool.copy_into(&mut slot.body, bytes);
         // This call comes last, because the registers would otherwise be saved around it.
-        slot.key.hash = hash();
-        if is_copied && self.places.insert_if_unused(slot.home, at) {
+        slots[at.place()].key.hash = hash();
+        if self.places.insert_if_unused(home, at) {
             return Some(at);
         }
-        self.insert_unless_stored(at, is_copied, pool)
+        self.insert_unless_stored(at, pool)
     }
 
-    /// Completes [`Self::insert_new`] for a body whose place has another one. Undoes it if that is the same body, or if
-    /// the bytes were not copied.
+    /// Completes [`Self::insert_new`] for a body whose place has another one. Undoes it if that is the same body.
     #[cold]
-    fn insert_unless_stored(
-        &mut self,
-        at: BodyRef,
-        is_copied: bool,
-        pool: &mut Pool,
-    ) -> Option<BodyRef> {
+    fn insert_unless_stored(&mut self, at: BodyRef, pool: &mut Pool) -> Option<BodyRef> {
         let Slot { key, home, .. } = self.slots[at.place()];
-        let is_kept = is_copied && self.find(&key).is_none();
+        let is_kept = self.find(&key).is_none();
         self.places.insert(home, &key, at);
         if !is_kept {
             self.drop_waiting(at, pool);
@@ -270,7 +285,7 @@ impl Store {
     pub fn pin(&mut self, at: BodyRef, index: LogIndex) {
         let slots = &mut self.slots[..];
         let slot = &mut slots[at.place()];
-        assert!(slot.used, "S1: only a body that is here can be pinned");
+        assert!(slot.is_used(), "S1: only a body that is here can be pinned");
         slot.pins += 1;
         slot.logged_at = index;
         self.spare.take(&mut slot.again);
@@ -395,7 +410,7 @@ impl Store {
         pool: &mut Pool,
     ) {
         assert!(slot.pins == 0, "S1: a logged body is never let go");
-        (slot.used, slot.kept_at) = (false, LogIndex::ZERO);
+        slot.kept_at = LogIndex::ZERO;
         pool.take_buffer(&mut slot.body);
         places.remove(slot.home, at);
         free.push(at);

@@ -33,7 +33,7 @@ type OriginState = (ClientAddress, bool, u8, u16);
 impl Store {
     /// Every body here, those that wait first, in their order. Ages enter as an order, slots and bursts not at all.
     pub(crate) fn protocol_state(&self) -> Vec<BodyState> {
-        let used = || self.slots.iter().filter(|slot| slot.used);
+        let used = || self.slots.iter().filter(|slot| slot.is_used());
         let mut ages: Vec<Instant> = used().map(|slot| slot.origin.age_from).collect();
         ages.sort_unstable();
         let state = |slot: &Slot, waits| BodyState {
@@ -61,7 +61,7 @@ impl Store {
         for (at, slot) in self.waiting_slots().enumerate() {
             bodies.push(state(slot, Some(at)));
         }
-        for slot in others.filter(|slot| slot.used) {
+        for slot in others.filter(|slot| slot.is_used()) {
             bodies.push(state(slot, None));
         }
         bodies
@@ -69,7 +69,7 @@ impl Store {
 
     /// How many bodies are here, in any state.
     pub(crate) fn bodies(&self) -> usize {
-        self.slots.len() - 1 - self.free.len()
+        self.listed as usize - self.free.len()
     }
 
     fn waiting_slots(&self) -> impl Iterator<Item = &Slot> {

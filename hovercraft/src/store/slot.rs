@@ -43,16 +43,14 @@ pub(super) struct Slot {
     pub(super) again: Option<Box<Origin>>,
     /// Entries of the log, not yet applied here, that name it.
     pub(super) pins: u32,
-    pub(super) len: u32,
     pub(super) home: Home,
     /// Whether the client's own copy came (S3).
     pub(super) from_client: bool,
     pub(super) waiting: bool,
-    pub(super) used: bool,
 }
 
 // Slots are most of an idle node's memory.
-const _: () = assert!(size_of::<Slot>() <= 184);
+const _: () = assert!(size_of::<Slot>() <= 176);
 
 /// A stored body, read in place.
 #[derive(Clone, Copy)]
@@ -83,7 +81,6 @@ impl Slot {
             key: BodyKey { id: RequestId::default(), hash: 0 },
             home: Home::default(),
             body: Body::default(),
-            len: 0,
             origin: Origin {
                 client: ClientAddress::default(),
                 plain: false,
@@ -100,19 +97,16 @@ impl Slot {
             kept_at: LogIndex::ZERO,
             older: None,
             younger: None,
-            used: false,
             burst: 0,
         }
     }
 
     /// Fills a free slot, except for the key and the bytes. `burst` is set if the body comes from its client.
     #[inline(always)]
-    pub(super) fn occupy(&mut self, origin: Origin, len: u32, burst: Option<u64>) {
+    pub(super) fn occupy(&mut self, origin: Origin, burst: Option<u64>) {
         debug_assert!(self.pins == 0 && self.again.is_none(), "S1: a free slot is in no entry");
         self.origin = origin;
-        self.len = len;
         self.from_client = burst.is_some();
-        self.used = true;
         self.burst = burst.unwrap_or(0);
     }
 
@@ -122,7 +116,13 @@ impl Slot {
         prefetch_index(from_ref(&self.key), 0);
         prefetch_index(from_ref(&self.origin), 0);
         prefetch_index(from_ref(&self.body), 0);
-        prefetch_index(from_ref(&self.used), 0);
+        prefetch_index(from_ref(&self.waiting), 0);
+    }
+
+    /// Whether it holds a body, which is then waiting, logged or kept.
+    #[inline(always)]
+    pub(super) fn is_used(&self) -> bool {
+        self.waiting || self.pins > 0 || self.kept_at != LogIndex::ZERO
     }
 
     /// Whether it is kept for lagging nodes since the entry at `index`.
@@ -150,7 +150,7 @@ impl<'a> Stored<'a> {
 
     #[inline(always)]
     pub(crate) fn len(self) -> u32 {
-        self.0.len
+        self.0.body.size()
     }
 
     /// Where the client's own packets came from, if they came here.

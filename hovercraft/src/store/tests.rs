@@ -75,3 +75,20 @@ fn s2_a_new_body_that_is_refused_leaves_the_store_as_it_was() {
     assert_eq!(insert(2, &[2; 100]), (false, 1, false, 64), "the pool has no buffer");
     assert_eq!(insert(3, &[3; 40]), (true, 2, true, 128), "another body with that ID");
 }
+
+#[test]
+fn s4_every_slot_is_used_before_a_kept_body_is_evicted() {
+    let bodies_max = 2 * LISTED_AT_ONCE + 5;
+    let settings = StoreSettings { bodies_max, unordered_max: 4, unordered_bytes: 1 << 10 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(128));
+    let origin = store.slots[0].origin;
+    for count in 1..=bodies_max + 1 {
+        let key = BodyKey { id: RequestId::default(), hash: count.into() };
+        let at = store.insert(key, origin, Body::copy_from(b"body"), true, &mut pool).unwrap();
+        let index = LogIndex::from_wire(count.into());
+        store.pin(at, index);
+        store.applied(at, index);
+        assert_eq!(store.bodies(), count.min(bodies_max) as usize);
+        assert_eq!(store.counters.kept_evicted, u64::from(count > bodies_max));
+    }
+}

@@ -62,7 +62,7 @@ impl WaitingList {
         let slot = &mut slots[at.place()];
         (slot.waiting, slot.older, slot.younger) = (true, older, younger);
         self.count = self.count.wrapping_add(1);
-        self.bytes = self.bytes.wrapping_add(slot.len as usize);
+        self.bytes = self.bytes.wrapping_add(slot.body.size() as usize);
         slots[place_of(older)].younger = Some(at);
         slots[place_of(younger)].older = Some(at);
     }
@@ -90,7 +90,7 @@ impl WaitingList {
         assert!(slot.waiting, "S2: only a waiting body is in the list");
         slot.waiting = false;
         self.count = self.count.wrapping_sub(1);
-        self.bytes = self.bytes.wrapping_sub(slot.len as usize);
+        self.bytes = self.bytes.wrapping_sub(slot.body.size() as usize);
     }
 }
 
