@@ -93,7 +93,7 @@ impl View {
 
     /// Sends a command to the simulated disks of these nodes. Does nothing if the disks are real.
     ///
-    /// The commands are `hold`, `off`, `on`, `fail`, `full`, `room` and `wipe`.
+    /// The commands are `hold`, `off`, `on`, `fail`, `full`, `room`, `low`, `ample` and `wipe`.
     ///
     /// # Errors
     ///

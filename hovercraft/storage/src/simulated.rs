@@ -68,6 +68,12 @@ impl SimulatedDisk {
         self.state().full = full;
     }
 
+    /// Whether the disk is full.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.state().full
+    }
+
     /// Sets whether the next sync of a file fails.
     pub fn fail_sync(&self, fails: bool) {
         self.state().sync_fails = fails;

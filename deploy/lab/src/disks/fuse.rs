@@ -2,7 +2,7 @@
 //!
 //! The kernel must cache neither names nor pages, because a power cut changes both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -35,6 +35,7 @@ pub fn serve(place: &Path) -> anyhow::Result<()> {
         last: INodeNo::ROOT.0,
         disks: BTreeMap::new(),
         held: BTreeMap::new(),
+        low: BTreeSet::new(),
         removed: BTreeMap::new(),
     };
     fuser::mount(Mounted(Mutex::new(state)), place, &Config::default()).context("FUSE")
@@ -48,6 +49,8 @@ struct State {
     disks: BTreeMap<u8, NodeDisk>,
     /// Syncs that will never complete, for each node whose syncs are held.
     held: BTreeMap<u8, Vec<ReplyEmpty>>,
+    /// The nodes whose disks report no free space, although writes still succeed.
+    low: BTreeSet<u8>,
     /// The contents of removed files of the subdirectory, by inode. A server node reads them while they are open.
     removed: BTreeMap<u64, Vec<u8>>,
 }
@@ -202,6 +205,8 @@ impl State {
             "on" => self.disk(node).switch_on(),
             "fail" => self.disk(node).files(Directory::Data).fail_sync(true),
             "full" | "room" => self.disk(node).set_full(word == "full"),
+            "low" => _ = self.low.insert(node),
+            "ample" => _ = self.low.remove(&node),
             "wipe" => *self.disk(node) = NodeDisk::new(),
             _ => return None,
         }
@@ -447,8 +452,12 @@ impl Filesystem for Mounted {
         reply.ok();
     }
 
-    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, _: &Request, number: INodeNo, reply: ReplyStatfs) {
+        let state = self.state();
+        let is_low =
+            matches!(state.inode(number), Ok(Inode::File(node, ..)) if state.low.contains(&node));
         let blocks = 1 << 28;
-        reply.statfs(blocks, blocks, blocks, 0, 0, 4_096, 255, 4_096);
+        let free = if is_low { 0 } else { blocks };
+        reply.statfs(blocks, free, free, 0, 0, 4_096, 255, 4_096);
     }
 }

@@ -94,6 +94,12 @@ impl Verdict {
         self.is_unknown() && self.counts == Some(true)
     }
 
+    /// Whether its file system lacks the space for the next snapshot. The member may still have preallocated log files.
+    pub fn lacks_disk_space(&self) -> bool {
+        disks::report(self)
+            .is_some_and(|it| it.free_bytes.is_some_and(|free| free < it.wanted_bytes))
+    }
+
     /// Whether it serves by its own report, or else by that of the leader.
     fn is_available(&self) -> bool {
         self.is_serving() || self.counts_without_report()

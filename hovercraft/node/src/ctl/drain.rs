@@ -3,7 +3,7 @@
 use std::thread;
 
 use clap::Args;
-use hovercraft_engine::admin_client::health::{Health, majority};
+use hovercraft_engine::admin_client::health::{Health, Verdict, majority};
 use hovercraft_engine::admin_client::names;
 use hovercraft_engine::admin_client::progress::ProbeError;
 use hovercraft_engine::admin_client::survey::survey;
@@ -127,6 +127,7 @@ fn can_spare(health: Health, known: &Members, node: u8) -> Result<&'static str, 
     let mut others = health.members;
     others.retain(|member| report.counts(member.id));
     if report.dispensable.contains(&node) && majority(known, &others, Some(node)).is_ok() {
+        keeps_disk_space(known, others, node)?;
         let no_probe = ". A disk is full, so no probe was sent, and this rests on earlier entries";
         return Ok(if report.is_disk_full { no_probe } else { "" });
     }
@@ -140,5 +141,20 @@ fn can_spare(health: Health, known: &Members, node: u8) -> Result<&'static str, 
         "no majority counts without node {node}: the leader has no recent, durable acknowledgement from {}. Its \
          packets may be lost, or its disk may hang or be full",
         names(&missing)
+    ))
+}
+
+/// Checks that the stop of `node` does not make the majority depend on a disk that is about to be full.
+fn keeps_disk_space(known: &Members, counted: Vec<Verdict>, node: u8) -> Result<(), String> {
+    let (short, others): (Vec<_>, Vec<_>) =
+        counted.into_iter().partition(Verdict::lacks_disk_space);
+    // If the majority already depends on such a disk, the operator may be stopping nodes to enlarge them.
+    if majority(known, &others, None).is_err() || majority(known, &others, Some(node)).is_ok() {
+        return Ok(());
+    }
+    let short = Vec::from_iter(short.iter().map(|member| member.id));
+    Err(format!(
+        "no majority has disk space without node {node}: the next snapshot does not fit on {}. Free some space there",
+        names(&short)
     ))
 }

@@ -60,6 +60,28 @@ fn a_full_disk_may_stop_with_a_caveat_and_the_others_are_needed() {
 }
 
 #[test]
+fn a_stop_must_not_leave_the_majority_to_a_disk_that_is_nearly_full() {
+    let Some(builder) = on_simulated_disks(nodes(3)) else { return };
+    let cluster = &builder.start();
+    let [low, other] = others(cluster.leader());
+    let drain = |id| format!("drain --node {id}");
+    tell_disk(cluster, "low", low);
+    wait_until("a disk that is filling", || fails(cluster, low, "disk-room"));
+    cluster.ctl_until(&drain(other), |it| {
+        assert!(!it.is_success(), "{it}");
+        it.code == Some(1) && it.stderr.contains(&format!("does not fit on node {low}."))
+    });
+    cluster.ctl_until(&drain(low), Output::is_success);
+
+    // With two such disks, the operator must be able to enlarge either.
+    tell_disk(cluster, "low", other);
+    cluster.ctl_until(&drain(other), Output::is_success);
+    [low, other].into_iter().for_each(|id| tell_disk(cluster, "ample", id));
+    await_health(cluster, &[], Some(1));
+    cluster.ctl_until(&drain(other), Output::is_success);
+}
+
+#[test]
 fn an_unreplicated_server_cannot_be_spared() {
     let cluster = &unreplicated().start();
     let refusal = cluster.ctl_until("drain --node 1 --json", |it| it.code == Some(1));

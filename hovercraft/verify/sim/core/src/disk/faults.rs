@@ -30,6 +30,13 @@ pub enum DiskFault {
     Wiped,
 }
 
+impl Disk {
+    /// Whether its file system has no free space. The node may still have preallocated files.
+    pub(crate) fn is_full(&self) -> bool {
+        self.files.is_full()
+    }
+}
+
 impl Plan {
     /// Drawn apart, so that seeds without disks keep their meaning.
     #[must_use]

@@ -12,9 +12,10 @@ use raft_core::ids::{LogIndex, NodeSet};
 use super::TIMEOUT;
 use crate::checks::{Found, Violation, holds};
 use crate::cluster::Cluster;
-use crate::node::LOOKS_EVERY;
+use crate::node::{LOOKS_EVERY, Node};
 use crate::run::LIVENESS;
 use crate::steps::ms;
+use crate::stops::has_quorum;
 use crate::workload::Workload;
 
 /// The rule that a wrong report breaks.
@@ -169,8 +170,19 @@ impl<W: Workload> Cluster<W> {
         self.run_watched(TIMEOUT / 4)?;
         Ok(self.leader().filter(|&leader| {
             let progress = self.node(leader).replica.progress(self.own_time(leader), through);
-            self.is_running(leader) && progress.dispensable.contains(self.node(victim).id)
+            self.is_running(leader)
+                && progress.dispensable.contains(self.node(victim).id)
+                && !self.is_needed_for_space(victim, progress.counted.unwrap_or(NodeSet::EMPTY))
         }))
+    }
+
+    /// Whether the voters that count and have free disk space are a majority only with the victim.
+    fn is_needed_for_space(&self, victim: u8, counted: NodeSet) -> bool {
+        let has_space = |node: &Node<W>| {
+            counted.contains(node.id) && node.disk.as_ref().is_none_or(|disk| !disk.is_full())
+        };
+        has_quorum(self, has_space)
+            && !has_quorum(self, |node| has_space(node) && node.id.number() != victim)
     }
 
     /// V2, after all faults have ended and the members agree. Earlier complaints get some time to end.
