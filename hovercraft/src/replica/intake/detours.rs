@@ -13,9 +13,10 @@
 //! - D4. Detours expire, and their tables are bounded. They are hints: losing one costs a few retries.
 //! - D5. All attempts of one client to open a session count as one request. The client changes that request's ID twice
 //!   per `plain_window` (HC7c), so a client that has backed off never repeats an ID.
-//! - D6. In mode `raft`, a follower answers a retried write itself, so the leader sees no retry. The follower tells the
+//! - D6. If a retried write reaches only a follower and the leader's reply was lost, that follower answers. It tells the
 //!   leader when it has done so for a run of [`RETRIES`] requests of a session. A client may retry at each follower in
-//!   turn, so a run may skip the requests that the other followers have answered.
+//!   turn, so a run may skip the requests that the other followers have answered. If a follower's reply was lost, the
+//!   retry is forwarded instead, because only the leader can choose another replier.
 //! - D7. On congested links, a detour would overload the remaining ones. The retries then count only from the first lost
 //!   reply, and must continue for four election timeouts.
 //! - D8. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a

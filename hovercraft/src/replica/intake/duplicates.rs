@@ -11,13 +11,15 @@ use raft_core::ids::LogIndex;
 use crate::command::AnswerTo;
 use crate::copies::Reach;
 use crate::entry::EntryKind;
-use crate::log_meta::Unapplied;
 use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::replica::log::key_of;
 use crate::ring::Command;
 use crate::store::{BodyKey, BodyRef, Origin};
 use crate::table::{Asked, Kept, Known};
+
+/// One in so many sessionless IDs can be reserved for requests that open a session.
+const RESERVED_PART: u32 = 8;
 
 /// The result of looking up a request in the tables before it is ordered.
 enum Judged {
@@ -31,6 +33,15 @@ enum Judged {
     NeedsNoReply,
     /// The tables have no capacity for its ID (HC7c).
     Full,
+}
+
+/// How a client has sent a request.
+#[derive(Clone, Copy)]
+struct Sent {
+    /// To all nodes.
+    group: bool,
+    /// As a retry.
+    repeats: bool,
 }
 
 /// How a request relates to a log entry with the same ID and body.
@@ -103,7 +114,8 @@ impl Replica {
                 return;
             }
         }
-        if kind != EntryKind::Read && self.answers_duplicate(now, &key, &origin, asker, group) {
+        let sent = Sent { group, repeats: request.flags.repeats };
+        if kind != EntryKind::Read && self.answers_duplicate(now, &key, &origin, asker, sent) {
             self.pool.give_back(request.body);
             return;
         }
@@ -167,7 +179,7 @@ impl Replica {
         key: &BodyKey,
         origin: &Origin,
         asker: AnswerTo,
-        group: bool,
+        Sent { group, repeats }: Sent,
     ) -> bool {
         let alone = self.has_alone(group);
         match self.judge(now, key, origin) {
@@ -177,7 +189,8 @@ impl Replica {
             Judged::Copy => self.intake.copies_dropped += 1,
             Judged::Applied(kept) => {
                 let own_session = key.id.session != 0 && !group;
-                if !self.leads() && !own_session {
+                let is_evidence = repeats && self.was_replier_a_follower(kept.index);
+                if !self.leads() && (!own_session || is_evidence) {
                     return !alone;
                 }
                 if self.leads() {
@@ -188,10 +201,7 @@ impl Replica {
                 self.answer_from_kept(kept, asker);
             }
             Judged::NeedsNoReply => {}
-            Judged::Full => {
-                self.counters.refused_plain_full += 1;
-                self.refuse_asker(&asker, self.reason_of_full(now, origin));
-            }
+            Judged::Full => self.refuse_as_full(now, origin, &asker),
         }
         true
     }
@@ -229,7 +239,7 @@ impl Replica {
             Known::BelowFloor => Judged::NeedsNoReply,
             // The entry that opens its session may not be applied here yet, so the decision waits until dispatch.
             Known::New | Known::UnknownSession | Known::AboveWindow => {
-                let full = key.id.session == 0 && self.leads() && self.is_full(stamp_us, origin);
+                let full = key.id.session == 0 && self.leads() && self.is_full(now, origin);
                 if full { Judged::Full } else { Judged::Orderable }
             }
         }
@@ -245,24 +255,34 @@ impl Replica {
     }
 
     /// Whether the tables have no capacity for another sessionless ID, or for another session (HC7c).
-    fn is_full(&self, stamp_us: u64, origin: &Origin) -> bool {
-        let Unapplied { plain, openings } = self.unapplied;
-        let (plain, openings) = (plain as usize, openings as usize);
-        self.dispatch.table().is_plain_full(stamp_us, plain, self.dispatch.limits())
-            || (origin.kind == EntryKind::Open
-                && self.dispatch.table().are_sessions_full(
-                    stamp_us,
-                    openings,
-                    self.dispatch.limits(),
-                ))
+    fn is_full(&self, now: Instant, origin: &Origin) -> bool {
+        let (limits, opens) = (self.dispatch.limits(), origin.kind == EntryKind::Open);
+        let reserves = !opens && now < self.intake.reserves_ids_until;
+        let reserved = if reserves { limits.plain_ids_max / RESERVED_PART } else { 0 };
+        let taken = self.unapplied.plain as usize + reserved as usize;
+        self.dispatch.table().is_plain_full(self.log_time_us(now), taken, limits)
+            || (opens && self.are_sessions_full(now))
     }
 
-    /// The reason of a refusal when the tables are full: too many open sessions, or overload.
-    fn reason_of_full(&self, now: Instant, origin: &Origin) -> Reason {
+    fn are_sessions_full(&self, now: Instant) -> bool {
         let (stamp_us, openings) = (self.log_time_us(now), self.unapplied.openings as usize);
-        let full =
-            self.dispatch.table().are_sessions_full(stamp_us, openings, self.dispatch.limits());
-        if full && origin.kind == EntryKind::Open { Reason::AboveWindow } else { Reason::Overload }
+        self.dispatch.table().are_sessions_full(stamp_us, openings, self.dispatch.limits())
+    }
+
+    /// Refuses a request for which the tables have no capacity.
+    ///
+    /// Clients without a session can take each ID as soon as it expires. A client that opens a session retries too
+    /// rarely to compete with them, so its refusal reserves some IDs for a while.
+    fn refuse_as_full(&mut self, now: Instant, origin: &Origin, asker: &AnswerTo) {
+        self.counters.refused_plain_full += 1;
+        if origin.kind == EntryKind::Open {
+            if self.are_sessions_full(now) {
+                return self.refuse_asker(asker, Reason::AboveWindow);
+            }
+            self.intake.reserves_ids_until =
+                self.detour_end(now) + self.dispatch.limits().plain_window;
+        }
+        self.refuse_asker(asker, Reason::Overload);
     }
 
     /// Checks a waiting request again just before it is ordered, because the tables and the time have changed since it
@@ -286,10 +306,7 @@ impl Replica {
             Judged::Applied(kept) => self.answer_from_kept(kept, asker),
             Judged::NeedsNoReply => {}
             Judged::Copy => self.intake.copies_dropped += 1,
-            Judged::Full => {
-                self.counters.refused_plain_full += 1;
-                self.refuse_asker(&asker, self.reason_of_full(now, &origin));
-            }
+            Judged::Full => self.refuse_as_full(now, &origin, &asker),
         }
         self.store.drop_waiting(at, &mut self.pool);
         false

@@ -77,6 +77,8 @@ pub(super) struct Intake {
     copies_end: Option<Instant>,
     /// Standard R2P2 requests that were dropped as network duplicates (HC7c).
     copies_dropped: u64,
+    /// Until when a part of the sessionless IDs is reserved for requests that open a session (HC7c).
+    reserves_ids_until: Instant,
     /// The last client that used a session of another cluster.
     foreign_client: Option<SocketAddr>,
     refusals: Refusals,
@@ -104,6 +106,7 @@ impl Intake {
             detours: Detours::new(settings),
             copies_end: None,
             copies_dropped: 0,
+            reserves_ids_until: Instant::ZERO,
             foreign_client: None,
             refusals: Refusals::default(),
         }

@@ -46,6 +46,14 @@ impl Blame {
 }
 
 impl Replica {
+    /// Whether the entry at `index` names another replier than the present leader, which then needs the retry (D6).
+    pub(in crate::replica::intake) fn was_replier_a_follower(&self, index: LogIndex) -> bool {
+        let Some(Payload::Command(request)) = self.core.entry(index).map(|it| it.payload) else {
+            return false;
+        };
+        self.core.leader().is_some_and(|leader| leader != request.replier)
+    }
+
     /// As leader, notes that a client has retried the applied write at `index`.
     #[cold]
     pub(in crate::replica::intake) fn blame_replier(

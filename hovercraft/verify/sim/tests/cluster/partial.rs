@@ -80,6 +80,21 @@ fn hc27c_a_follower_whose_replies_are_lost_stops_being_chosen() {
 }
 
 #[test]
+fn hc27c_a_retry_at_a_follower_shows_the_leader_whose_reply_was_lost() {
+    let mut knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    knobs.replier = ReplierPolicy::JbsqRotating;
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits { at_nodes: true, ..Habits::USUAL }).unwrap();
+    let [_, follower, _] = cluster.roles().unwrap();
+    cluster.network.block(cluster.endpoint(follower), cluster.clients[0].endpoint);
+    let put = |client: &mut SimClient, now| client.put(now, b"key", b"value");
+    let mut slow = |count| (0..count).filter(|_| time(&mut cluster, put) > ms(15)).count();
+    let (first, later) = (slow(300), slow(30));
+    assert!(first > 0 && later == 0, "{first}, {later}");
+}
+
+#[test]
 fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
     for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
         let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);
