@@ -202,6 +202,8 @@ impl Work {
         }
         let flushed = self.running.writer.flush()?;
         self.writing = flushed.is_none().then(|| now.saturating_add(PAUSE / 10));
+        // As in the engine, a writer that waits for a file wakes the keeper. It must not wait for the node's next turn.
+        self.keeping = self.keeping.or(self.writing.filter(|_| self.running.ledger.wants_keeper()));
         Ok(flushed.map(|flushed| flushed.seq))
     }
 
