@@ -103,6 +103,12 @@ impl Machine {
         self.support.is_some()
     }
 
+    /// The log time of the earliest timer that the applied entries have set.
+    #[inline]
+    pub(super) fn next_timer_us(&self) -> Option<u64> {
+        self.status.next_timer_us
+    }
+
     /// Whether the service needs callers and session events.
     #[inline]
     pub(super) fn tracks_clients(&self) -> bool {

@@ -16,6 +16,7 @@
 //! - R3. A read that this node does not queue or refuse takes the path of an ordered read. A queued read that it drops
 //!   is retried by its client (HC28d).
 //! - R4. Reads take a bounded part of the ring, so that they delay the entries behind them only briefly.
+//! - R5. A state machine's read sees the effect of every timer that was due when the leader confirmed it (HC28c).
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -84,6 +85,8 @@ struct Read {
     arrived: Instant,
     /// Valid once the read is confirmed.
     index: LogIndex,
+    /// The leader's log time then, if the service has timers. Otherwise 0.
+    confirmed_us: u64,
 }
 
 impl Read {
@@ -226,7 +229,7 @@ impl Replica {
         if let Some(body) = has_room.then(|| self.pool.copy(request.body)).flatten() {
             self.counters.body_bytes_copied += request.body.len() as u64;
             let index = LogIndex::ZERO;
-            let read = Read { client, session, number, body, arrived: now, index };
+            let read = Read { client, session, number, body, arrived: now, index, confirmed_us: 0 };
             if request.repeats {
                 self.check_retry(now, read.name(), Retry::ReadIndex(read), None);
             } else {
@@ -290,11 +293,19 @@ impl Replica {
         self.reads.work.forget_done(self.dispatch.consumed());
         let in_ring = u32::try_from(self.reads.work.in_ring.len()).unwrap_or(u32::MAX);
         let (room, mut count) = (IN_RING_MAX.saturating_sub(in_ring), 0);
+        let (applied, next_timer_us) = (self.dispatch.applied(), self.machine.next_timer_us());
+        // R5. Only the applied entries' timers are known here. The leader appends a tick for one that is due.
+        let has_timers_fired = |read: &Read| {
+            read.confirmed_us <= stamp_us
+                || (read.index <= applied
+                    && next_timer_us.is_none_or(|due| due > read.confirmed_us))
+        };
+        let is_ready = |read: &Read| read.index <= index && has_timers_fired(read);
         while self.reads.confirmed > 0
             && count < room
             && self.dispatch.outstanding() < self.settings.commands_max / 2
             && let Some(read) =
-                self.reads.pop_if(|read| read.index <= index || Bug::ReadBeforeIndex.is_planted())
+                self.reads.pop_if(|read| is_ready(read) || Bug::ReadBeforeIndex.is_planted())
         {
             if !self.is_read_permitted(&read, stamp_us) {
                 self.drop_read(read);

@@ -21,7 +21,7 @@ use r2p2::Instant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet, Seq, Term};
 
 use crate::replica::{Replica, Settings};
-use crate::wire::{Notice, READS, ReadReply};
+use crate::wire::{Head, Notice, READS, ReadReply};
 
 /// A query is repeated after twice the duration of the last round, and then at doubling intervals, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -36,8 +36,18 @@ pub(in crate::replica) struct Round {
     /// The nodes that have replied, and their incarnations.
     replied: NodeSet,
     incarnations: [Incarnation; NodeId::MAX_NODES as usize],
-    /// The leader's epoch and read index, once it has replied.
-    leader: Option<(LogIndex, LogIndex)>,
+    /// Set once the leader has replied.
+    leader: Option<Confirmation>,
+}
+
+/// The leader's part of a round (HC28b).
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+struct Confirmation {
+    epoch: LogIndex,
+    /// It covers every entry that any node has committed up to the leader's term.
+    index: LogIndex,
+    /// The leader's log time, if the service has timers. Otherwise 0.
+    log_time_us: u64,
 }
 
 /// The state of this node's rounds.
@@ -147,22 +157,26 @@ impl Replica {
         }
     }
 
-    /// This leader's epoch, and an index that covers every entry that any node has committed up to its term (HC28b).
-    fn read_index(&self) -> Option<(LogIndex, LogIndex)> {
+    /// This node's confirmation, if it leads.
+    fn read_index(&self, now: Instant) -> Option<Confirmation> {
         let core = &self.core;
         let has_committed = core.leader_commit().is_some() || Bug::ReadAtNewLeader.is_planted();
         // An aggregator may tell the followers of a commit before the leader hears of it.
         let counts_alone =
             self.settings.aggregators.is_empty() || Bug::ReadIgnoresAggregator.is_planted();
         let index = if counts_alone { core.commit() } else { core.last_index() };
-        (self.leads() && has_committed).then(|| (core.configuration().epoch, index))
+        (self.leads() && has_committed).then(|| Confirmation {
+            epoch: core.configuration().epoch,
+            index,
+            log_time_us: if self.machine.exists() { self.log_time_us(now) } else { 0 },
+        })
     }
 
     /// Answers a query. The reply waits for no disk: a vote is durable before it counts, so the term of a voter that
     /// has elected a later leader never falls below that leader's.
     pub(in crate::replica) fn on_read_query(&mut self, now: Instant, from: NodeId, number: u64) {
         let mut reply = ReadReply { number, term: self.core.term(), ..ReadReply::default() };
-        if let Some((epoch, index)) = self.read_index() {
+        if let Some(Confirmation { epoch, index, .. }) = self.read_index(now) {
             (reply.epoch, reply.index, reply.commit) = (epoch, index, self.core.commit());
         }
         self.reads.counters.read_queries_answered += 1;
@@ -174,9 +188,11 @@ impl Replica {
     pub(in crate::replica) fn on_read_reply(
         &mut self,
         now: Instant,
-        from: Member,
+        head: &Head,
         reply: ReadReply,
     ) {
+        let from = head.sender;
+        let log_time_us = if self.machine.exists() { head.log_time_us } else { 0 };
         let rounds = &mut self.reads.rounds;
         let is_current = reply.number == rounds.number || Bug::ReadTakesOldReply.is_planted();
         let Some(round) = rounds.current.as_mut().filter(|it| is_current && it.term == reply.term)
@@ -186,7 +202,8 @@ impl Replica {
         round.replied.insert(from.id);
         round.incarnations[from.id.place()] = from.incarnation;
         if reply.index > LogIndex::ZERO {
-            round.leader = Some((reply.epoch, reply.index));
+            round.leader =
+                Some(Confirmation { epoch: reply.epoch, index: reply.index, log_time_us });
         }
         self.try_to_end_round(now);
         // The leader may have deferred this commit notification (HC4b).
@@ -203,7 +220,8 @@ impl Replica {
         else {
             return;
         };
-        let Some((epoch, index)) = round.leader.or_else(|| self.read_index()) else { return };
+        let Some(confirmation) = round.leader.or_else(|| self.read_index(now)) else { return };
+        let Confirmation { epoch, index, log_time_us } = confirmation;
         let has_replied = |voter: Member| {
             voter == core.me()
                 || (round.replied.contains(voter.id)
@@ -217,7 +235,9 @@ impl Replica {
         let (replied, count, reads) = (round.replied, round.reads, &mut self.reads);
         let all = Bug::ReadJoinsRound.is_planted();
         let end = if all { reads.queue.len() } else { reads.confirmed + count };
-        reads.queue.range_mut(reads.confirmed..end).for_each(|read| read.index = index);
+        for read in reads.queue.range_mut(reads.confirmed..end) {
+            (read.index, read.confirmed_us) = (index, log_time_us);
+        }
         reads.confirmed = end;
         let rounds = &mut reads.rounds;
         (rounds.current, rounds.quickest) = (None, replied);

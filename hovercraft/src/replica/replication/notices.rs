@@ -77,7 +77,7 @@ impl Replica {
             }
             Notice::RolledBack(notice) => return self.on_rolled_back(now, head.sender, notice),
             Notice::ReadQuery(number) => self.on_read_query(now, from, number),
-            Notice::ReadReply(reply) => self.on_read_reply(now, head.sender, reply),
+            Notice::ReadReply(reply) => self.on_read_reply(now, head, reply),
             Notice::RetryQuery(query) => self.on_retry_query(now, from, query),
             Notice::RetryReply(query, occupancy) => {
                 self.on_retry_reply(now, from, query, occupancy)

@@ -3,6 +3,7 @@
 mod bugs;
 mod slow;
 mod timed;
+mod timers;
 mod wire;
 
 use core::time::Duration;
