@@ -43,12 +43,14 @@ mod congestion;
 mod contacts;
 mod fan_out;
 mod fast_path;
+mod leader;
 mod link;
 mod loss;
 mod middleboxes;
 mod numbers;
 mod optional;
 mod order;
+mod own_writes;
 mod pause;
 mod read_index;
 mod reply_window;
@@ -70,11 +72,13 @@ pub use transmit::Transmit;
 use congestion::Congestion;
 use contacts::Contacts;
 use fan_out::FanOut;
+use leader::Leader;
 use link::{Link, Opening};
 use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
 use order::Order;
+use own_writes::OwnWrites;
 use pause::Pause;
 use reply_window::ReplyWindow;
 use requests::{Open, Requests};
@@ -106,6 +110,7 @@ pub struct Client {
     contacts: Contacts,
     strangers: OtherClusters,
     fan_out: FanOut,
+    leader: Leader,
     way: Way,
     loss: Loss,
     congestion: Option<Congestion>,
@@ -113,6 +118,8 @@ pub struct Client {
     pause: Pause,
     stale: StaleReads,
     read_index: Option<Box<read_index::ReadIndex>>,
+    /// A read whose body meets one of these conditions is never a ReadIndex read.
+    logged_reads: Vec<fn(&[u8]) -> bool>,
     /// Set if sessions are ordered.
     order: Option<Box<Order>>,
     /// Whether requests may also be sent in a later session, or in none.
@@ -172,6 +179,7 @@ impl Client {
             contacts: Contacts::new(&mut config, now),
             strangers: OtherClusters::new(now),
             fan_out: FanOut::default(),
+            leader: Leader::default(),
             way: Way::new(now),
             loss: Loss::new(config.retry_after),
             congestion: None,
@@ -179,6 +187,7 @@ impl Client {
             pause: Pause::default(),
             stale: StaleReads::default(),
             read_index: None,
+            logged_reads: Vec::new(),
             order: None,
             is_session_optional: false,
             batches: true,
@@ -218,6 +227,9 @@ impl Client {
         let number = self.next_number().ok_or(SubmitError::Full)?;
         self.add_request(now, number, policy, body, tag)?;
         self.numbers.take(now);
+        if let Some(writes) = self.own_writes().filter(|_| policy == Policy::Replicated) {
+            writes.note_write(number);
+        }
         Ok(number)
     }
 
@@ -411,6 +423,7 @@ impl Client {
         }
         (self.congestion, self.reply_window) = (None, None);
         self.order.iter_mut().for_each(|order| order.restart());
+        self.own_writes().into_iter().for_each(|writes| *writes = OwnWrites::default());
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));
     }
 
@@ -438,6 +451,10 @@ impl Client {
                 Event::Answered { .. } | Event::Refused { reason: Reason::NotKept, .. }
             );
             order.ended(&open, was_executed, &mut self.pool);
+        }
+        if let Some(writes) = self.own_writes().filter(|_| !matches!(event, Event::Answered { .. }))
+        {
+            writes.note_unanswered(open.number, open.policy == Policy::Replicated);
         }
         self.pool.give_back(open.body);
         if open.closes {

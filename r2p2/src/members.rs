@@ -1,10 +1,10 @@
 //! Member discovery: a client's query and a node's reply (wire.md 6).
 //!
 //! ```text
-//! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros, or BYPASS_PAYLOAD
+//! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros, BYPASS_PAYLOAD or LEADER_PAYLOAD
 //! answer    RESPONSE, number = nonce, then:
 //!   0  cluster id  8        8  epoch    8
-//!  16  leader      1       17  members  1       18  0  2
+//!  16  leader      1       17  members  1       18  flags  2
 //!  20  for each member: id 1, IP 16, port 2
 //! ```
 //!
@@ -47,6 +47,20 @@ pub(crate) const BYPASS_PAYLOAD: [u8; QUESTION_PAYLOAD.len()] = {
     payload
 };
 
+/// Replaces [`QUESTION_PAYLOAD`] to ask whether the server takes short requests alone. Earlier releases ignore the bit.
+pub(crate) const LEADER_PAYLOAD: [u8; QUESTION_PAYLOAD.len()] = {
+    let mut payload = QUESTION_PAYLOAD;
+    payload[0] = 2;
+    payload
+};
+
+/// The flag with which a leader answers [`LEADER_PAYLOAD`]. Earlier clients reject a list with any flag.
+const TAKES_SHORT_REQUESTS: u16 = 1;
+
+/// The longest request, in bytes, that a client sends only to a leader that [offers that](MemberList::takes_short_requests).
+/// An append has space for four.
+pub const LEADER_ONLY_MAX: usize = 256;
+
 const _: () = assert!(FRONT_LEN == 20 && MEMBER_LEN == 19 && QUESTION_PAYLOAD.len() == 199);
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -56,7 +70,7 @@ struct RawFront {
     epoch: U64,
     leader: u8,
     members: u8,
-    reserved: U16,
+    flags: U16,
 }
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -87,6 +101,7 @@ pub struct MemberList {
     pub leader: u8,
     members: [Contact; MEMBERS_MAX],
     len: u8,
+    flags: u16,
 }
 
 /// A whole answer.
@@ -133,7 +148,8 @@ impl MemberList {
         members: impl Iterator<Item = Contact>,
     ) -> Option<Self> {
         let nobody = Contact { id: 0, data: ClientAddress::default().socket() };
-        let mut list = Self { cluster, epoch, leader, members: [nobody; MEMBERS_MAX], len: 0 };
+        let mut list =
+            Self { cluster, epoch, leader, members: [nobody; MEMBERS_MAX], len: 0, flags: 0 };
         for member in members {
             let before = list.members().last().map_or(0, |before| before.id);
             if member.id <= before || !is_one_host(member.data) {
@@ -151,6 +167,19 @@ impl MemberList {
         &self.members[..usize::from(self.len)]
     }
 
+    /// Whether the sender leads, and its appends carry requests of up to [`LEADER_ONLY_MAX`] bytes to the followers.
+    #[must_use]
+    pub fn takes_short_requests(&self) -> bool {
+        self.flags & TAKES_SHORT_REQUESTS != 0
+    }
+
+    /// The list of a leader that [takes short requests](Self::takes_short_requests). It says so only if `question` asks.
+    #[must_use]
+    pub fn offering_short_requests(self, question: &Packet<'_>) -> Self {
+        let asks = question.payload.first().is_some_and(|flags| flags & LEADER_PAYLOAD[0] != 0);
+        Self { flags: if asks { TAKES_SHORT_REQUESTS } else { 0 }, ..self }
+    }
+
     /// Reads the payload of an answer.
     ///
     /// # Errors
@@ -160,14 +189,16 @@ impl MemberList {
         let bad = ParseError::Payload(payload.len());
         let (front, rest) = RawFront::read_from_prefix(payload).map_err(|_| bad)?;
         let members = <[RawMember]>::ref_from_bytes(rest).map_err(|_| bad)?;
-        if front.reserved.get() != 0 || members.len() != usize::from(front.members) {
+        let flags = front.flags.get();
+        if flags & !TAKES_SHORT_REQUESTS != 0 || members.len() != usize::from(front.members) {
             return Err(bad);
         }
         let contacts = members.iter().map(|raw| Contact {
             id: raw.id,
             data: ClientAddress { ip: raw.ip, port: raw.port.get() }.socket(),
         });
-        Self::new(front.cluster.get(), front.epoch.get(), front.leader, contacts).ok_or(bad)
+        let list = Self::new(front.cluster.get(), front.epoch.get(), front.leader, contacts);
+        Ok(Self { flags, ..list.ok_or(bad)? })
     }
 
     /// The answer to the question with this nonce.
@@ -180,7 +211,7 @@ impl MemberList {
             epoch: U64::new(self.epoch),
             leader: self.leader,
             members: self.len,
-            reserved: U16::ZERO,
+            flags: U16::new(self.flags),
         };
         let mut answer = Answer { bytes: [0; ANSWER_MAX], len: 0 };
         answer.put(&Head::new(&header, Some(&extension)));

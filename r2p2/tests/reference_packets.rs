@@ -240,12 +240,14 @@ fn a_list_of_members_that_contradicts_itself_is_refused() {
     let one = "01 00000000000000000000ffff0a000001 1f40";
     let two = "02 00000000000000000000ffff0a000002 1f40";
     let good = bytes(&format!("{front} 02 0000 {one} {two}"));
-    assert!(MemberList::parse(&good).is_ok());
+    assert!(!MemberList::parse(&good).unwrap().takes_short_requests());
+    let offer = bytes(&format!("{front} 01 0001 {one}"));
+    assert!(MemberList::parse(&offer).unwrap().takes_short_requests());
     for (why, rest) in [
         ("fewer than it says", format!("02 0000 {one}")),
         ("more than it says", format!("01 0000 {one} {two}")),
         ("nobody", "00 0000".to_owned()),
-        ("reserved bytes", format!("01 0001 {one}")),
+        ("an unknown flag", format!("01 0002 {one}")),
         ("out of order", format!("02 0000 {two} {one}")),
         ("one twice", format!("02 0000 {one} {one}")),
         ("number 0", format!("01 0000 00{}", &one[2..])),

@@ -439,6 +439,16 @@ impl Group {
         usize::from(self.mtu) - IPV4_UDP_HEADERS
     }
 
+    /// Whether clients in mode `hovercraft` send short requests only to the leader, whose appends carry them.
+    #[must_use]
+    pub fn inlines_short_requests(&self) -> bool {
+        let is_offloaded = self.aggregated || self.node.fast_ack || self.node.kernel_quorum;
+        self.mode == Mode::Hovercraft
+            && self.multicast.is_none()
+            && self.fan_out == FanOut::Auto
+            && !is_offloaded
+    }
+
     /// Switches that appends go through.
     #[must_use]
     pub fn aggregators(&self) -> &[SocketAddr] {

@@ -2,11 +2,12 @@
 
 use r2p2::Instant;
 use r2p2::buffer::Pool;
+use r2p2::members::LEADER_ONLY_MAX;
 use r2p2::request_id::RequestId;
 use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, NodeId, Term};
 
-use super::{Mode, Replica};
+use super::{Mode, Replica, Stage};
 use crate::entry::Request;
 use crate::log_meta::{EntryMeta, LogMeta, Unapplied};
 use crate::log_time::LastStamp;
@@ -17,9 +18,46 @@ use crate::trace::Phase;
 const EVICTED_AT_ONCE: usize = 64;
 
 /// In mode `raft`, a body up to this length travels inside its append. Followers fetch a longer one from the leader.
-pub(super) const INLINE_MAX: usize = 1_200;
+const INLINE_MAX: usize = 1_200;
+
+/// Which bodies travel inside their appends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Inlining {
+    /// The length of the shortest body that does not.
+    shorter_than: usize,
+}
+
+impl Inlining {
+    pub(super) fn of(mode: Mode) -> Self {
+        Self { shorter_than: if mode == Mode::Raft { INLINE_MAX + 1 } else { 0 } }
+    }
+
+    #[inline(always)]
+    pub(super) fn is_on(self) -> bool {
+        self.shorter_than > 0
+    }
+
+    #[inline(always)]
+    pub(super) fn covers(self, len: u32) -> bool {
+        (len as usize) < self.shorter_than
+    }
+}
 
 impl Replica {
+    /// In mode `hovercraft`, makes appends carry short bodies, so that clients need to send those only to the leader
+    /// (HC6e). Use it for a cluster without multicast. It has no effect in other modes.
+    ///
+    /// # Panics
+    ///
+    /// If this node already belongs to a cluster, or has an aggregator.
+    pub fn inline_short_bodies(&mut self) {
+        assert!(self.membership.stage() != Stage::Member, "the log has entries of fixed length");
+        assert!(self.settings.aggregators.is_empty(), "a switch does not pass on bodies");
+        if self.settings.mode == Mode::Hovercraft {
+            self.inlining = Inlining { shorter_than: LEADER_ONLY_MAX + 1 };
+        }
+    }
+
     /// Evicts bodies that are retained for lagging members, until the pool has space for new requests, including the
     /// longest one (HC1d).
     #[inline]
@@ -38,12 +76,12 @@ impl Replica {
     }
 
     pub(super) fn mark_inline(&self, entries: &mut [Entry<Request>]) {
-        if self.settings.mode != Mode::Raft {
+        if !self.inlining.is_on() {
             return;
         }
         for entry in entries {
             if let Payload::Command(request) = &mut entry.payload {
-                request.inline = is_inline(request.len);
+                request.inline = self.inlining.covers(request.len);
             }
         }
     }
@@ -81,11 +119,6 @@ impl Replica {
 fn id_and_replier(entry: &Entry<Request>) -> (&RequestId, NodeId) {
     let Payload::Command(request) = &entry.payload else { unreachable!("the entry is a request") };
     (&request.id, request.replier)
-}
-
-/// Whether mode `raft` sends a body of this length inside its append.
-pub(super) fn is_inline(len: u32) -> bool {
-    len as usize <= INLINE_MAX
 }
 
 /// The key of an entry's body.

@@ -80,6 +80,7 @@ use intake::Intake;
 pub use intake::{AccessError, Arrival};
 use keys::Keys;
 pub use keys::KeysStatus;
+use log::Inlining;
 use machine::Machine;
 pub use machine::{ConfigureError, StepFate, StepWish};
 pub use membership::{
@@ -121,6 +122,7 @@ pub struct Replica {
 
     // Shared by all modules.
     settings: Settings,
+    inlining: Inlining,
     /// Whether intake's fast path is enabled.
     fast_path: bool,
     /// Until this node belongs to a cluster, the core has no voters and does nothing.
@@ -162,6 +164,7 @@ impl Replica {
             storage: Storage::default(),
             monitor: Monitor::new(&settings, now),
             keys: Keys::new(&settings),
+            inlining: Inlining::of(settings.mode),
             fast_path: true,
             core: membership::no_member(&settings, now),
             meta: LogMeta::new(settings.log_entries as usize),

@@ -164,6 +164,7 @@ impl Client {
             expiry: session.expiry,
         });
         self.link = Link::Open(Session { has_fast_mac, ..session });
+        self.begin_reads_at(from);
         if self.is_session_optional {
             self.resend_moved_requests();
         }
@@ -392,7 +393,9 @@ impl Client {
             return self.replace_lost_session();
         }
         let reason = Reason::UnknownSession;
-        let once = is_proven && self.requests.get(refused).tries == 1;
+        let open = self.requests.get(refused);
+        // A ReadIndex attempt in a session that has ended gets no refusal, so such a read always needs a retry.
+        let once = is_proven && (open.tries == 1 || self.may_use_read_index(open.policy));
         self.end_only(refused, |tag, number| match once {
             true => Event::Refused { tag, number, reason },
             false => Event::Unknown { tag, number },

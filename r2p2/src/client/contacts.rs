@@ -154,6 +154,7 @@ impl Client {
         } else if self.contacts.tries > 0 {
             self.keep_given(from);
         }
+        self.note_leader_in(&list, from);
         if self.contacts.left_server_at.take().is_some_and(|at| !news && self.heard_at < at) {
             self.prefer(from); // D5
         }
@@ -179,6 +180,7 @@ impl Client {
         // Places in the old list, which open requests remember, mean nothing from now on.
         self.preferred_since = self.now;
         self.stale.servers.clear();
+        self.leader.server = None;
         self.read_index.iter_mut().for_each(|it| it.servers.clear());
         self.config.servers.clear();
         self.config.servers.extend(members.iter().map(|member| member.data));

@@ -31,7 +31,7 @@ impl Client {
     /// Writes the header for the first attempt of a short request, and returns its destination.
     #[inline(always)]
     pub(super) fn send_fast(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
-        let (to, server) = self.destination(self.requests.get(place).policy, 0);
+        let (to, server) = self.first_destination(self.requests.get(place));
         Some((to, self.send_first(place, to == EVERY_SERVER, server)?))
     }
 
@@ -48,11 +48,13 @@ impl Client {
         else {
             return;
         };
-        let policy = self.requests.get(first).policy;
-        let (to, server) = self.destination(policy, 0);
+        let first = self.requests.get(first);
+        let (policy, leader) = (first.policy, self.leader_for(first));
+        let (to, server) = self.first_destination(first);
         let copies = to == EVERY_SERVER;
         while let Some(place) = next(self)
             && self.requests.get(place).policy == policy
+            && self.leader_for(self.requests.get(place)) == leader
             && self.send_first(place, copies, server).is_some()
         {
             let to = if copies { &self.config.servers[..] } else { core::slice::from_ref(&to) };

@@ -243,6 +243,7 @@ impl Client {
         }
         (self.preferred, self.preferred_since) = (server, self.now);
         self.contacts.left_server_at = None;
+        self.follow_leader(server);
         // An explicit `retry_after` keeps its meaning.
         let mut next = self.numbers.open_from(0).filter(|_| self.loss.retries_early);
         while let Some(number) = next {

@@ -17,6 +17,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use super::link::Link;
+use super::own_writes::OwnWrites;
 use super::{Client, Mode, SHORT_MAX};
 use crate::Instant;
 use crate::extension::Flags;
@@ -54,6 +55,8 @@ pub(super) struct ReadIndex {
     turn: usize,
     run: (Instant, u8),
     counters: ReadIndexCounters,
+    /// Set if reads must not overtake this client's writes.
+    pub(super) own_writes: Option<OwnWrites>,
 }
 
 /// I2.
@@ -105,6 +108,43 @@ impl Client {
         // Clients that start together begin at different servers.
         let turn = usize::from(crate::fragment::low_16(self.random.next()));
         self.read_index = Some(Box::new(ReadIndex { servers, turn, ..ReadIndex::default() }));
+    }
+
+    /// Like [`Self::enable_read_index`], but a read gets a log entry while it could overtake a write of this client.
+    ///
+    /// # Panics
+    ///
+    /// If the client does not use sessions, or has a request in flight.
+    pub fn prefer_read_index(&mut self) {
+        assert_eq!(self.open(), 0, "earlier writes would go unnoticed");
+        self.enable_read_index();
+        self.read_index.iter_mut().for_each(|it| it.own_writes = Some(OwnWrites::default()));
+    }
+
+    /// Gives a log entry to each read whose body meets this condition, or that of an earlier call.
+    pub fn log_reads_if(&mut self, condition: fn(&[u8]) -> bool) {
+        self.logged_reads.push(condition);
+    }
+
+    /// When the session was opened, or last got a reply from the log. `None` unless it is open.
+    #[must_use]
+    pub fn session_used_at(&self) -> Option<Instant> {
+        if let Link::Open(link) = &self.link { Some(link.used_at) } else { None }
+    }
+
+    /// The record of this session's writes, if reads must not overtake them.
+    #[inline(always)]
+    pub(super) fn own_writes(&mut self) -> Option<&mut OwnWrites> {
+        self.read_index.as_mut()?.own_writes.as_mut()
+    }
+
+    /// Notes the server that has just opened the session. It is alive, so a client with few reads begins there.
+    pub(super) fn begin_reads_at(&mut self, from: SocketAddr) {
+        let (servers, state) = (&self.config.servers, self.read_index.as_mut());
+        let server = servers.iter().position(|&server| server == from);
+        if let Some((state, server)) = state.filter(|it| it.own_writes.is_some()).zip(server) {
+            state.turn = server + servers.len() - 1;
+        }
     }
 
     /// What has become of the reads. `None` without [`Self::enable_read_index`].
@@ -161,7 +201,10 @@ impl Client {
             && !has_timed_out
             && self.now < link.used_at + link.expiry / 4
             && open.body.len() <= SHORT_MAX
-            && self.order.is_none();
+            && self.order.is_none()
+            && !self.logged_reads.iter().any(|needs_entry| needs_entry(&open.body));
+        let (number, floor) = (open.number, self.numbers.floor());
+        let may = may && self.own_writes().is_none_or(|it| it.let_pass(number, floor));
         let count = self.config.servers.len().min(usize::from(u8::MAX));
         self.read_index.as_mut().filter(|_| may)?.choose(
             self.now,

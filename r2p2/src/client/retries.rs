@@ -106,7 +106,7 @@ impl Client {
         if open.sent_to.is_none() {
             return self.everybody_answered(open.silent_tries(), open.sent_at);
         }
-        self.heard_at = self.now;
+        (self.heard_at, self.leader.misses) = (self.now, 0);
         self.prefer(from);
     }
 

@@ -8,7 +8,7 @@ use crate::answer;
 use crate::extension::{FLAG_REPEATS, FLAGS_AT, Flags};
 use crate::fragment::{Form, low_16};
 use crate::header::Policy;
-use crate::members::{BYPASS_PAYLOAD, QUESTION_PAYLOAD};
+use crate::members::{BYPASS_PAYLOAD, LEADER_PAYLOAD, QUESTION_PAYLOAD};
 use crate::read_index::unmark;
 use crate::table::Place;
 
@@ -55,6 +55,7 @@ impl Client {
                 Tail::Opening if self.key.is_some() => &self.challenge[..],
                 Tail::Opening | Tail::Empty => &[],
                 Tail::Question if self.contacts.reports_bypass => &BYPASS_PAYLOAD,
+                Tail::Question if self.leader.is_wanted => &LEADER_PAYLOAD,
                 Tail::Question => &QUESTION_PAYLOAD,
                 Tail::Cancellation => &crate::cancel::BODY,
                 Tail::Asked(len) => &self.asked[..len],
@@ -212,10 +213,13 @@ impl Client {
             return Some(sent);
         }
         let open = self.requests.get(place);
+        let silent = open.sent_to.filter(|_| !open.refused);
         let (timed_tries, (to, server)) = match open.stale_attempt {
+            None if open.tries == 0 => (0, self.first_destination(open)),
             None => (open.timed_tries(), self.destination(open.policy, open.silent_tries())),
             Some(_) => (self.stale_rounds(open), self.stale_destination(place)),
         };
+        self.note_missed_by(silent.filter(|_| server.is_none()));
         let open = self.requests.get(place);
         let form = self.form_to(place, to);
         if let Form::Request { session, number, policy, .. } = form

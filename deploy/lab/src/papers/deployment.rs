@@ -104,11 +104,12 @@ fn group(file: &HostsFile, experiment: &Experiment) -> GroupSettings {
         && system.backend != figures::Backend::Kernel;
     group.multicast = group.multicast.filter(|_| is_multicast);
     let has_part = |part| system.in_kernel.contains(&part);
-    // With `auto`, clients would fall back to unicast where multicast is broken.
+    // With `auto`, clients would fall back to unicast where multicast is broken, and send short requests only to the
+    // leader where there is none.
     group.fan_out = match &group.multicast {
         _ if has_part(KernelPart::Tc) => "tc".into(),
         Some(_) => "multicast".into(),
-        None => "auto".into(),
+        None => "unicast".into(),
     };
     group.fast_ack = has_part(KernelPart::FastAck);
     group.kernel_quorum = has_part(KernelPart::Quorum);

@@ -187,6 +187,9 @@ fn beginning<S: Service + Send + 'static>(
     if plan.group.multicast.is_none() {
         replica.expect_no_multicast();
     }
+    if plan.group.inlines_short_requests() {
+        replica.inline_short_bodies();
+    }
     if !plan.access.is_open() {
         replica.set_first_access(plan.access.clone());
     }

@@ -20,7 +20,6 @@ use thiserror::Error;
 
 use crate::access::{AccessList, CLUSTER, Right};
 use crate::entry::{EntryKind, Request};
-use crate::replica::log::is_inline;
 use crate::replica::{Mode, NotNewer, Replica};
 use crate::replier::Work;
 use crate::store::BodyKey;
@@ -280,7 +279,7 @@ impl Replica {
             above_floor: level,
             stamp_us: self.log_time_us(now),
             replier: self.settings.me,
-            inline: self.settings.mode == Mode::Raft && is_inline(len),
+            inline: self.inlining.covers(len),
         };
         self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
         self.bind_own(index, &request, at, term, now);

@@ -47,6 +47,9 @@ impl Replica {
             self.multicast_watch.came(arrival.group, copies);
             self.intake.deaf_leader.group_heard =
                 if self.leads() { now } else { arrival.not_before.min(now) };
+        } else if self.inlining.is_on() && self.leads() {
+            // HC6e: most requests come only here, so this leader is not deaf.
+            self.intake.deaf_leader.group_heard = now;
         }
         group
     }

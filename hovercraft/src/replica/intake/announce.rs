@@ -1,4 +1,5 @@
-//! In mode `raft`, a new leader notifies recent clients, so that they find it without a timeout (design HC19d).
+//! Where clients send requests only to the leader, a new one notifies recent clients. They then find it without a
+//! timeout (design HC19d).
 
 use core::time::Duration;
 
@@ -8,7 +9,7 @@ use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 
 use crate::log_time::micros;
-use crate::replica::{Mode, Replica};
+use crate::replica::Replica;
 
 /// The leader notifies the clients of this many entries at the end of the log, unless an entry is older than `AGE_MAX`.
 const ENTRIES: u64 = 4_096;
@@ -18,7 +19,7 @@ impl Replica {
     /// The message is a hint. A client that does not get it finds the leader by its probes.
     #[cold]
     pub(in crate::replica) fn announce_leadership(&mut self) {
-        if self.settings.mode != Mode::Raft {
+        if !self.inlining.is_on() {
             return;
         }
         let last = self.core.last_index();

@@ -45,6 +45,8 @@ impl Replica {
         if members::reports_bypass(packet) {
             self.on_bypass_reported(now);
         }
+        let is_offered = self.leads() && self.inlining.is_on();
+        let list = if is_offered { list.offering_short_requests(packet) } else { list };
         self.counters.members_told += 1;
         self.outbox.to_client(arrival.from, &[&list.emit(nonce)]);
     }

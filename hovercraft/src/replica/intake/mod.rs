@@ -27,6 +27,7 @@ use core::net::SocketAddr;
 use r2p2::Instant;
 use r2p2::buffer::Pool;
 use r2p2::reassembly::Reassembly;
+use r2p2::request_id::RequestId;
 
 use super::{Replica, Settings};
 use crate::forwards::Forwards;
@@ -133,6 +134,11 @@ impl Intake {
     #[inline]
     pub(super) fn affects_ordering(&self) -> bool {
         self.detours.affect_ordering()
+    }
+
+    /// Whether this node has recently seen a retry of the request (HC27c).
+    pub(super) fn is_retried(&mut self, id: &RequestId) -> bool {
+        self.detours.is_retried(id)
     }
 
     /// Notes that a retry waits to be ordered, whose replier must be recorded (HC27c).

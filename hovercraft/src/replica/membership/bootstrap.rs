@@ -235,7 +235,7 @@ impl Replica {
         self.core = Core::new(me, config, birth, start, seed, now);
         self.core.set_volatile(!self.storage.is_on_disk());
         self.core.omit_commit_outputs();
-        if self.settings.mode != Mode::Raft {
+        if !self.inlining.is_on() {
             self.core.set_command_len(ENTRY_LEN);
         }
         self.samples_at_ns = 0;

@@ -1,7 +1,6 @@
 //! The leader turns unordered requests into log entries (HovercRaft paper, "ordering", and design HC4, HC6, HC7).
 
 use r2p2::Instant;
-use r2p2::request_id::ClientAddress;
 use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, NodeId};
 use raft_core::raft::ProposeError;
@@ -10,7 +9,8 @@ use super::entries::{Changed, Ended, EntryWriter, Moment, Run};
 use crate::copies::Reach;
 use crate::entry::EntryKind;
 use crate::log_time::{LastStamp, micros};
-use crate::replica::{Mode, Replica};
+use crate::replica::Replica;
+use crate::replier::ReplierPolicy;
 use crate::spans::{Span, nanoseconds};
 use crate::store::{BodyRef, Origin, Stored};
 use crate::trace::Phase;
@@ -80,7 +80,7 @@ impl Replica {
                 stamp: LastStamp { stamp_us, appended_at: now, term: self.core.term() },
                 eligible,
                 leader: self.settings.me,
-                inlines: self.settings.mode == Mode::Raft,
+                inlining: self.inlining,
             },
             window_end: window_end.unwrap_or(LogIndex::from_wire(u64::MAX)),
             is_window_full: false,
@@ -196,7 +196,7 @@ impl Replica {
             return Err(NotNow::Stop);
         }
         let has_detours = self.intake.affects_ordering();
-        let detour = if has_detours { self.detour_for(self.store.origin(at).client) } else { None };
+        let detour = if has_detours { self.detour_for(at) } else { None };
         let stored = self.store.get(at);
         let (key, origin) = (stored.key(), stored.origin());
         let asked = origin.plain.then(|| self.asked(now, key, origin));
@@ -242,10 +242,16 @@ impl Replica {
         if is_orderable { Ok(()) } else { Err(NotNow::Skip) }
     }
 
-    /// The replier for a client that some nodes cannot reach (HC27c).
+    /// The replier for a client that some nodes cannot reach, or for a retry while some voters do not count (HC27c).
     #[cold]
-    fn detour_for(&mut self, client: ClientAddress) -> Option<NodeId> {
-        let avoided = Some(self.avoided_for(client)).filter(|nodes| !nodes.is_empty())?;
+    fn detour_for(&mut self, at: BodyRef) -> Option<NodeId> {
+        let avoided = self.avoided_for(self.store.origin(at).client);
+        let may_be_failed = self.settings.replier_policy() != ReplierPolicy::Leader
+            && self.intake.is_retried(&self.store.key(at).id)
+            && self.detour_repliers() != self.eligible();
+        if avoided.is_empty() && !may_be_failed {
+            return None;
+        }
         let others = self.detour_repliers().without(avoided);
         self.ordering.repliers.choose_detour(others)
     }

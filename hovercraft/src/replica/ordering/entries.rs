@@ -12,7 +12,7 @@ use crate::entry::{EntryKind, Request};
 use crate::log_meta::{EntryMeta, LogMeta, Unapplied};
 use crate::log_time::LastStamp;
 use crate::replica::Core;
-use crate::replica::log::is_inline;
+use crate::replica::log::Inlining;
 use crate::replier::Repliers;
 use crate::store::{BodyRef, Store, Stored};
 
@@ -22,8 +22,7 @@ pub(super) struct Moment {
     pub(super) stamp: LastStamp,
     pub(super) eligible: NodeSet,
     pub(super) leader: NodeId,
-    /// Whether short bodies travel inside the appends.
-    pub(super) inlines: bool,
+    pub(super) inlining: Inlining,
 }
 
 /// Consecutive waiting requests that may be appended. They have the same age.
@@ -128,6 +127,6 @@ fn request_of(stored: Stored<'_>, moment: &Moment, replier: NodeId) -> Request {
         above_floor: origin.above_floor,
         stamp_us: moment.stamp.stamp_us,
         replier,
-        inline: moment.inlines && is_inline(stored.len()),
+        inline: moment.inlining.covers(stored.len()),
     }
 }

@@ -300,7 +300,7 @@ impl Replica {
         }
     }
 
-    /// Stores the bodies that an append carries in mode `raft`.
+    /// Stores the bodies that an append carries.
     #[inline(never)]
     fn take_inline(&mut self, now: Instant, entries: &[Entry<Request>], bodies: Bodies<'_>) {
         for (entry, body) in entries.iter().zip(bodies.iter()) {

@@ -9,7 +9,7 @@ use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 use crate::entry::{EntryKind, Request};
 use crate::recovery::{Ask, LostBody};
 use crate::replica::catch_up::FAR;
-use crate::replica::log::{is_inline, key_of};
+use crate::replica::log::key_of;
 use crate::replica::membership::newest_configuration;
 use crate::replica::{Mode, Replica, body_hashes};
 use crate::store::{BodyKey, Origin};
@@ -35,7 +35,7 @@ impl Replica {
             let key = BodyKey { id: request.id, hash: request.hash };
             if self.store.find(&key).is_none() {
                 let pool = &mut self.pool;
-                let pulled = self.settings.mode == Mode::Raft && !is_inline(request.len);
+                let pulled = self.settings.mode == Mode::Raft && !self.inlining.covers(request.len);
                 if self.replication.recovery.want(now, key, request.len, from.id, index, pool) {
                     self.trace.record(Phase::Missed, index, &request.id);
                     self.counters.bodies_pulled += u64::from(pulled);

@@ -12,7 +12,7 @@ use raft_core::output::Output as CoreOutput;
 
 use super::append_source::AppendSource;
 use super::binding::BodyBinder;
-use crate::replica::{Mode, Replica, is_leader};
+use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
 use crate::trace::Phase;
 use crate::wire::{Ack, Head, Ticket, Way};
@@ -349,7 +349,7 @@ impl Replica {
             meta: &self.meta,
             store: &self.store,
             configuration_bytes: &mut self.replication.configuration_bytes,
-            inlines: self.settings.mode == Mode::Raft,
+            inlines: self.inlining.is_on(),
         };
         source.write(append, writer)
     }

@@ -6,11 +6,11 @@
 use core::time::Duration;
 
 use r2p2::Instant;
-use r2p2::request_id::ClientAddress;
+use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, NodeId};
 
-use super::{KEPT, host_of};
+use super::{Detours, KEPT, host_of, request_key};
 use crate::replica::Replica;
 
 /// The score at which a replier has failed. Its lost reply adds one, and that of another node takes [`DOUBT`].
@@ -42,6 +42,12 @@ impl Blame {
         }
         (self.score, self.last_at) = ((self.score + 1).min(PROVEN), now);
         self.score == PROVEN && now >= self.since + interval * LASTING
+    }
+}
+
+impl Detours {
+    pub(in crate::replica::intake) fn is_retried(&mut self, id: &RequestId) -> bool {
+        self.find(request_key(id)).is_some_and(|it| it.count > 0)
     }
 }
 

@@ -54,6 +54,8 @@ pub struct SimClient<W> {
     pub paused_until: Duration,
     /// If its sessions are ordered: the requests that have ended, by tag.
     pub(crate) ordered: Option<BTreeMap<u64, Submitted>>,
+    /// Whether its processes send short requests only to the leader.
+    seeks_leader: bool,
     /// Whether the service has reported a failure in the last reply.
     pub is_last_failed: bool,
     /// The reason for the last refusal.
@@ -119,6 +121,7 @@ impl<W: Workload> SimClient<W> {
             burst: 0,
             paused_until: Duration::ZERO,
             ordered: None,
+            seeks_leader: false,
             is_last_failed: false,
             last_refusal: None,
             workload: PhantomData,
@@ -135,6 +138,12 @@ impl<W: Workload> SimClient<W> {
     pub(crate) fn set_ordered(&mut self) {
         self.client.set_ordered();
         self.ordered = Some(BTreeMap::new());
+    }
+
+    /// All its processes send short requests only to the leader.
+    pub(crate) fn send_short_requests_to_leader(&mut self) {
+        self.client.send_short_requests_to_leader();
+        self.seeks_leader = true;
     }
 
     /// All its processes send ReadIndex reads.
@@ -294,6 +303,9 @@ impl<W: Workload> SimClient<W> {
         self.client = new_client(self.config.clone(), self.seed, now)?;
         if uses_read_index {
             self.enable_read_index();
+        }
+        if self.seeks_leader {
+            self.client.send_short_requests_to_leader();
         }
         if let Some(key) = self.key.clone() {
             self.client.set_key(key);

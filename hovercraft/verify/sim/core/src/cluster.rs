@@ -193,8 +193,10 @@ impl<W: Workload> Cluster<W> {
         let published = habits.mode == ClientMode::Plain && !limits.copies_within.is_zero();
         // Of what a follower passes on each copy has a way of its own, too.
         let multicast = self.knobs.mode == Mode::Hovercraft && (published || !habits.at_nodes);
-        let copies =
-            habits.copies && self.knobs.middlebox.is_none() && habits.mode == ClientMode::Session;
+        let inlines = crate::without_multicast::applies(&self.knobs, self.workload.depth());
+        let copies = (habits.copies || inlines)
+            && self.knobs.middlebox.is_none()
+            && habits.mode == ClientMode::Session;
         if published {
             let direct = self.knobs.mode == Mode::Hovercraft && self.knobs.middlebox.is_none();
             let within = if direct { limits.copies_within * 9 / 10 } else { Duration::ZERO };
@@ -222,6 +224,10 @@ impl<W: Workload> Cluster<W> {
         let (seed, at) = (self.knobs.seed, (endpoint, own));
         let client = SimClient::new(name, seed, at, config, habits, self.now);
         let mut client = client.expect("habits that make a client");
+        // The clients that the seed has given copies are those of an earlier release.
+        if inlines && !habits.copies {
+            client.send_short_requests_to_leader();
+        }
         if self.knobs.closed && habits.mode == ClientMode::Session {
             let key = crate::access::key_of(host - 1);
             let encrypts = crate::access::encryption(&self.knobs) != Encryption::Off;

@@ -44,4 +44,5 @@ pub mod shrink;
 pub mod steps;
 mod stops;
 pub mod switch;
+pub mod without_multicast;
 pub mod workload;

@@ -235,6 +235,9 @@ pub fn halves<S: Service + 'static>(
     };
     replica.kernel = knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
     let mut application = Application::new(service, application);
+    if crate::without_multicast::applies(knobs, depth) {
+        replica.both(hovercraft::replica::Replica::inline_short_bodies);
+    }
     if knobs.closed {
         replica.both(|replica| replica.set_first_access(crate::access::first_list()));
     }

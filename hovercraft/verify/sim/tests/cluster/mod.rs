@@ -19,6 +19,7 @@ mod returns;
 mod rolling;
 mod switch;
 mod upgrade;
+mod without_multicast;
 
 use core::time::Duration;
 

@@ -95,6 +95,26 @@ fn hc27c_a_retry_at_a_follower_shows_the_leader_whose_reply_was_lost() {
 }
 
 #[test]
+fn hc27c_a_retried_read_is_not_given_to_a_dead_voter() {
+    let knobs = Knobs::usual(1, 5, Mode::Hovercraft);
+    let knobs = Knobs { replier: ReplierPolicy::Random, bound: 1_024, ..knobs };
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    let [_, first, second, ..] = cluster.roles::<5>().unwrap();
+    [first, second].into_iter().for_each(|node| cluster.crash(node));
+    pass(&mut cluster, 1_000);
+    let retries = Vec::from_iter((0..40).map(|_| {
+        let before = cluster.clients[0].counters().repeated;
+        time(&mut cluster, SimClient::scan);
+        cluster.clients[0].counters().repeated - before
+    }));
+    // The first check of a retry waits for the dead voters.
+    let later = &retries[retries.iter().position(|&it| it > 0).unwrap() + 1..];
+    assert_eq!(later.iter().max(), Some(&1), "{retries:?}");
+}
+
+#[test]
 fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
     for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
         let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);

@@ -20,11 +20,10 @@ impl Property for Bounds {
         *returned += view.news.cut;
         // Recovered bodies wait for the append that asked for them.
         let parked = u64::from(room.parked_max) * u64::from(room.append_entries_max);
-        let asked_for = match knobs.mode {
-            // Bodies that came inside appends wait for these, refused ones too: as many as there are places.
-            Mode::Raft => u64::from(room.log_entries),
-            _ => parked + u64::from(room.wants_max),
-        };
+        // Bodies that came inside appends wait for these, refused ones too: as many as there are places.
+        let inlines = knobs.mode == Mode::Raft || crate::without_multicast::is_in(knobs);
+        let asked_for =
+            if inlines { u64::from(room.log_entries) } else { parked + u64::from(room.wants_max) };
         let waiting = gauges.unordered.saturating_sub(*returned + asked_for);
         // What a snapshot covers is in no log.
         let begins = view.core.first_index().to_wire() - 1;
