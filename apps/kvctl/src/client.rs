@@ -123,7 +123,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Opens a session.
+    /// Opens a session. Its reads [prefer ReadIndex](ClientBuilder::prefer_read_index), so they need no log entry.
     ///
     /// With a [lazy](ClientBuilder::lazy) builder it does so only when a command needs it, so that [`Self::read_stale`]
     /// works without a majority. If the first command is then [`Lease::grant`], the connection shares the session of
@@ -133,7 +133,8 @@ impl Connection {
     ///
     /// [`Error::Connect`].
     pub fn open(builder: &ClientBuilder) -> Result<Self, Error> {
-        let (client, builder) = (builder.connect()?, builder.clone().default_session());
+        let (client, builder) =
+            (with_read_index(builder).connect()?, builder.clone().default_session());
         Ok(Self { client, builder, request: Vec::new(), answer: None, renewer: Weak::new() })
     }
 
@@ -242,7 +243,7 @@ impl Connection {
         self.call(command).and_then(as_lease)
     }
 
-    /// The log index at which the last answered command was executed, or 0.
+    /// The log index at which the last answered command was executed, or 0. A read may name the last entry that it saw.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.answer.as_ref().map_or(0, |answer| answer.index)
@@ -252,6 +253,13 @@ impl Connection {
     pub fn close(self, timeout: Duration) {
         self.client.close(timeout);
     }
+}
+
+/// The settings of a connection's own client. A lease's remaining time needs the current log time, and so an entry.
+fn with_read_index(builder: &ClientBuilder) -> ClientBuilder {
+    let asks_for_time =
+        |request: &[u8]| matches!(Command::parse(request), Ok(Command::LeaseTtl { .. }));
+    builder.clone().prefer_read_index().log_reads_if(asks_for_time)
 }
 
 /// Like [`Client::call_in`]. If the client's idle session is the one from an earlier cluster, a read replaces it.

@@ -19,6 +19,8 @@ use rustix::process::{Pid, kill_process};
 mod forms;
 #[path = "cluster/histories.rs"]
 mod histories;
+#[path = "cluster/reads.rs"]
+mod reads;
 #[path = "cluster/waiters.rs"]
 mod waiters;
 

@@ -86,6 +86,8 @@ typedef struct {
  *     "keep_alive"   "1" for a session that is renewed while idle and never replaced, or "0" (the default)
  *     "read_index"   "1" for linearizable reads without a log entry, or "0" (the default). Such a read can overtake the
  *                    client's writes in flight. It cannot be combined with "ordered" or "keep_alive".
+ *     "prefer_read_index"   "1" to use such reads only while they can overtake no write of the client, or "0" (the
+ *                           default). It works with "keep_alive", and has no effect with "ordered".
  *
  * In an ordered session, requests take effect in the order of hovercraft_submit and hovercraft_call. A request that
  * ends as HOVERCRAFT_UNKNOWN is executed before its successor, or never. A read sees all earlier writes of the client

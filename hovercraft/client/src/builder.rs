@@ -54,6 +54,8 @@ pub struct ClientBuilder {
     pub(crate) ordered: bool,
     pub(crate) keep_alive: bool,
     pub(crate) read_index: bool,
+    pub(crate) prefers_read_index: bool,
+    pub(crate) logged_reads: Vec<fn(&[u8]) -> bool>,
     pub(crate) lazy: bool,
     pub(crate) listen_in: Option<u64>,
     pub(crate) connect_timeout: Duration,
@@ -85,6 +87,8 @@ impl Client {
             ordered: false,
             keep_alive: false,
             read_index: false,
+            prefers_read_index: false,
+            logged_reads: Vec::new(),
             lazy: false,
             listen_in: None,
             connect_timeout: TIMEOUT,
@@ -168,6 +172,22 @@ impl ClientBuilder {
     /// has no log, so there this has no effect.
     pub fn read_index(self) -> Self {
         Self { read_index: true, ..self }
+    }
+
+    /// Like [`Self::read_index`], but a read gets a log entry while it could overtake a write of this client. That is
+    /// while a write is in flight, and once after a write has timed out.
+    ///
+    /// It works with [`Self::keep_alive`]. It has no effect together with [`Self::read_index`], [`Self::ordered`] or
+    /// [`Self::plain`].
+    pub fn prefer_read_index(self) -> Self {
+        Self { prefers_read_index: true, ..self }
+    }
+
+    /// Gives a log entry to each read whose body meets this condition, or that of an earlier call. Use it for reads that
+    /// need the current log time. `log_reads_if(|_| true)` keeps a library from using ReadIndex.
+    pub fn log_reads_if(mut self, condition: fn(&[u8]) -> bool) -> Self {
+        self.logged_reads.push(condition);
+        self
     }
 
     /// Connecting returns at once. A client opens its session when a request needs it, and a listener finds a node

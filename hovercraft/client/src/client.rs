@@ -92,7 +92,7 @@ impl<Q: Queue> Client<Q> {
         let signs = config.mode == Numbering::Session && group.mode != Mode::Unreplicated;
         let (all_nodes, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = builder.plain && group.mode == Mode::Unreplicated;
-        let keep_alive =
+        let mut keep_alive: Option<Box<KeepAlive>> =
             (builder.keep_alive && config.mode == Numbering::Session).then(Box::default);
         let seed = system_seed() ^ builder.seed;
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
@@ -108,8 +108,12 @@ impl<Q: Queue> Client<Q> {
             endpoint.set_ordered();
         }
         let may_use_read_index = signs && !builder.ordered && !builder.keep_alive;
-        if builder.read_index && may_use_read_index {
-            endpoint.enable_read_index();
+        if signs && !builder.ordered {
+            read_index::configure(&mut endpoint, keep_alive.as_deref_mut(), builder);
+        }
+        // With a fixed timer, a request would wait for all of it after the leader has failed.
+        if group.inlines_short_requests() && builder.retry == Retry::Adaptive {
+            endpoint.send_short_requests_to_leader();
         }
         if signs && let Some(key) = own_key(&builder.cluster, group)? {
             check_prefix(address.ip(), group)?;

@@ -13,7 +13,7 @@ use kv::{Command, CommandResponse, Txn, TxnResponse, WatchEvent};
 
 use super::lease::Validity;
 use super::watch::{Position, filter};
-use super::{Connection, Error, Lease, Lock, as_txn, parse};
+use super::{Connection, Error, Lease, Lock, as_txn, parse, with_read_index};
 
 /// How often the thread of an [`AsyncLease`] checks the lease and its owner.
 const POLL: Duration = Duration::from_millis(10);
@@ -61,13 +61,13 @@ impl Reply {
 }
 
 impl AsyncConnection {
-    /// Opens a session.
+    /// Opens a session. A read needs no log entry while none of its writes is in flight.
     ///
     /// # Errors
     ///
     /// [`Error::Connect`].
     pub async fn open(builder: &ClientBuilder) -> Result<Self, Error> {
-        let client = builder.connect_async().await?;
+        let client = with_read_index(builder).connect_async().await?;
         Ok(Self { client, builder: Arc::new(builder.clone().default_session()) })
     }
 

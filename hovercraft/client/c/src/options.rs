@@ -25,6 +25,7 @@ pub(crate) struct Settings {
     pub(crate) ordered: bool,
     pub(crate) keep_alive: bool,
     pub(crate) read_index: bool,
+    pub(crate) prefers_read_index: bool,
 }
 
 impl Settings {
@@ -44,6 +45,9 @@ impl Settings {
             }
             "ordered" => return flag(name, value).map(|is_set| self.ordered = is_set),
             "read_index" => return flag(name, value).map(|is_set| self.read_index = is_set),
+            "prefer_read_index" => {
+                return flag(name, value).map(|is_set| self.prefers_read_index = is_set);
+            }
             "keep_alive" => {
                 return flag(name, value).map(|is_set| self.keep_alive = is_set);
             }
@@ -86,6 +90,9 @@ impl Settings {
         }
         if self.read_index {
             builder = builder.read_index();
+        }
+        if self.prefers_read_index {
+            builder = builder.prefer_read_index();
         }
         match &self.group_name {
             Some(name) => builder.group_named(name).map_err(|error| error.to_string()),

@@ -86,6 +86,9 @@ class _Connecting:
 
     With `read_index`, one node answers each read without a log entry. The read is still linearizable, but it can
     overtake the client's writes in flight. It cannot be combined with `ordered` or `keep_alive`.
+
+    With `prefer_read_index`, a read gets a log entry only while it could overtake a write of this client. It works with
+    `keep_alive`. It has no effect with `ordered`, or with a libhovercraft_c before 0.4.0.
     """
 
     def __init__(
@@ -98,8 +101,10 @@ class _Connecting:
         ordered: bool = False,
         keep_alive: bool = False,
         read_index: bool = False,
+        prefer_read_index: bool = False,
     ) -> None:
-        self._arguments = (_path(config), group, connect_timeout, request_timeout, ordered, keep_alive, read_index)
+        options = (ordered, keep_alive, read_index, prefer_read_index)
+        self._arguments = (_path(config), group, connect_timeout, request_timeout, *options)
         self._begin()
 
     def _begin(self) -> None:

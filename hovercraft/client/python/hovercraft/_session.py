@@ -37,6 +37,7 @@ class _Session:
         ordered: bool,
         keep_alive: bool,
         read_index: bool = False,
+        prefer_read_index: bool = False,
     ) -> None:
         self.client: int | None = None
         self.pid = os.getpid()
@@ -52,13 +53,18 @@ class _Session:
         connect_ms, request_ms = _milliseconds(connect_timeout), _milliseconds(request_timeout)
         why = ctypes.create_string_buffer(1024)
         flags = {"ordered": ordered, "keep_alive": keep_alive, "read_index": read_index}
-        if isinstance(group, int) and not any(flags.values()):
+        prefers = prefer_read_index and hasattr(self.library, "hovercraft_connect_with")
+        if isinstance(group, int) and not any(flags.values()) and not prefers:
             options = _library.Options(group, connect_ms, request_ms, 0)
             self.client = self.library.hovercraft_connect(path, ctypes.byref(options), why, len(why))
         elif hasattr(self.library, "hovercraft_connect_with"):
             timeouts = {"connect_timeout_ms": connect_ms, "request_timeout_ms": request_ms}
-            named = _named({"group": group, **timeouts, **{name: 1 for name, is_set in flags.items() if is_set}})
+            required = {"group": group, **timeouts, **{name: 1 for name, is_set in flags.items() if is_set}}
+            named = _named({**required, "prefer_read_index": 1 if prefers else None})
             self.client = self.library.hovercraft_connect_with(path, named, len(named), why, len(why))
+            if not self.client and b'no option "prefer_read_index"' in why.value:
+                named = _named(required)
+                self.client = self.library.hovercraft_connect_with(path, named, len(named), why, len(why))
         elif read_index:
             raise ConnectError("`read_index` needs libhovercraft_c 0.3.0 or later")
         else:

@@ -8,6 +8,7 @@
 //! - K3. The endpoint never replaces the session because it is idle. It would do that in `submit`, if no request is in
 //!   flight and none was answered for half of the expiry. Most services refuse a probe, which is no answer. So a
 //!   *placeholder* is in flight during such a `submit`. That is a read dated at time zero, which times out unsent.
+//! - K4. A ReadIndex read renews nothing. If the client may send those, only writes and probes prove a renewal.
 
 use core::time::Duration;
 
@@ -45,8 +46,6 @@ pub(super) struct KeepAlive {
     expiry: Option<Duration>,
     /// When the newest request was submitted that is known to have renewed the session.
     renewed_at: Instant,
-    /// The same for requests that were answered (K3).
-    answered_at: Instant,
     /// A reply to this request or a later one proves a renewal at its time.
     sample: Option<Sent>,
     probe: Option<Sent>,
@@ -55,6 +54,8 @@ pub(super) struct KeepAlive {
     placeholders: Vec<u64>,
     /// Whether a request was submitted since the last turn. It is still in flight.
     has_submitted: bool,
+    /// K4.
+    has_read_index: bool,
     /// The caller's requests in flight.
     open: usize,
     end: Option<SessionEnd>,
@@ -64,6 +65,12 @@ impl KeepAlive {
     /// The number of requests in flight that are the caller's.
     pub(super) fn open(&self) -> usize {
         self.open
+    }
+
+    /// K4.
+    pub(super) fn expect_read_index(&mut self, endpoint: &mut Endpoint) {
+        self.has_read_index = true;
+        endpoint.log_reads_if(<[u8]>::is_empty);
     }
 
     /// Counts a request of the caller.
@@ -97,15 +104,17 @@ impl KeepAlive {
     pub(super) fn observe(&mut self, event: &Event, now: Instant) -> bool {
         let (tag, number, has_renewed) = match *event {
             Event::SessionOpened { expiry, .. } => {
-                (self.expiry, self.renewed_at, self.answered_at) = (Some(expiry), now, now);
+                (self.expiry, self.renewed_at) = (Some(expiry), now);
                 return false;
             }
             Event::SessionLost { .. } | Event::Closed => return false,
             Event::Answered { tag, number, executed, .. } => {
                 // A stale read has no index, and renews nothing.
-                if let Some(sample) = self.sample.take_if(|it| executed != 0 && it.number <= number)
-                {
-                    self.answered_at = self.answered_at.max(sample.at);
+                let is_proof = |sample: &mut Sent| {
+                    let is_later = sample.number < number && !self.has_read_index;
+                    executed != 0 && (sample.number == number || is_later)
+                };
+                if let Some(sample) = self.sample.take_if(is_proof) {
                     self.renewed_at = self.renewed_at.max(sample.at);
                 }
                 (tag, number, true)
@@ -169,8 +178,9 @@ impl KeepAlive {
         tag: u64,
     ) -> Result<u64, EndpointError> {
         // Sooner than the endpoint's half of the expiry, because it may have read the clock earlier.
-        let looks_idle = !self.has_submitted
-            && self.expiry.is_some_and(|expiry| now >= self.answered_at + expiry / PROBES);
+        let idle_from =
+            endpoint.session_used_at().zip(self.expiry).map(|(at, expiry)| at + expiry / PROBES);
+        let looks_idle = !self.has_submitted && idle_from.is_some_and(|from| now >= from);
         if looks_idle {
             let number = endpoint.submit(Instant::ZERO, Policy::ReplicatedRead, &[], OWN_TAG)?;
             self.placeholders.push(number);
@@ -181,7 +191,9 @@ impl KeepAlive {
         }
         let number = submitted?;
         self.has_submitted = true;
-        self.sample.get_or_insert(Sent { number, at: now });
+        if policy == Policy::Replicated || !self.has_read_index {
+            self.sample.get_or_insert(Sent { number, at: now });
+        }
         Ok(number)
     }
 }

@@ -66,7 +66,7 @@ fn a_stop_must_not_leave_the_majority_to_a_disk_that_is_nearly_full() {
     let [low, other] = others(cluster.leader());
     let drain = |id| format!("drain --node {id}");
     tell_disk(cluster, "low", low);
-    wait_until("a disk that is filling", || fails(cluster, low, "disk-room"));
+    await_health(cluster, &["disk-room"], Some(1));
     cluster.ctl_until(&drain(other), |it| {
         assert!(!it.is_success(), "{it}");
         it.code == Some(1) && it.stderr.contains(&format!("does not fit on node {low}."))

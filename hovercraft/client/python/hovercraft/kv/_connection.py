@@ -128,6 +128,7 @@ class Connection:
             connect_timeout=self._connect_timeout,
             request_timeout=self._request_timeout,
             keep_alive=True,
+            prefer_read_index=True,
         )
         return await client.__aenter__()
 
