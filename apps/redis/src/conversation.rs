@@ -104,6 +104,8 @@ struct Steps {
     count: usize,
     weight: usize,
     writes: bool,
+    /// A command needs the current log time, so the job needs a log entry.
+    reads_clock: bool,
     /// The number of read-only commands, and how many of them are followed by a write.
     reads: usize,
     reads_before_write: usize,
@@ -113,6 +115,11 @@ struct Steps {
     ends_job: bool,
 }
 
+/// A node asks for a write if it lacks the script of a command that otherwise only reads.
+fn is_write(command: &Command, words: &[&[u8]]) -> bool {
+    command.writes(words) && !command.only_loads_script()
+}
+
 impl Steps {
     fn add(&mut self, command: &Command, words: &[&[u8]], frame: &[u8]) {
         let name = &command.name;
@@ -120,7 +127,8 @@ impl Steps {
         self.count += 1;
         self.weight +=
             if name.starts_with("eval") || name.starts_with("fcall") { SCRIPT_WEIGHT } else { 1 };
-        if command.writes(words) {
+        self.reads_clock |= command.reads_clock();
+        if is_write(command, words) {
             self.note_write();
         } else {
             self.reads += 1;
@@ -181,7 +189,8 @@ impl Conversation {
 
     /// Makes the steps the next job. The conversation must be idle.
     pub(crate) fn submit(&mut self, steps: Vec<u8>, writes: bool) {
-        (self.job, self.phase) = (Steps { bytes: steps, writes, ..Steps::default() }, Phase::Ready);
+        self.job = Steps { bytes: steps, writes, reads_clock: true, ..Steps::default() };
+        self.phase = Phase::Ready;
     }
 
     pub(crate) fn is_unauthenticated(&self, house: &House) -> bool {
@@ -340,7 +349,7 @@ impl Conversation {
                 matches!(command.name.as_str(), "exec" | "discard")
                     && (queued.writes || self.watches || self.tracking.records_reads())
             }
-            None => command.writes(words) || self.tracking.records_reads(),
+            None => is_write(command, words) || self.tracking.records_reads(),
         }
     }
 
@@ -363,6 +372,7 @@ impl Conversation {
                 self.job.bytes.extend_from_slice(&queued.bytes);
                 self.job.weight += queued.weight;
                 self.job.reads += queued.reads;
+                self.job.reads_clock |= queued.reads_clock;
                 if mem::take(&mut self.watches) || queued.writes {
                     self.job.note_write();
                 }

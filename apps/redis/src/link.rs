@@ -6,10 +6,12 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, ensure};
 use app_common::pacing::Pacing;
 use hovercraft_client::{CallError, Client, ClientBuilder, Kind};
+use r2p2::fragment::EXTENDED_PAYLOAD;
 use r2p2::refusal::Reason;
+use r2p2::signed::MAC_LEN;
 use redis_machine::codec::Coded;
 use redis_machine::commands::Commands;
-use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
+use redis_machine::extension::{self, CONTINUE_READ, INDEX_READ, Postponed, RECORD_SERVER};
 use redis_machine::statistics::TRAILER_MAX;
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
@@ -28,12 +30,20 @@ const REPLY_MIN: usize = 64 << 10;
 const VERSIONS_MAX: usize = 12;
 const VERSIONS_BYTES: usize = 1 + 20 * VERSIONS_MAX;
 
+/// Bytes of jobs in a read without a log entry. Its request must fit one packet, also with encryption.
+const INDEX_READ_MAX: usize = EXTENDED_PAYLOAD - MAC_LEN - OVERHEAD;
+
+/// After a node of an earlier release has refused such a read, all reads get log entries for this long.
+const OLD_NODE_PAUSE: Duration = Duration::from_secs(10);
+
 const STRANGE_REPLY: &str = "cannot decode a reply from the cluster";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Stage {
     /// The request is sent as its [`Ask`] specifies.
     Asking,
+    /// A read that needs no log entry.
+    IndexRead,
     /// A read that fetches its long reply.
     LongRead,
     /// A hello whose reply named the server. It now asks the cluster to record that name.
@@ -62,6 +72,8 @@ struct Flight {
 pub(crate) struct Cargo {
     pub(crate) bytes: Vec<u8>,
     pub(crate) clients: Vec<u64>,
+    /// Whether a job needs the current log time.
+    pub(crate) reads_clock: bool,
 }
 
 #[derive(Debug)]
@@ -85,6 +97,8 @@ pub(crate) struct Link {
     /// Clients whose read was taken out of its request, and has to be sent again.
     pub(crate) released: Vec<u64>,
     tags: u64,
+    /// From when reads may do without a log entry. `None` if the client cannot send such reads.
+    index_reads_from: Option<Instant>,
     /// The last error since a request was last answered.
     trouble: Option<CallError>,
     spare: Vec<Cargo>,
@@ -104,8 +118,11 @@ impl Link {
             "redis needs limits.request_max of 1KiB and limits.reply_max of 64KiB at least"
         );
         let request_timeout = timeout.min(limits.session_expiry / 2);
+        let builder = builder.clone().log_reads_if(|request| !extension::is_index_read(request));
         let mut client =
-            builder.clone().connect_timeout(timeout).request_timeout(request_timeout).connect()?;
+            builder.connect_timeout(timeout).request_timeout(request_timeout).connect()?;
+        // A read cannot overtake a write of its own Redis client, which has one job in flight at a time (D1).
+        let index_reads_from = client.enable_read_index().then(Instant::now);
         let (head, mut request) = (
             Head {
                 door: rand::random(),
@@ -133,6 +150,7 @@ impl Link {
             long_reads: VecDeque::new(),
             released: Vec::new(),
             tags: 0,
+            index_reads_from,
             trouble: None,
             spare: Vec::new(),
             request,
@@ -181,6 +199,11 @@ impl Link {
         self.flights.values().chain(waiting).any(|flight| flight.cargo.clients.is_empty())
     }
 
+    /// The bytes of jobs that fit a read without a log entry, if such reads are possible now.
+    pub(crate) fn index_read_max(&self, now: Instant) -> Option<usize> {
+        self.index_reads_from.filter(|&from| from <= now).map(|_| INDEX_READ_MAX)
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.flights.is_empty()
     }
@@ -189,11 +212,13 @@ impl Link {
         self.head.number += u64::from(writes);
         self.tags += 1;
         let number = if writes { self.head.number } else { 0 };
+        let is_index_read =
+            ask == Ask::Jobs && !writes && !cargo.reads_clock && self.index_read_max(now).is_some();
         self.flights.insert(
             self.tags,
             Flight {
                 ask,
-                stage: Stage::Asking,
+                stage: if is_index_read { Stage::IndexRead } else { Stage::Asking },
                 number,
                 cargo,
                 since: now,
@@ -219,6 +244,7 @@ impl Link {
             };
             match flight.stage {
                 Stage::Asking => extension::put_request(&head, flight.ask as u8, &mut self.request),
+                Stage::IndexRead => extension::put_request(&head, INDEX_READ, &mut self.request),
                 Stage::Recording => extension::put_request(&head, RECORD_SERVER, &mut self.request),
                 Stage::LongRead => {
                     extension::put_request(&head, CONTINUE_READ, &mut self.request);
@@ -300,7 +326,7 @@ impl Link {
         let whole;
         if said == Said::Long {
             let Some(all) = flight.add(Piece::take(&mut reply).ok_or(STRANGE_REPLY)?, now) else {
-                if flight.number == 0 && flight.stage == Stage::Asking {
+                if flight.number == 0 && flight.stage != Stage::LongRead {
                     self.queue_long_read(tag);
                 }
                 return Ok(());
@@ -316,6 +342,14 @@ impl Link {
                 return Ok(());
             }
             (Said::Done, _) => {}
+            // The node runs an earlier release, or a script has asked for the time.
+            (Said::Refused | Said::Later, Stage::IndexRead) => {
+                if said == Said::Refused {
+                    self.index_reads_from = Some(now + OLD_NODE_PAUSE);
+                }
+                (flight.stage, flight.tries, flight.due) = (Stage::Asking, 0, Some(now));
+                return Ok(());
+            }
             // A node of an older release has answered.
             (Said::Refused, Stage::Recording) => reply = &[],
             // A node of an older release refuses to continue a read.
@@ -341,6 +375,7 @@ impl Link {
         self.pacing.measured(now.saturating_duration_since(flight.since));
         flight.cargo.bytes.clear();
         flight.cargo.clients.clear();
+        flight.cargo.reads_clock = false;
         self.spare.extend(self.flights.remove(&tag).map(|flight| flight.cargo));
         Ok(())
     }
@@ -353,7 +388,7 @@ impl Link {
     /// for it.
     fn queue_long_read(&mut self, tag: u64) {
         let Some(mut flight) = self.flights.remove(&tag) else { return };
-        let Cargo { bytes, clients } = &mut flight.cargo;
+        let Cargo { bytes, clients, .. } = &mut flight.cargo;
         if clients.len() > 1 || !self.long_reads.is_empty() || self.fetches_long_read() {
             flight.pieces.clear();
         }

@@ -5,6 +5,7 @@ mod commands;
 mod connecting;
 mod determinism;
 mod door;
+mod index_reads;
 mod lost_users;
 mod memory;
 mod migration;

@@ -59,6 +59,33 @@ fn is_woken_without_polling(lab: &Lab, config: &Path, listener: &mut Client) {
     });
 }
 
+/// Each read is executed once, without a log entry and therefore without a sync. A stall of the machine causes a few
+/// retries, and the proxy writes every second.
+fn reads_run_on_one_node_outside_the_log(view: &View, client: &mut Client) {
+    const READS: u64 = 200;
+    let executions = || -> u64 {
+        let metrics =
+            (1..=3).flat_map(|node| view.ask(node, "GET", "/metrics").unwrap().body).collect();
+        let metrics = String::from_utf8(metrics).unwrap();
+        let counts =
+            metrics.lines().filter(|it| it.starts_with("hovercraft_requests_executed_total"));
+        counts.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
+    };
+    client.ask(&["set", "n", "7"]).unwrap();
+    for read in [&["get", "n"][..], &["eval_ro", "return redis.call('get', 'n')", "0"]] {
+        client.ask(read).unwrap();
+        let (last, before) = (view.status(1).unwrap().last, executions());
+        (0..READS).for_each(|_| assert_eq!(client.ask(read).unwrap().bytes(), b"7"));
+        let (entries, executed) = (view.status(1).unwrap().last - last, executions() - before);
+        assert!(entries < READS / 4 && executed < 2 * READS, "{read:?}: {entries}, {executed}");
+    }
+    for _ in 0..20 {
+        client.ask(&["set", "brief", "x", "px", "3"]).unwrap();
+        sleep(Duration::from_millis(5));
+        assert_eq!(client.ask(&["exists", "brief"]).unwrap().bytes(), b"0");
+    }
+}
+
 /// The finding appears while writes still succeed, and its remedy for a cache ends it.
 fn health_warns_before_the_limit(view: &View, client: &mut Client) {
     let warns =
@@ -114,6 +141,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     watcher.ask(&["multi"]).and_then(|_| watcher.send(&["exec"])).unwrap();
     assert_eq!(watcher.reply().unwrap().1, b"*-1\r\n");
     is_woken_without_polling(&lab, &config, &mut listener);
+    reads_run_on_one_node_outside_the_log(&lab.view, &mut writer);
     is_equal_and_saved(&lab.view);
     health_warns_before_the_limit(&lab.view, &mut writer);
     let server = server_of(lab.view.process(1).unwrap()).unwrap();

@@ -125,6 +125,23 @@ impl Command {
         self.is_write || self.blocks(words)
     }
 
+    /// Whether the command changes nothing once the cluster has its script. Otherwise it [writes](Self::writes), because
+    /// it adds the script to the cache.
+    #[must_use]
+    pub fn only_loads_script(&self) -> bool {
+        self.name == "eval_ro"
+    }
+
+    /// Whether the reply to this command depends on the time, apart from the expiry of keys.
+    #[must_use]
+    pub fn reads_clock(&self) -> bool {
+        let family = self.name.split_once('|').map_or(&*self.name, |(family, _)| family);
+        matches!(
+            family,
+            "time" | "ttl" | "pttl" | "xpending" | "xinfo" | "object" | "info" | "config" | "acl"
+        )
+    }
+
     /// The error for this command under these rules, if it is refused.
     pub(crate) fn refusal(&self, rules: u8) -> Option<&str> {
         let refusal = self.refusal.as_deref()?;

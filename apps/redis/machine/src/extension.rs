@@ -18,6 +18,10 @@ pub const CONTINUE_READ: u8 = 0x40;
 /// that name, from the reply to an extended [`Ask::Hello`].
 pub const RECORD_SERVER: u8 = 0x41;
 
+/// Jobs that only read, and that may be executed without a log entry. The node's log time is then that of an earlier
+/// entry. It replies [`Said::Later`] if the jobs need the current time, and the proxy sends them as [`Ask::Jobs`].
+pub const INDEX_READ: u8 = 0x42;
+
 /// The reply to [`RECORD_SERVER`] on a node with a different server. Followed by the recorded name. That node must
 /// stop.
 pub const OTHER_SERVER: u8 = 0x41;
@@ -41,6 +45,12 @@ const TWO_BYTES: u8 = 0x80;
 pub fn put_request(head: &Head, kind: u8, out: &mut Vec<u8>) {
     out.extend_from_slice(&[VERSION, kind | TWO_BYTES, 0]);
     head.put(out);
+}
+
+/// Whether a request has the kind [`INDEX_READ`].
+#[must_use]
+pub fn is_index_read(request: &[u8]) -> bool {
+    request.starts_with(&[VERSION, INDEX_READ | TWO_BYTES, 0])
 }
 
 /// Decodes the header of a reply to an extended request.
@@ -68,6 +78,7 @@ pub(crate) fn put_recorded_server(name: &[u8], out: &mut Vec<u8>) {
 pub(crate) enum Kind {
     Basic(Ask),
     ContinueRead,
+    IndexRead,
     RecordServer,
 }
 
@@ -80,6 +91,7 @@ pub(crate) fn take_request(bytes: &mut &[u8]) -> Option<(Kind, bool, Head)> {
     };
     let kind = match extended {
         Some(CONTINUE_READ) => bytes.split_off(..2).map(|_| Kind::ContinueRead)?,
+        Some(INDEX_READ) => bytes.split_off(..2).map(|_| Kind::IndexRead)?,
         Some(RECORD_SERVER) => bytes.split_off(..2).map(|_| Kind::RecordServer)?,
         _ => Kind::Basic(Ask::take(bytes)?),
     };

@@ -81,6 +81,7 @@ thread_local! {
     static CALLER: Cell<Caller> = const { Cell::new(Caller::Node) };
     /// The original command of the next replacement command.
     static DIVERTED: Cell<Option<&'static Command>> = const { Cell::new(None) };
+    static USES_CLOCK: Cell<bool> = const { Cell::new(false) };
     static RENAMED: Cell<Option<(&'static str, &'static str)>> = const { Cell::new(None) };
 }
 
@@ -91,6 +92,18 @@ pub(crate) fn commands(server: &Server) -> &'static Commands {
         let version = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
         Commands::of(version.unwrap_or_default().to_owned(), &server.ask(&[b"command"]))
     })
+}
+
+/// Notes a command of a client or a script that is about to run.
+pub(crate) fn note_clock_use(command: &Command) {
+    if command.reads_clock() {
+        USES_CLOCK.set(true);
+    }
+}
+
+/// Whether a command has read the clock since the last call.
+pub(crate) fn take_clock_use() -> bool {
+    USES_CLOCK.take()
 }
 
 pub(crate) fn called_by<T>(caller: Caller, work: impl FnOnce() -> T) -> T {
@@ -238,6 +251,7 @@ fn find(filter: &Filter) -> Option<&'static Command> {
 /// The script's command if it must be replaced. `None` if the server can run it unchanged.
 fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let command = find(filter)?;
+    note_clock_use(command);
     meter::count_script_command(command, filter.len(), |place| filter.word(place));
     let ties = || {
         command.name.starts_with("sort")

@@ -14,6 +14,7 @@
 //!   to a proxy that has already died.
 //! - M5. Only steps that change nothing are postponed to keep a reply short, so nodes need not agree on where a reply
 //!   ends.
+//! - M6. A read without a log entry gives no result that depends on the time since the last entry.
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 

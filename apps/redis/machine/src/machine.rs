@@ -183,10 +183,14 @@ impl Machine {
         if !place.is_read && rules::at_least(3) {
             self.tick(server, place.index);
         }
-        let asked = extension::take_request(&mut request).ok_or(Said::Refused);
+        // As a write, it must have the same effect as on nodes that do not know this kind.
+        let is_known = place.is_read || !extension::is_index_read(request);
+        let asked = extension::take_request(&mut request).filter(|_| is_known).ok_or(Said::Refused);
         let done = asked.and_then(|(kind, is_extended, head)| {
             (self.head, self.is_extended, self.last_reply) = (head, is_extended, None);
-            chance::seed(head.door ^ place.index.rotate_left(32));
+            // Reads without a log entry share their index.
+            let read = if place.is_read { head.number } else { 0 };
+            chance::seed(head.door ^ place.index.rotate_left(32) ^ read);
             self.begin_measuring(server, matches!(kind, Kind::ContinueRead));
             self.answer(server, kind, request, &mut out)
         });
@@ -216,10 +220,11 @@ impl Machine {
         let ask = match kind {
             Kind::Basic(ask) => ask,
             Kind::RecordServer => return self.record_server(rest, out),
+            Kind::IndexRead => return self.index_read(server, rest, out),
             Kind::ContinueRead => {
                 let received =
                     Coded::take(&mut rest).filter(|_| self.is_read).ok_or(Said::Refused)?;
-                return self.read(server, rest, Some(&received), out);
+                return self.read(server, rest, Some(&received), self.log_us, out);
             }
         };
         match ask {
@@ -229,7 +234,7 @@ impl Machine {
                 out.push(rules::in_force());
             }
             Ask::Fetch => self.repeat(&Coded::take(&mut rest).ok_or(Said::Refused)?, out)?,
-            Ask::Jobs if self.is_read => self.read(server, rest, None, out)?,
+            Ask::Jobs if self.is_read => self.read(server, rest, None, self.log_us, out)?,
             _ if self.is_read => return Err(Said::AsWrite),
             Ask::Jobs => self.write(server, rest, out)?,
             Ask::Goodbye => self.forget_proxy(head.door),

@@ -14,6 +14,11 @@ impl Conversation {
         self.job.writes || self.resets || self.job.bytes.len() > max
     }
 
+    /// Whether the job needs the current log time.
+    pub(crate) fn reads_clock(&self) -> bool {
+        self.job.reads_clock
+    }
+
     /// The job's unsent bytes and its weight.
     pub(crate) fn size(&self) -> (usize, usize) {
         let Steps { bytes, weight, writes, reads_before_write, .. } = &self.job;

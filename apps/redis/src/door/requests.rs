@@ -112,7 +112,9 @@ impl Door {
         if !self.link.has_room() || open >= open_max || is_held {
             None
         } else if !queue.clients.is_empty() {
-            let is_full = queue.bytes >= REQUEST_BYTES || queue.weight >= READ_WEIGHT;
+            let bytes_max = self.link.index_read_max(now).filter(|_| !writes);
+            let is_full =
+                queue.bytes >= bytes_max.unwrap_or(REQUEST_BYTES) || queue.weight >= READ_WEIGHT;
             let pacing = &self.link.pacing;
             let expected = pacing.wait_until().filter(|_| queue.clients.len() < JOBS_ENOUGH);
             let crowded = (open >= OPEN_FREELY).then(|| queue.sent_at + pacing.round_trip());
@@ -137,16 +139,22 @@ impl Door {
         let holds_clients = self.holds_clients();
         let (queue, max) = (&mut self.queues[usize::from(writes)], self.link.steps_max);
         let (mut cargo, mut weights) = (self.link.cargo(), 0);
+        let mut short_max = self.link.index_read_max(now).filter(|_| !writes);
         while let Some(&id) = queue.clients.front()
             && (id == PROXY_ITSELF || !holds_clients)
             && let Some(talk) = conversation(&mut self.connections, &mut self.control, id)
         {
             let (bytes, weight) = talk.size();
-            let is_full =
-                cargo.bytes.len() + bytes > REQUEST_BYTES.min(max) || weights >= READ_WEIGHT;
+            if cargo.clients.is_empty() {
+                // A request that needs a log entry anyway may as well be long.
+                short_max.take_if(|it| talk.reads_clock() || bytes > *it);
+            }
+            let is_full = cargo.bytes.len() + bytes > short_max.unwrap_or(REQUEST_BYTES).min(max)
+                || weights >= READ_WEIGHT;
             if is_full && !cargo.clients.is_empty() {
                 break;
             }
+            cargo.reads_clock |= talk.reads_clock();
             talk.send(max).put(&mut cargo.bytes);
             talk.is_queued = false;
             self.link.pacing.sent(&mut talk.pace, now);

@@ -191,8 +191,13 @@ impl Machine {
         let Ok(command) = checked.inspect_err(|error| resp::put_error(out, error)) else {
             return Ok(None);
         };
-        if self.is_read && command.writes(words) {
-            return Err(Said::AsWrite); // M2
+        if self.is_read {
+            let has_script =
+                || command.only_loads_script() && self.state.scripts.contains(words[1]);
+            if command.writes(words) && !has_script() {
+                return Err(Said::AsWrite); // M2
+            }
+            hooks::note_clock_use(command);
         }
         let at = out.len();
         if self.denies(server, command, words, out)? {
@@ -317,7 +322,9 @@ impl Machine {
             let why = "this build of the server does not let its steps be counted; CONFIG SET busy-reply-threshold 0 lifts the limit";
             return resp::put_error(out, &unsupported("a script", why));
         }
-        self.keep_script(server, name, words[1]);
+        if !self.is_read {
+            self.keep_script(server, name, words[1]);
+        }
         let caller = self.script_caller(server, name, words[1]);
         if caller == Caller::WritingScript {
             // Lua's random generator keeps its state between scripts, including scripts that only one node has run.

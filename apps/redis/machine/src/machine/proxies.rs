@@ -107,6 +107,13 @@ impl Proxies {
         self.start_us = self.start_us.min(start_us(head, log_us));
     }
 
+    /// The log time at which a request was sent, at the latest. The proxy's clock has measured the time since its last
+    /// write, so the clock's offset does not matter. That write got its log time after it was sent.
+    pub(super) fn sent_us(&self, head: &Head) -> u64 {
+        let since_start = |door: &Door| head.wall_us.min(DATE_MAX_US).saturating_sub(door.start_us);
+        self.proxies.get(&head.door).map_or(0, since_start)
+    }
+
     pub(super) fn admit_read(&self, head: &Head, log_us: u64) -> Result<(), Said> {
         let door =
             self.proxies.get(&head.door).filter(|door| door.is_as(head)).ok_or(Said::Forgotten)?;

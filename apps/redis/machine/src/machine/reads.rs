@@ -1,4 +1,7 @@
-//! Bounds the size of replies to reads.
+//! Executes reads, and bounds the size of their replies.
+//!
+//! A read without a log entry has the log time of the last entry, which may be a second old. It must still not see a
+//! key that expired before it was sent, nor report that time (M6).
 //!
 //! If the reply to an extended request is full, the remaining read-only steps are postponed, and the proxy sends them
 //! again (M5). A single step with a longer reply is sent in fragments from this node's cache. Any node may receive the
@@ -41,21 +44,40 @@ impl LongReads {
 }
 
 impl Machine {
-    /// `received` is what the proxy has of the reply, if it asks for more.
+    /// Executes a read whose log time may be out of date (M6).
+    pub(super) fn index_read(
+        &mut self,
+        server: &Server,
+        jobs: &[u8],
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        let sent_us = self.state.proxies.sent_us(&self.head).max(self.log_us);
+        hooks::take_clock_use();
+        self.read(server, jobs, None, sent_us, out)?;
+        if hooks::take_clock_use() {
+            self.long_reads.take(self.head.door, (self.head.number, jobs.len()));
+            return Err(Said::Later);
+        }
+        Ok(())
+    }
+
+    /// `received` is what the proxy has of the reply, if it asks for more. The read must see all that is due at the log
+    /// time `due_us`.
     pub(super) fn read(
         &mut self,
         server: &Server,
         jobs: &[u8],
         received: Option<&BTreeMap<u64, usize>>,
+        due_us: u64,
         out: &mut Bytes,
     ) -> Result<(), Said> {
         let (head, name) = (self.head, (self.head.number, jobs.len()));
         let reply = match self.long_reads.take(head.door, name) {
             Some(reply) => reply,
             None => {
-                self.state.proxies.admit_read(&head, self.log_us)?;
-                let expires = self.expiry.is_due(self.now_us);
-                if expires || self.state.waiters.is_due(head.door, self.log_us) {
+                self.state.proxies.admit_read(&head, due_us)?;
+                let expires = self.expiry.is_due(self.time_us(due_us));
+                if expires || self.state.waiters.is_due(head.door, due_us) {
                     return Err(Said::AsWrite); // M2
                 }
                 self.jobs(server, jobs, out)?;

@@ -135,7 +135,7 @@ impl Machine {
         self.extended.evictable_scripts = Evictable::default();
     }
 
-    /// Before a script runs. Loads the script of an `EVAL` explicitly, because newer servers would drop it by its use
+    /// Before a script runs in a write. Loads the script of an `EVAL` explicitly, because newer servers would drop it by its use
     /// on that node.
     pub(super) fn keep_script(&mut self, server: &Server, name: &str, script: &[u8]) {
         let may_drop = rules::at_least(3) && (drops_scripts(server) || scripts_limit().is_some());
