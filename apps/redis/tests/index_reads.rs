@@ -56,6 +56,21 @@ fn reads_at_one_index_draw_different_members() {
 }
 
 #[test]
+fn scripts_that_read_on_different_nodes_draw_different_numbers() {
+    testing::needs!("redis-server");
+    let (mut log, [mut first, mut second]) = Log::upgraded();
+    let command = "eval_ro return~math.random(1000000000) 0";
+    let entry = log.entry(0, &encoded(command), false);
+    apply(&mut first, &entry, false);
+    apply(&mut second, &entry, false);
+    assert_ne!(
+        index_read(&mut log, &mut first, 1, command),
+        index_read(&mut log, &mut second, 2, command)
+    );
+    assert_eq!(state_hash(&first), state_hash(&second));
+}
+
+#[test]
 fn m2_eval_ro_is_a_write_only_until_its_script_is_cached() {
     testing::needs!("redis-server");
     let (mut log, [mut reader, mut other]) = Log::upgraded();

@@ -326,8 +326,9 @@ impl Machine {
             self.keep_script(server, name, words[1]);
         }
         let caller = self.script_caller(server, name, words[1]);
-        if caller == Caller::WritingScript {
+        if caller == Caller::WritingScript || self.is_read {
             // Lua's random generator keeps its state between scripts, including scripts that only one node has run.
+            // Without a seed, writes would differ between nodes, and reads on different nodes would draw equal numbers.
             let (seed, at) = (chance::below(1 << 31).to_string(), out.len());
             server.call(&[b"eval", b"math.randomseed(ARGV[1])", b"0", seed.as_bytes()], false, out);
             out.truncate(at);
