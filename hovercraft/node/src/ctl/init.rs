@@ -201,7 +201,7 @@ fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setu
     durability: disk,
     data_dir: "{data}/{{id}}",
 {common}
-    // Clients send a copy of each request to every node. If the network has multicast, this saves the copies:
+    // Clients send a copy of each long request to every node. If the network has multicast, this saves the copies:
     // multicast: "239.10.1.1:8000",
 
     // `data` is the UDP address for requests and replication. `admin` is the TCP address for tools and metrics.
