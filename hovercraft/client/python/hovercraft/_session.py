@@ -59,7 +59,8 @@ class _Session:
             self.client = self.library.hovercraft_connect(path, ctypes.byref(options), why, len(why))
         elif hasattr(self.library, "hovercraft_connect_with"):
             timeouts = {"connect_timeout_ms": connect_ms, "request_timeout_ms": request_ms}
-            required = {"group": group, **timeouts, **{name: 1 for name, is_set in flags.items() if is_set}}
+            set_flags = {name: 1 for name, is_set in flags.items() if is_set}
+            required: dict[str, object] = {"group": group, **timeouts, **set_flags}
             named = _named({**required, "prefer_read_index": 1 if prefers else None})
             self.client = self.library.hovercraft_connect_with(path, named, len(named), why, len(why))
             if not self.client and b'no option "prefer_read_index"' in why.value:
