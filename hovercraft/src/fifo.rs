@@ -12,6 +12,29 @@ pub(crate) struct Fifo<T> {
     tail: usize,
 }
 
+/// Adds a limited number of values to a [`Fifo`].
+pub(crate) struct Writer<'a, T> {
+    places: core::slice::IterMut<'a, T>,
+    tail: &'a mut usize,
+}
+
+impl<T> Writer<'_, T> {
+    /// The number of values that it can still add.
+    #[inline(always)]
+    pub(crate) fn capacity(&self) -> usize {
+        self.places.len()
+    }
+
+    #[inline(always)]
+    pub(crate) fn push(&mut self, value: T) {
+        let Some(place) = self.places.next() else {
+            unreachable!("the caller checks the capacity")
+        };
+        *place = value;
+        *self.tail = self.tail.wrapping_add(1);
+    }
+}
+
 impl<T: Copy + Default> Fifo<T> {
     pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self { ring: vec![T::default(); capacity.next_power_of_two()].into(), head: 0, tail: 0 }
@@ -87,6 +110,13 @@ impl<T: Copy + Default> Fifo<T> {
         &mut rest[..len]
     }
 
+    /// Adds values in the places of [`Self::free_run`], one at a time.
+    #[inline(always)]
+    pub(crate) fn writer(&mut self) -> Writer<'_, T> {
+        let (len, place) = (self.free_run().len(), self.place(self.tail));
+        Writer { places: self.ring[place..][..len].iter_mut(), tail: &mut self.tail }
+    }
+
     /// Adds the first `count` values of [`Self::free_run`].
     #[inline(always)]
     pub(crate) fn advance(&mut self, count: usize) {
@@ -123,15 +153,6 @@ impl<T: Copy + Default> Fifo<T> {
         (self.head, self.tail) = (0, 0);
     }
 
-    /// Removes the values that `keeps` rejects.
-    pub(crate) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
-        for _ in 0..self.len() {
-            if let Some(value) = self.pop_front().filter(&keeps) {
-                self.push(value);
-            }
-        }
-    }
-
     #[inline(always)]
     fn place(&self, cursor: usize) -> usize {
         cursor & self.ring.len().wrapping_sub(1)
@@ -160,8 +181,8 @@ mod tests {
         for value in 0..20_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let count = usize::try_from(random >> 62).unwrap();
-            match (random >> 33) % 7 {
-                0 | 1 => {
+            match (random >> 33) % 6 {
+                0 => {
                     fifo.push(value);
                     model.push_back(value);
                 }
@@ -178,11 +199,10 @@ mod tests {
                 }
                 4 => assert_eq!(fifo.pop_front(), model.pop_front()),
                 5 => assert_eq!(fifo.pop_back(), model.pop_back()),
-                _ if value % 50 == 0 => {
-                    fifo.retain(|it| it % 3 != 0);
-                    model.retain(|it| it % 3 != 0);
+                _ => {
+                    fifo.writer().push(value);
+                    model.push_back(value);
                 }
-                _ => {}
             }
             assert!(fifo.iter().eq(&model));
             assert_eq!((fifo.get(count), fifo.back()), (model.get(count), model.back()));

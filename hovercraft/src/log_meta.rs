@@ -213,19 +213,16 @@ impl LogMeta {
         core::iter::once(base).chain(self.entries.iter().map(state)).collect()
     }
 
-    /// The bodies that the entries name.
-    pub(crate) fn bodies(&self) -> impl Iterator<Item = BodyRef> {
-        self.entries.iter().filter_map(|meta| meta.body)
-    }
-
-    /// Forgets the entries up to `up_to`, which are applied, and unpins their bodies.
+    /// Forgets the entries up to `up_to`, which are applied, and tells the store.
     #[inline(always)]
     pub(crate) fn drain_applied(&mut self, up_to: LogIndex, store: &mut Store) {
         while self.applied < up_to && !self.entries.is_empty() {
             let run = self.entries.run(0);
             let due = usize::try_from(up_to.since(self.applied)).unwrap_or(usize::MAX);
-            let bodies = run[..run.len().min(due)].iter().map(|meta| meta.body);
-            let run = &run[..store.applied_run(self.applied.next(), bodies)];
+            let run = &run[..run.len().min(due)];
+            if store.has_retries() {
+                report_each(store, self.applied, run);
+            }
             if self.free_retries.len() < self.retries.len() {
                 self.free_retries.extend(run.iter().filter_map(|meta| meta.asked_again));
             }
@@ -233,11 +230,22 @@ impl LogMeta {
             self.applied = self.applied.plus(run.len() as u64);
             self.entries.skip(run.len());
         }
+        store.set_applied(self.applied);
     }
 
     #[inline(always)]
     fn place(&self, index: LogIndex) -> Option<usize> {
         // An applied index wraps to a place beyond the end.
         usize::try_from(index.to_wire().wrapping_sub(self.applied.to_wire()).wrapping_sub(1)).ok()
+    }
+}
+
+/// Tells the store about the body of each applied entry after `before`.
+#[cold]
+fn report_each(store: &mut Store, before: LogIndex, applied: &[EntryMeta]) {
+    for (meta, offset) in applied.iter().zip(1..) {
+        if let Some(body) = meta.body {
+            store.applied(body, before.plus(offset));
+        }
     }
 }

@@ -10,11 +10,13 @@
 //! ```
 //!
 //! Invariants:
-//! - S1. A logged body (pins > 0) is never released (HC1d). The limits refuse new work instead.
+//! - S1. A logged body, which an unapplied entry names, is never released (HC1d). The limits refuse new work instead.
 //! - S2. A logged body is not waiting (HC8). A body is stored once, however many entries refer to it.
 //! - S3. A body that arrived only by recovery can be bound by appends, but is not ordered until the client's copy
 //!   arrives.
 //! - S4. Waiting bodies are bounded in number and bytes. All slots are allocated at startup.
+//! - S5. The ring has every entry after `released` that names a body, in order. A slot is freed only when the ring has no
+//!   entry for it.
 
 use core::time::Duration;
 
@@ -30,7 +32,7 @@ use crate::fifo::Fifo;
 use crate::spare::SpareBoxes;
 use crate::totals::totals;
 
-mod kept;
+mod entries;
 mod origin;
 mod places;
 mod protocol_state;
@@ -38,7 +40,7 @@ mod retries;
 mod slot;
 mod waiting;
 
-use kept::Kept;
+use entries::Bound;
 pub use origin::{BodyKey, Origin};
 use places::Places;
 pub(crate) use protocol_state::BodyState;
@@ -91,9 +93,12 @@ pub struct Store {
     listed: u32,
     places: Places,
     waiting: WaitingList,
-    kept: Fifo<Kept>,
-    /// The length at which `kept` is cleared of stale places.
-    kept_max: usize,
+    entries: Fifo<Bound>,
+    /// The length at which `entries` loses its oldest ones. The log has fewer.
+    entries_max: usize,
+    /// The cursors of `entries`.
+    released: LogIndex,
+    applied: LogIndex,
     burst: u64,
     spare: SpareBoxes<Origin>,
     /// Expired retries of reads. The leader drops those on purpose, so they indicate no overload (HC5a).
@@ -115,8 +120,10 @@ impl Store {
             listed: 0,
             places: Places::new(slots),
             waiting: WaitingList::new(&settings),
-            kept: Fifo::with_capacity(QUEUE_MIN.min(2 * slots)),
-            kept_max: 2 * slots,
+            entries: Fifo::with_capacity(QUEUE_MIN.min(2 * slots)),
+            entries_max: 2 * slots,
+            released: LogIndex::ZERO,
+            applied: LogIndex::ZERO,
             burst: 1,
             retries_expired: 0,
             counters: StoreCounters::default(),
@@ -172,27 +179,20 @@ impl Store {
         from_client: bool,
         pool: &mut Pool,
     ) -> Result<BodyRef, StoreFull> {
-        if from_client && !self.has_room(body.size() as usize) {
-            self.counters.unordered_full += 1;
-            pool.give_back(body);
-            return Err(StoreFull);
-        }
-        if self.free.is_empty() && !self.list_more_slots() {
-            self.evict_kept(pool);
-        }
-        let Some(at) = self.free.pop() else {
-            self.counters.unordered_full += 1;
-            pool.give_back(body);
-            return Err(StoreFull);
-        };
         debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
-        let slot = &mut self.slots[at.place()];
-        (slot.key, slot.home) = (key, self.places.home(&key.id));
-        self.places.insert(slot.home, &key, at);
-        slot.occupy(origin, from_client.then_some(self.burst));
-        slot.body = body;
-        self.waiting.push_back(&mut self.slots, at);
-        Ok(at)
+        let may_wait = !from_client || self.has_room(body.size() as usize);
+        let has_slot =
+            may_wait && (!self.free.is_empty() || self.list_more_slots() || self.evict_kept(pool));
+        if !has_slot {
+            self.counters.unordered_full += 1;
+            pool.give_back(body);
+            return Err(StoreFull);
+        }
+        let fill = |empty: &mut Body, _: &mut Pool| {
+            *empty = body;
+            true
+        };
+        self.admit(key.id, || key.hash, || origin, fill, from_client, pool).ok_or(StoreFull)
     }
 
     /// Inserts a copy of a body. Returns `None`, and changes nothing, if it is stored already or anything is full.
@@ -209,6 +209,29 @@ impl Store {
         if !self.has_room(bytes.len()) {
             return None;
         }
+        self.admit(
+            id,
+            hash,
+            origin,
+            #[inline(always)]
+            |empty, pool| pool.copy_into(empty, bytes),
+            from_client,
+            pool,
+        )
+    }
+
+    /// Puts a body into a free slot, at the end of the waiting list. Every body enters the store here. `fill` writes its
+    /// bytes, or returns false.
+    #[inline(always)]
+    fn admit(
+        &mut self,
+        id: RequestId,
+        hash: impl Fn() -> u64,
+        origin: impl FnOnce() -> Origin,
+        fill: impl FnOnce(&mut Body, &mut Pool) -> bool,
+        from_client: bool,
+        pool: &mut Pool,
+    ) -> Option<BodyRef> {
         let (at, home) = (self.free.pop()?, self.places.home(&id));
         let slots = &mut self.slots[..];
         if let Some(later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {
@@ -217,7 +240,7 @@ impl Store {
         let slot = &mut slots[at.place()];
         (slot.key.id, slot.home) = (id, home);
         slot.occupy(origin(), from_client.then_some(self.burst));
-        if !pool.copy_into(&mut slot.body, bytes) {
+        if !fill(&mut slot.body, pool) {
             core::hint::cold_path();
             self.free.push(at);
             return None;
@@ -231,7 +254,7 @@ impl Store {
         self.insert_unless_stored(at, pool)
     }
 
-    /// Completes [`Self::insert_new`] for a body whose place has another one. Undoes it if that is the same body.
+    /// Completes [`Self::admit`] for a body whose place has another one. Undoes it if that is the same body.
     #[cold]
     fn insert_unless_stored(&mut self, at: BodyRef, pool: &mut Pool) -> Option<BodyRef> {
         let Slot { key, home, .. } = self.slots[at.place()];
@@ -274,40 +297,9 @@ impl Store {
             }
         } else if again {
             self.spare.put(&mut slot.again, origin);
-            if slot.pins == 0 {
+            if slot.last_entry <= self.applied {
                 self.waiting.wait_again(&mut self.slots, &mut self.spare, at);
             }
-        }
-    }
-
-    /// The entry at `index` of the log now names this body (S1, S2).
-    #[inline(always)]
-    pub fn pin(&mut self, at: BodyRef, index: LogIndex) {
-        let slots = &mut self.slots[..];
-        let slot = &mut slots[at.place()];
-        assert!(slot.is_used(), "S1: only a body that is here can be pinned");
-        slot.pins += 1;
-        slot.logged_at = index;
-        self.spare.take(&mut slot.again);
-        if slot.waiting {
-            self.waiting.unlink(slots, at);
-        }
-    }
-
-    /// Unpins the body of a truncated entry. Call it for the newest entry first. The body waits again with its original
-    /// age (HC8), in its old order and ahead of later arrivals.
-    pub fn unpin_truncated(&mut self, at: BodyRef) {
-        let slot = &mut self.slots[at.place()];
-        assert!(slot.pins > 0, "S1: every entry of the log pins its body");
-        slot.pins -= 1;
-        if planted::is(Plant::Hc8Age) {
-            slot.origin.age_from += Duration::from_secs(3_600);
-            slot.origin.age_log_us += 3_600_000_000;
-        }
-        if slot.pins == 0 {
-            self.waiting.push_front(&mut self.slots, at);
-        } else {
-            slot.again = Some(Box::new(slot.origin));
         }
     }
 
@@ -336,12 +328,8 @@ impl Store {
     /// (HC1d).
     pub fn drop_waiting(&mut self, at: BodyRef, pool: &mut Pool) {
         self.waiting.unlink(&mut self.slots, at);
-        self.spare.take(&mut self.slots[at.place()].again);
-        let applied_at = self.slots[at.place()].kept_at;
-        if applied_at == LogIndex::ZERO {
+        if self.slots[at.place()].last_entry <= self.released {
             self.let_go(at, pool);
-        } else {
-            self.keep(applied_at, at);
         }
     }
 
@@ -379,8 +367,7 @@ impl Store {
     /// Index of the last entry, not yet applied here, that names it.
     #[must_use]
     pub fn logged_at(&self, at: BodyRef) -> Option<LogIndex> {
-        let slot = &self.slots[at.place()];
-        (slot.pins > 0).then_some(slot.logged_at)
+        Some(self.slots[at.place()].last_entry).filter(|&index| index > self.applied)
     }
 
     /// Whether it waits to be ordered.
@@ -397,6 +384,7 @@ impl Store {
     }
 
     fn let_go(&mut self, at: BodyRef, pool: &mut Pool) {
+        assert!(self.logged_at(at).is_none(), "S1: a logged body is never let go");
         Self::let_go_of(&mut self.slots[at.place()], at, &mut self.places, &mut self.free, pool);
     }
 
@@ -409,8 +397,7 @@ impl Store {
         free: &mut Vec<BodyRef>,
         pool: &mut Pool,
     ) {
-        assert!(slot.pins == 0, "S1: a logged body is never let go");
-        slot.kept_at = LogIndex::ZERO;
+        slot.last_entry = LogIndex::ZERO;
         pool.take_buffer(&mut slot.body);
         places.remove(slot.home, at);
         free.push(at);

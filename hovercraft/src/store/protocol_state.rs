@@ -6,7 +6,7 @@ use r2p2::Instant;
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
 
-use super::{BodyRef, Origin, Slot, Store};
+use super::{Origin, Slot, Store};
 use crate::entry::EntryKind;
 use crate::log_time::micros;
 
@@ -21,11 +21,11 @@ pub(crate) struct BodyState {
     /// Its place in the order of ages, the oldest first, equal ones alike.
     age: u64,
     again: Option<OriginState>,
-    pins: u32,
-    logged_at: LogIndex,
+    last_entry: LogIndex,
+    is_logged: bool,
+    is_released: bool,
     from_client: bool,
     is_unchecked: bool,
-    kept_at: LogIndex,
 }
 
 type OriginState = (ClientAddress, bool, u8, u16);
@@ -38,7 +38,7 @@ impl Store {
         ages.sort_unstable();
         let state = |slot: &Slot, waits| BodyState {
             age: ages.partition_point(|&age| age < slot.origin.age_from) as u64,
-            ..state(slot, waits)
+            ..self.state(slot, waits)
         };
         let waiting = self.waiting_slots().enumerate().map(|(at, slot)| state(slot, Some(at)));
         let others = used().filter(|slot| !slot.waiting).map(|slot| state(slot, None));
@@ -47,22 +47,16 @@ impl Store {
         bodies
     }
 
-    /// The bodies that wait, those of `logged`, and those kept behind `index`, with their ages as they are.
-    pub(crate) fn protocol_state_after(
-        &self,
-        index: LogIndex,
-        logged: impl Iterator<Item = BodyRef>,
-    ) -> Vec<BodyState> {
-        let kept =
-            self.kept.iter().rev().take_while(|it| it.index > index).filter_map(|it| it.body);
-        let others = logged.chain(kept).map(|at| &self.slots[at.place()]);
-        // The simulator calls this after each burst, so the vector is allocated once and filled in place.
+    /// The bodies that wait, the logged ones, and those kept after `index`, with their ages as they are.
+    pub(crate) fn protocol_state_after(&self, index: LogIndex) -> Vec<BodyState> {
+        let newer = self.entries.iter().rev().take_while(|it| it.index > index.min(self.applied));
+        let others = newer.filter_map(|it| it.body).map(|at| &self.slots[at.place()]);
         let mut bodies = Vec::with_capacity(self.bodies());
         for (at, slot) in self.waiting_slots().enumerate() {
-            bodies.push(state(slot, Some(at)));
+            bodies.push(self.state(slot, Some(at)));
         }
-        for slot in others.filter(|slot| slot.is_used()) {
-            bodies.push(state(slot, None));
+        for slot in others {
+            bodies.push(self.state(slot, None));
         }
         bodies
     }
@@ -76,22 +70,21 @@ impl Store {
         let waiting = successors(self.next_waiting(None), |&at| self.next_waiting(Some(at)));
         waiting.map(|at| &self.slots[at.place()])
     }
-}
 
-#[inline(always)]
-fn state(slot: &Slot, waits: Option<usize>) -> BodyState {
-    BodyState {
-        waits,
-        hash: slot.key.hash,
-        id: (slot.key.id.client, slot.key.id.session, slot.key.id.number),
-        from: origin(&slot.origin),
-        age: micros(slot.origin.age_from),
-        again: slot.again.as_deref().map(origin),
-        pins: slot.pins,
-        logged_at: slot.logged_at,
-        from_client: slot.from_client,
-        is_unchecked: slot.burst == super::UNCHECKED,
-        kept_at: slot.kept_at,
+    fn state(&self, slot: &Slot, waits: Option<usize>) -> BodyState {
+        BodyState {
+            waits,
+            hash: slot.key.hash,
+            id: (slot.key.id.client, slot.key.id.session, slot.key.id.number),
+            from: origin(&slot.origin),
+            age: micros(slot.origin.age_from),
+            again: slot.again.as_deref().map(origin),
+            last_entry: slot.last_entry,
+            is_logged: slot.last_entry > self.applied,
+            is_released: slot.last_entry <= self.released,
+            from_client: slot.from_client,
+            is_unchecked: slot.burst == super::UNCHECKED,
+        }
     }
 }
 

@@ -24,7 +24,6 @@ impl Store {
 
     /// The index of the last entry that named a stored body, applied or not. It is zero if none did.
     pub(crate) fn last_entry(&self, key: &BodyKey) -> Option<LogIndex> {
-        let at = self.find(key)?;
-        Some(self.logged_at(at).unwrap_or(self.slots[at.place()].kept_at))
+        self.find(key).map(|at| self.slots[at.place()].last_entry)
     }
 }

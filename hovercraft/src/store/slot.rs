@@ -20,7 +20,7 @@ pub struct BodyRef(pub(super) NonZeroU32);
 /// The slot that holds no body. Its links are the two ends of the waiting list.
 pub(super) const ENDS: usize = 0;
 
-/// The fields are grouped by the stage that reads them. The last group is all that applying and releasing need.
+/// The fields are grouped by the stage that reads them. The last group is all that releasing needs.
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub(super) struct Slot {
@@ -32,17 +32,13 @@ pub(super) struct Slot {
     pub(super) younger: Option<BodyRef>,
 
     pub(super) key: BodyKey,
-    /// Index of the last entry that pins it.
-    pub(super) logged_at: LogIndex,
 
+    /// The index of the last entry that names it, applied or not. It is zero if there is none.
+    pub(super) last_entry: LogIndex,
     pub(super) body: Body,
-    /// Index of the last applied entry that named it. It is zero in a free slot.
-    pub(super) kept_at: LogIndex,
     /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
     /// (HC5).
     pub(super) again: Option<Box<Origin>>,
-    /// Entries of the log, not yet applied here, that name it.
-    pub(super) pins: u32,
     pub(super) home: Home,
     /// Whether the client's own copy came (S3).
     pub(super) from_client: bool,
@@ -50,7 +46,7 @@ pub(super) struct Slot {
 }
 
 // Slots are most of an idle node's memory.
-const _: () = assert!(size_of::<Slot>() <= 176);
+const _: () = assert!(size_of::<Slot>() <= 168);
 
 /// A stored body, read in place.
 #[derive(Clone, Copy)]
@@ -89,12 +85,10 @@ impl Slot {
                 age_from: Instant::ZERO,
                 age_log_us: 0,
             },
-            pins: 0,
-            logged_at: LogIndex::ZERO,
+            last_entry: LogIndex::ZERO,
             from_client: false,
             waiting: false,
             again: None,
-            kept_at: LogIndex::ZERO,
             older: None,
             younger: None,
             burst: 0,
@@ -104,7 +98,7 @@ impl Slot {
     /// Fills a free slot, except for the key and the bytes. `burst` is set if the body comes from its client.
     #[inline(always)]
     pub(super) fn occupy(&mut self, origin: Origin, burst: Option<u64>) {
-        debug_assert!(self.pins == 0 && self.again.is_none(), "S1: a free slot is in no entry");
+        debug_assert!(!self.is_used() && self.again.is_none(), "S1: a free slot is in no entry");
         self.origin = origin;
         self.from_client = burst.is_some();
         self.burst = burst.unwrap_or(0);
@@ -122,13 +116,13 @@ impl Slot {
     /// Whether it holds a body, which is then waiting, logged or kept.
     #[inline(always)]
     pub(super) fn is_used(&self) -> bool {
-        self.waiting || self.pins > 0 || self.kept_at != LogIndex::ZERO
+        self.waiting || self.last_entry != LogIndex::ZERO
     }
 
-    /// Whether it is kept for lagging nodes since the entry at `index`.
+    /// Whether nothing needs it after the entry at `index`.
     #[inline(always)]
-    pub(super) fn is_kept_at(&self, index: LogIndex) -> bool {
-        self.kept_at == index && self.pins == 0 && !self.waiting
+    pub(super) fn ends_with(&self, index: LogIndex) -> bool {
+        self.last_entry == index && !self.waiting
     }
 }
 

@@ -11,15 +11,16 @@ fn hc12_a_body_named_for_ever_stands_in_a_bounded_list() {
     let body = pool.copy(b"read").unwrap();
     let origin = store.slots[0].origin;
     let at = store.insert(key, origin, body, true, &mut pool).unwrap();
-    let room = store.kept.capacity();
+    let room = store.entries.capacity();
     for index in 1..1_000 {
         let index = LogIndex::from_wire(index);
         store.pin(at, index);
         store.applied(at, index);
+        store.release(LogIndex::ZERO, &mut pool);
         store.client_copy(at, origin, true);
         assert!(store.is_waiting(at), "asked again (HC5)");
     }
-    assert_eq!(store.kept.capacity(), room);
+    assert_eq!(store.entries.capacity(), room);
     store.expire(Duration::from_secs(1), 0, Duration::from_millis(1), &mut pool);
     assert_eq!(store.find(&key), Some(at), "kept for laggards");
     store.release(LogIndex::from_wire(1_000), &mut pool);
@@ -90,5 +91,53 @@ fn s4_every_slot_is_used_before_a_kept_body_is_evicted() {
         store.applied(at, index);
         assert_eq!(store.bodies(), count.min(bodies_max) as usize);
         assert_eq!(store.counters.kept_evicted, u64::from(count > bodies_max));
+    }
+}
+
+/// A store with one waiting body, which the entries at `indexes` then name.
+fn named_by(indexes: &[u64]) -> (Store, Pool, BodyRef) {
+    let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 10 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(128));
+    let (key, origin) = (BodyKey { id: RequestId::default(), hash: 1 }, store.slots[0].origin);
+    let at = store.insert(key, origin, Body::copy_from(b"body"), true, &mut pool).unwrap();
+    indexes.iter().for_each(|&index| store.pin(at, LogIndex::from_wire(index)));
+    (store, pool, at)
+}
+
+#[test]
+fn s1_a_body_stays_until_its_last_entry_is_applied_and_released() {
+    let ((mut store, mut pool, at), index) = (named_by(&[3, 5]), LogIndex::from_wire);
+    store.set_applied(index(4));
+    store.release(index(9), &mut pool);
+    assert!(!store.evict_kept(&mut pool));
+    assert_eq!((store.logged_at(at), store.bodies()), (Some(index(5)), 1));
+    store.set_applied(index(5));
+    store.release(index(4), &mut pool);
+    assert_eq!((store.logged_at(at), store.bodies()), (None, 1));
+    store.release(index(5), &mut pool);
+    assert_eq!(store.bodies(), 0);
+}
+
+#[test]
+fn hc8_a_truncated_body_waits_again_once_its_earlier_entry_is_applied() {
+    let ((mut store, _, at), index) = (named_by(&[3, 5]), LogIndex::from_wire);
+    store.unpin_truncated(at);
+    assert_eq!((store.logged_at(at), store.is_waiting(at)), (Some(index(3)), false));
+    assert!(store.has_retries());
+    store.applied(at, index(3));
+    assert_eq!((store.is_waiting(at), store.has_retries()), (true, false));
+}
+
+#[test]
+fn hc1d_an_expired_body_is_retained_only_if_its_applied_entry_is() {
+    for (released, bodies) in [(2, 1), (3, 0)] {
+        let ((mut store, mut pool, at), index) = (named_by(&[3, 5]), LogIndex::from_wire);
+        store.set_applied(index(3));
+        store.release(index(released), &mut pool);
+        store.unpin_truncated(at);
+        store.drop_waiting(at, &mut pool);
+        assert_eq!(store.bodies(), bodies, "released up to {released}");
+        store.release(index(3), &mut pool);
+        assert_eq!(store.bodies(), 0);
     }
 }

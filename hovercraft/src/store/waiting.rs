@@ -8,7 +8,8 @@ use r2p2::Instant;
 use raft_core::ids::LogIndex;
 
 use super::slot::{ENDS, place_of};
-use super::{BodyRef, Origin, Slot, Store, StoreSettings, Stored};
+use super::{BodyRef, Bound, Origin, Slot, Store, StoreSettings, Stored};
+use crate::fifo::Writer;
 use crate::spare::SpareBoxes;
 
 /// The totals of the list. The links are in the slots. S4 bounds both totals, so they cannot overflow.
@@ -35,19 +36,18 @@ impl WaitingList {
         self.count < self.count_max && self.bytes + len <= self.bytes_max
     }
 
-    /// Makes the retry in the slot `at` wait, if there is capacity. Returns whether it does.
+    /// Makes the retry in the slot `at` wait, if there is capacity.
     #[cold]
     pub(super) fn wait_again(
         &mut self,
         slots: &mut [Slot],
         spare: &mut SpareBoxes<Origin>,
         at: BodyRef,
-    ) -> bool {
+    ) {
         let again = spare.take(&mut slots[at.place()].again);
-        let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
+        let Some(origin) = again.filter(|_| self.has_room(0)) else { return };
         slots[at.place()].origin = origin;
         self.push_back(slots, at);
-        true
     }
 
     /// Inserts the slot `at` between two neighbours.
@@ -104,13 +104,19 @@ fn join(slots: &mut [Slot], older: Option<BodyRef>, younger: Option<BodyRef>) {
 pub(crate) struct PinRun<'a> {
     slots: &'a mut [Slot],
     waiting: &'a mut WaitingList,
-    spare: &'a mut SpareBoxes<Origin>,
+    entries: Writer<'a, Bound>,
     /// The waiting body before the run.
     older: Option<BodyRef>,
     next: Option<BodyRef>,
 }
 
 impl PinRun<'_> {
+    /// The number of bodies that the run can still pin. It is at least one at first.
+    #[inline(always)]
+    pub(crate) fn capacity(&self) -> usize {
+        self.entries.capacity()
+    }
+
     /// The waiting body that follows those that are pinned.
     #[inline(always)]
     pub(crate) fn next(&self) -> Option<Stored<'_>> {
@@ -128,10 +134,10 @@ impl PinRun<'_> {
     pub(crate) fn pin_next(&mut self, index: LogIndex) -> (BodyRef, Stored<'_>) {
         let Some(at) = self.next else { unreachable!("a run has only waiting bodies") };
         let slot = &mut self.slots[at.place()];
-        self.spare.take(&mut slot.again);
         self.waiting.leave(slot);
-        debug_assert!(slot.pins == 0, "S2: a waiting body is in no entry");
-        (slot.pins, slot.logged_at, self.next) = (1, index, slot.younger);
+        debug_assert!(slot.again.is_none(), "S2: a waiting body has no retry to wait for");
+        self.entries.push(slot.bind(at, index));
+        self.next = slot.younger;
         (at, Stored(slot))
     }
 
@@ -147,8 +153,9 @@ impl Store {
     /// Begins a run at the waiting body `first`.
     #[inline(always)]
     pub(crate) fn pin_run(&mut self, first: BodyRef) -> PinRun<'_> {
-        let Self { slots, waiting, spare, .. } = self;
-        PinRun { older: slots[first.place()].older, next: Some(first), slots, waiting, spare }
+        let Self { slots, waiting, entries, .. } = self;
+        let entries = entries.writer();
+        PinRun { older: slots[first.place()].older, next: Some(first), slots, waiting, entries }
     }
 
     /// The waiting bodies from `first` on, as long as their clients' copies came in this burst.

@@ -73,7 +73,7 @@ impl EntryWriter<'_> {
         let (before, Moment { stamp, eligible, leader, .. }) = (core.last_index(), *moment);
         let usual = EntryMeta { arrived: stamp.appended_at, stamp, ..EntryMeta::default() };
         let (places, mut bodies) = (meta.free_run(), store.pin_run(run.first));
-        let count = run.count.min(places.len());
+        let count = run.count.min(places.len()).min(bodies.capacity());
         places[..count].fill(usual);
         let has_preferences = repliers.has_preferences();
         let (mut index, mut lacks_replier) = (before, false);

@@ -117,6 +117,7 @@ impl BodyBinder<'_> {
             return 0;
         };
         let (mut waiting, mut count) = (self.store.pin_run(first), 0);
+        let found = &found[..found.len().min(waiting.capacity())];
         let entries = self.core.entries_after(before).iter().zip(found);
         for ((entry, &body), place) in entries.zip(self.meta.free_run()) {
             let Payload::Command(request) = &entry.payload else { break };

@@ -108,7 +108,7 @@ impl Replica {
     /// another entry is decided.
     #[must_use]
     pub fn protocol_state_after(&self, index: LogIndex) -> ProtocolState<'_> {
-        self.state_with(index, self.store.protocol_state_after(index, self.meta.bodies()))
+        self.state_with(index, self.store.protocol_state_after(index))
     }
 
     fn state_with(&self, after: LogIndex, bodies: Vec<BodyState>) -> ProtocolState<'_> {
