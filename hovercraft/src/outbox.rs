@@ -239,12 +239,12 @@ impl Outbox {
         if planted::is(Plant::H13) {
             return execute_of(self.push_read_first(build(body.clone())));
         }
-        if body.is_inline() {
-            return execute_of(self.push_with(|| Command::Execute(build(body.clone()))));
-        }
         // After an atomic operation, the compiler no longer knows that the space is reserved.
-        let execute = execute_of(self.push_with(|| Command::Execute(build(Body::EMPTY))));
-        execute.body.share(body);
+        let execute =
+            execute_of(self.push_with(|| Command::Execute(build(body.inline_or_empty()))));
+        if !body.is_inline() {
+            execute.body.share(body);
+        }
         execute
     }
 

@@ -199,8 +199,10 @@ impl Pool {
     /// Like [`Self::give_back`], but in place. A body that had a buffer is empty afterwards.
     #[inline(always)]
     pub fn take_buffer(&mut self, body: &mut Body) {
-        if matches!(body.0, Held::Block { .. }) {
-            self.give_back(core::mem::take(body));
+        if matches!(body.0, Held::Block { .. })
+            && let Held::Block { block, .. } = core::mem::take(body).0
+        {
+            self.put_or_watch(block);
         }
     }
 
@@ -230,6 +232,12 @@ impl Pool {
 
     #[inline(never)]
     fn take_home(&mut self, block: Arc<Vec<u8>>) {
+        self.put_or_watch(block);
+    }
+
+    /// Frees a buffer, or notes that it is still shared.
+    #[inline(always)]
+    fn put_or_watch(&mut self, block: Arc<Vec<u8>>) {
         if Arc::strong_count(&block) == 1 {
             self.put(block);
         } else {

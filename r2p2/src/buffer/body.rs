@@ -69,8 +69,23 @@ impl Body {
                 *len = *more;
                 *bytes = *from;
             }
+            (own @ Held::Here { .. }, Held::Block { len, block }) => {
+                *own = Held::Block { len: *len, block: Arc::clone(block) };
+            }
             (own, other) => *own = other.clone(),
         }
+    }
+
+    /// A clone if the bytes are stored inline, and otherwise an empty body. It needs no atomic operation.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn inline_or_empty(&self) -> Self {
+        let (len, bytes) = match &self.0 {
+            Held::Here { len, bytes } => (*len, bytes),
+            Held::Block { .. } => (0, &[0; SHORT_MAX]),
+        };
+        Self(Held::Here { len, bytes: *bytes })
     }
 
     /// Whether the bytes are stored inline. A clone is then a copy that shares nothing.

@@ -9,7 +9,7 @@
 
 use r2p2_mac::cipher::Nonce;
 
-use super::{Buffer, ClientKey, ENCRYPTS, ID, KeyId, MAC_LEN, Sender, join};
+use super::{Buffer, ClientKey, ENCRYPTS, ID, MAC_LEN, Sender, join};
 use crate::buffer::copy_short;
 use crate::extension::{EXTENDED_LEN, VERSION, VERSION_AT};
 use crate::header::{DATAGRAM_MAX, HEADER_LEN};
@@ -81,8 +81,11 @@ impl ClientKey {
         out: &'a mut Buffer,
     ) -> Option<&'a [u8]> {
         let (packet, tag) = datagram.split_last_chunk::<MAC_LEN>()?;
-        let named = KeyId::of_packet(packet) == Some(self.id) && datagram.len() <= DATAGRAM_MAX;
-        let (header_len, nonce) = layout(packet).filter(|_| named && is_encrypted(packet))?;
+        let (header_len, nonce) = layout(packet)?;
+        let is_named = packet[ID] == self.id.0.get().to_be_bytes();
+        if !is_named || !is_encrypted(packet) || datagram.len() > DATAGRAM_MAX {
+            return None;
+        }
         let (header, payload) = packet.split_at(header_len);
         let out = &mut out[..packet.len()];
         // The header is written first. A parser that reads it right after these stores would stall.

@@ -118,7 +118,9 @@ impl Replica {
         let Some(client) = self.address_with_key(&arrival.from, id) else {
             return self.count_unauthentic(arrival, is_encrypted);
         };
-        let from = if is_encrypted { client.encrypting() } else { client }.socket();
+        // An address with a key always has the form of IPv6.
+        let ClientAddress { ip, port } = if is_encrypted { client.encrypting() } else { client };
+        let from = SocketAddr::from((ip, port));
         let mut packet = self.intake.access.packet.take();
         let mut keyed = Arrival { from, ..*arrival };
         let opened = match (self.intake.access.list.key(id), &mut packet) {
