@@ -144,6 +144,9 @@ impl Outbox {
 }
 
 impl Replica {
+    /// Has no effect. A replica has one path for each request.
+    pub fn take_no_short_way(&mut self) {}
+
     /// As [`Self::drain_commands`].
     pub fn move_commands(&mut self, to: &mut VecDeque<ring::Command>) {
         to.extend(core::iter::from_fn(|| self.poll_command()));

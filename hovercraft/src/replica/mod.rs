@@ -123,8 +123,6 @@ pub struct Replica {
     // Shared by all modules.
     settings: Settings,
     inlining: Inlining,
-    /// Whether intake's fast path is enabled.
-    fast_path: bool,
     /// Until this node belongs to a cluster, the core has no voters and does nothing.
     core: Core,
     /// Local data for each unapplied entry of the core's log, such as its body.
@@ -165,7 +163,6 @@ impl Replica {
             monitor: Monitor::new(&settings, now),
             keys: Keys::new(&settings),
             inlining: Inlining::of(settings.mode),
-            fast_path: true,
             core: membership::no_member(&settings, now),
             meta: LogMeta::new(settings.log_entries as usize),
             unapplied: Unapplied::default(),

@@ -36,7 +36,6 @@ impl Replica {
             request;
         let (table, limits) = (&self.dispatch.table, &self.dispatch.limits);
         let is_unusual = repeats
-            || !self.fast_path
             || self.dispatch.stopped
             || bytes.len() > limits.request_max as usize
             || (reads && bytes == cancel::BODY)

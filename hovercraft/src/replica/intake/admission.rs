@@ -111,8 +111,7 @@ impl Replica {
     /// Whether a new request of this client is neither refused, forwarded nor executed at once.
     #[inline(always)]
     fn only_stores(&self, arrival: &Arrival<'_>, request: &UsualRequest<'_>, group: bool) -> bool {
-        self.fast_path
-            && !request.repeats
+        !request.repeats
             && self.membership.stage() == Stage::Member
             && request.body.len() <= self.dispatch.limits().request_max as usize
             && self.is_own_session(arrival, request.session)

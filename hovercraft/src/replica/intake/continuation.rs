@@ -1,4 +1,4 @@
-//! The fast path of intake for the later packets of a long request. The invariants U1 and U2 of `mod.rs` hold.
+//! Takes the later packets of a long request, whose headers follow from the first one's.
 
 use r2p2::Instant;
 use r2p2::extension::{EXTENDED_LEN, Extension};
@@ -11,7 +11,8 @@ use crate::spans::Span;
 use crate::strangers;
 
 impl Replica {
-    /// Takes the packet that follows the last one of a partial request. Returns false for any other.
+    /// Takes the packet that follows the last one of a partial request. Returns false, and changes nothing, for any
+    /// other.
     #[inline(never)]
     pub(super) fn receive_continuation(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
         let Some(&Extension { session, flags, .. }) = self.intake.reassembly.expected() else {
@@ -21,7 +22,7 @@ impl Replica {
         let (cluster_id, last) = (self.membership.cluster_id(), self.core.last_index());
         let is_ours =
             session == 0 || strangers::is_ours(session ^ client.session_mask(), cluster_id, last);
-        if !self.fast_path || !self.takes_requests() || !is_ours {
+        if !self.takes_requests() || !is_ours {
             return false;
         }
         let taken =

@@ -151,7 +151,7 @@ impl Detours {
         }
     }
 
-    /// Whether ordering must take its general path.
+    /// Whether ordering must check each request for a detour.
     #[inline]
     pub(super) fn affect_ordering(&self) -> bool {
         self.active > 0 || self.awaits_entry

@@ -5,6 +5,7 @@
 //! | `access.rs` | client authentication and access lists (HC16) |
 //! | `admission.rs` | the checks of all request packets, and requests of one packet |
 //! | `body_writer.rs` | copies a session's new request into the store |
+//! | `continuation.rs` | the later packets of a long request |
 //! | `packets.rs` | other packets: parsing, reassembly, queries and refusals (HC6d, HC10) |
 //! | `duplicates.rs` | early detection of retries and network duplicates (HC7c, HC7d) |
 //! | `forwarding.rs` | requests that reached only a follower |
@@ -14,13 +15,6 @@
 //! | `discovery.rs` | member lists for clients (HC13) |
 //! | `announce.rs` | notifications of a new leader for clients (HC19d) |
 //! | `deaf_leader.rs` | leadership transfer when client multicast does not reach the leader |
-//!
-//! The fast path stores a new request without building a message. It works on the same data as the general path.
-//!
-//! Invariants:
-//! - U1. If the fast path declines a packet, the general path can process it from the start with the same result.
-//! - U2. A replica without the fast path ([`Replica::take_no_short_way`]) sends the same packets, and has the same
-//!   protocol state after every burst. The simulator runs both side by side.
 
 use core::net::SocketAddr;
 
@@ -194,11 +188,6 @@ impl Intake {
 }
 
 impl Replica {
-    /// Disables the fast path of intake, so that every request takes the general path. The results are the same (U2).
-    pub fn take_no_short_way(&mut self) {
-        self.fast_path = false;
-    }
-
     /// Passes each deadline of intake to `or`.
     #[inline(always)]
     pub(super) fn intake_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {

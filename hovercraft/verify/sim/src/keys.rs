@@ -33,7 +33,7 @@ impl Workload for Keys {
     const BATCH_MAX: u64 = 64;
 
     fn depth(&self) -> Depth {
-        Depth::Twin
+        Depth::Damage
     }
 
     fn service(&self, _: NodeId) -> Kv {

@@ -32,7 +32,7 @@ fn loss_after_a_snapshot(seed: u64) -> Found {
     wait_for(&mut cluster, |it| it.status(id.number()).applied >= it.status(leader).commit)?;
     let now = cluster.own_time(leader);
     let old = cluster.node_mut(leader);
-    assert!(old.replica.both(|replica| replica.hand_leadership_over(now, Some(id))));
+    assert!(old.replica.hand_leadership_over(now, Some(id)));
     wait_for(&mut cluster, |it| it.leader() == Some(id.number()))?;
     cluster.network.set_weather(Weather { loss_ppm: 50_000, ..Weather::CALM });
     cluster.clients[0].hurry(cluster.now, 600);

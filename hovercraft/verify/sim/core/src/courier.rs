@@ -189,7 +189,7 @@ impl<W> Courier<W> {
         let restore =
             || snapshot::build(service(), &mut SnapshotBytes::new(bytes.clone()), &limits, seed);
         if self.process.as_ref().is_some_and(|it| it.restore(restore).is_err()) {
-            replica.both(|replica| replica.snapshot_failed(own, stream));
+            replica.snapshot_failed(own, stream);
         } else {
             replica.install(own, stream, || build(service(), &bytes, &limits, seed));
         }

@@ -130,7 +130,7 @@ impl Disk {
         let Running { writer, ledger, .. } = &mut work.running;
         if work.writing.is_none() {
             while writer.takes_more()
-                && let Some(write) = replica.both(|replica| replica.poll_write())
+                && let Some(write) = replica.poll_write()
             {
                 writer.push(&write);
                 promises.writes(write.what);
@@ -160,14 +160,13 @@ impl Disk {
         let durable = work.write(now)?;
         if let Some(seq) = durable {
             self.promises.synced();
-            replica.both(|replica| replica.persisted(own, seq));
+            replica.persisted(own, seq);
         }
         let ledger = &work.running.ledger;
         let (room, covered) = (ledger.room(), ledger.usage().covered);
-        replica.both(|replica| replica.set_room(room));
-        let asked = now >= work.ask_at
-            && ledger.wants_snapshot()
-            && replica.both(|replica| replica.checkpoint(covered).is_ok());
+        replica.set_room(room);
+        let asked =
+            now >= work.ask_at && ledger.wants_snapshot() && replica.checkpoint(covered).is_ok();
         if asked {
             work.ask_at = Duration::MAX;
         }

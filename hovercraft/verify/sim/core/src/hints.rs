@@ -66,7 +66,7 @@ impl<W: Workload> Cluster<W> {
             let node = &mut self.nodes[usize::from(node - 1)];
             if node.alive && node.paused_until <= now {
                 let own = node.clock.own(now);
-                node.replica.both(|replica| replica.suspect_leader(own, term));
+                node.replica.suspect_leader(own, term);
                 node.touched = true;
             }
         }

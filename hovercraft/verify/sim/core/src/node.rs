@@ -172,7 +172,7 @@ impl<W: Workload> Node<W> {
     /// Reports the application half's progress to the network half.
     pub(crate) fn complete(&mut self, own: Duration) {
         if let Some(status) = self.application.poll_machine_status() {
-            self.replica.both(|replica| replica.set_machine_status(status));
+            self.replica.set_machine_status(status);
         }
         self.replica.completed(own, self.application.take_completion());
     }
@@ -229,17 +229,14 @@ pub fn halves<S: Service + 'static>(
     now: Duration,
 ) -> (Beside, Application<S>) {
     let id = settings.me;
-    let mut replica = match depth {
-        Depth::Twin => Beside::new(settings, now),
-        _ => Beside::single(settings, now),
-    };
+    let mut replica = Beside::new(settings, now);
     replica.kernel = knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
     let mut application = Application::new(service, application);
     if crate::without_multicast::applies(knobs, depth) {
-        replica.both(hovercraft::replica::Replica::inline_short_bodies);
+        replica.inline_short_bodies();
     }
     if knobs.closed {
-        replica.both(|replica| replica.set_first_access(crate::access::first_list()));
+        replica.set_first_access(crate::access::first_list());
     }
     if knobs.middlebox.is_some() {
         replica.set_middleboxes(&[switch::address()], switch::RESYNC);

@@ -70,7 +70,7 @@ impl<W: Workload> Cluster<W> {
         let node = &mut self.nodes[usize::from(leader - 1)];
         if node.paused_until <= self.now {
             node.touched = true;
-            let changed = node.replica.both(|replica| replica.take_newer_rules(now));
+            let changed = node.replica.take_newer_rules(now);
             self.checks.coverage.add("upgrades", (changed == Ok(true)).into());
         }
         self.step_nodes()

@@ -169,29 +169,23 @@ impl Workload for Services {
         node.courier.process = self.faulty.as_ref().map(|it| it.process(node.id).clone());
         let Node { replica, application, clock, looked, .. } = node;
         application.set_limits(&self.ledger.knobs.limits);
-        replica.both(|replica| {
-            if let Some(machine) = application.service().machine_info() {
-                let oldest = self.releases.iter().copied().fold(self.new, u16::min);
-                replica.set_machine(
-                    clock.own(*looked),
-                    machine,
-                    self.simulation.settings_of(oldest),
-                );
-            }
-            if !crate::ordered::upgrades_late(self.ledger.knobs.seed) {
-                replica.bootstrap_with_newest_rules();
-            }
-            replica.set_tap(Some(Vec::with_capacity(TAP_BYTES)));
-            if let Some((backup, _)) = self.origin.as_ref().filter(|_| may_bootstrap) {
-                let service = self.simulation.instance(application.service().release);
-                let origin = Beginning::read(service, &mut SnapshotBytes::new(backup.clone()));
-                let origin = origin.expect("the service restores its backup");
-                replica.begin_with(match self.simulation.is_renumbered {
-                    true => origin.renumbered(|index, _| index.plus(RESTORE_GAP)),
-                    false => origin,
-                });
-            }
-        });
+        if let Some(machine) = application.service().machine_info() {
+            let oldest = self.releases.iter().copied().fold(self.new, u16::min);
+            replica.set_machine(clock.own(*looked), machine, self.simulation.settings_of(oldest));
+        }
+        if !crate::ordered::upgrades_late(self.ledger.knobs.seed) {
+            replica.bootstrap_with_newest_rules();
+        }
+        replica.set_tap(Some(Vec::with_capacity(TAP_BYTES)));
+        if let Some((backup, _)) = self.origin.as_ref().filter(|_| may_bootstrap) {
+            let service = self.simulation.instance(application.service().release);
+            let origin = Beginning::read(service, &mut SnapshotBytes::new(backup.clone()));
+            let origin = origin.expect("the service restores its backup");
+            replica.begin_with(match self.simulation.is_renumbered {
+                true => origin.renumbered(|index, _| index.plus(RESTORE_GAP)),
+                false => origin,
+            });
+        }
     }
 
     fn restarts(&mut self, node: &Node<Self>) -> bool {

@@ -142,7 +142,7 @@ impl<W: Workload> Cluster<W> {
         let [leader] = self.roles()?;
         let (now, to) = (self.own_time(leader), self.node(node).id);
         let leader = &mut self.nodes[usize::from(leader - 1)];
-        leader.replica.both(|replica| replica.hand_leadership_over(now, Some(to)));
+        leader.replica.hand_leadership_over(now, Some(to));
         leader.touched = true;
         self.wait_for("a leadership transfer", |it| it.leader() == Some(node))
     }

@@ -42,7 +42,7 @@ pub struct Asker<'a> {
     pub count: u64,
 }
 
-/// How much a run checks. Each level includes those before it, and about doubles the cost.
+/// How much a run checks. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Depth {
@@ -50,8 +50,8 @@ pub enum Depth {
     Service,
     /// The rules in [`crate::checks`], after every step.
     Protocol,
-    /// A twin of each replica without the fast path, and damaged copies of each disk that is opened.
-    Twin,
+    /// Damaged copies of each disk that is opened.
+    Damage,
 }
 
 /// A service under simulation. The simulator is compiled once for each implementation, so prefer a

@@ -25,6 +25,11 @@ pub(super) const ALL: &[Scenario] = &[
         finds: &[(Plant::Hc7dEarly, "HC7d"), (Plant::Hc7dRun, "HC7d")],
     },
     Scenario {
+        script: duplicate_of_an_applied_write,
+        configure: |_| {},
+        finds: &[(Plant::Hc7dShort, "HC7d")],
+    },
+    Scenario {
         script: duplicates_below_the_floor,
         configure: |_| {},
         finds: &[(Plant::Hc7bFloor, "HC7")],
@@ -122,6 +127,21 @@ fn retry_before_the_commit(cluster: &mut Cluster) -> Found {
     let replies = replies_at_execution(cluster) - before;
     holds("HC7d", replies == 2, || format!("a write and its retry got {replies} replies"))?;
     holds("HC7d", cluster.clients[0].answered() == 2, || "a retried write got no reply".into())
+}
+
+/// The network duplicates a write, and delays the duplicate until every node has released the body.
+fn duplicate_of_an_applied_write(cluster: &mut Cluster) -> Found {
+    let [leader] = cluster.roles()?;
+    cluster.add_scripted_client(Habits::USUAL)?;
+    cluster.start_write(0, b"duplicated");
+    let link = (cluster.clients[0].endpoint, leader);
+    let request = cluster.record(link, |it| it.wait_for_entries(leader, 1))?;
+    cluster.wait_for_client(0)?;
+    cluster.wait_for_agreement()?;
+    let ordered = |cluster: &Cluster| cluster.node(leader).replica.counters().ordered;
+    let before = ordered(cluster);
+    cluster.duplicate(leader, &request)?;
+    holds("HC7d", ordered(cluster) == before, || "an applied write was ordered again".into())
 }
 
 /// Duplicates of a session's reads and writes arrive after its floor has passed them.

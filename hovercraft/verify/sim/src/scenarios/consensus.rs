@@ -161,7 +161,7 @@ fn commit_with_a_learner(cluster: &mut Cluster) -> Found {
     let addresses = settings(cluster.node(spare).id, &cluster.knobs, 0).group.addresses;
     let (now, add) =
         (cluster.own_time(leader), MemberChange::Add(addresses[usize::from(spare - 1)]));
-    let added = cluster.nodes[usize::from(leader - 1)].replica.both(|it| it.wish(now, add));
+    let added = cluster.nodes[usize::from(leader - 1)].replica.wish(now, add);
     holds(UNREACHED, added.is_ok(), || format!("{added:?}"))?;
     wait_for_learner(cluster, spare)?;
     cluster.wait_for_agreement()?;

@@ -171,7 +171,7 @@ fn power_cuts_after_a_torn_write(cluster: &mut Cluster) -> Found {
         cluster.crash(1);
         let disk = cluster.node(1).disk.as_ref().expect("it is configured");
         copies += (0..5)
-            .take_while(|_| disk.copy().open(life, Depth::Twin).survey.torn > 2 * BLOCK)
+            .take_while(|_| disk.copy().open(life, Depth::Damage).survey.torn > 2 * BLOCK)
             .count();
         cluster.restart(1);
         cluster.wait_for_client(0)?;

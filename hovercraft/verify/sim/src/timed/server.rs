@@ -83,7 +83,7 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Beside, Appli
     if setup.kernel.is_some() {
         replica.expect_no_multicast();
     } else {
-        replica.both(hovercraft::replica::Replica::expect_prompt_members);
+        replica.expect_prompt_members();
     }
     (replica, application)
 }

@@ -47,7 +47,7 @@ pub(super) fn change(cluster: &mut Cluster, list: &AccessList) -> Result<bool, A
     let now = cluster.own_time(leader);
     let node = cluster.node_mut(leader);
     node.touched = true;
-    node.replica.both(|replica| replica.change_access(now, list))
+    node.replica.change_access(now, list)
 }
 
 /// What clients sent; the cluster is quiet.

@@ -220,7 +220,7 @@ fn upgrade(cluster: &mut Cluster) {
     pass(cluster, 100);
     let now = cluster.own_time(leader);
     cluster.node_mut(leader).touched = true;
-    cluster.node_mut(leader).replica.both(|replica| replica.take_newer_rules(now)).unwrap();
+    cluster.node_mut(leader).replica.take_newer_rules(now).unwrap();
     // The checks date an entry by the turn in which they first see it.
     cluster.step_nodes().unwrap();
     pass(cluster, 100);

@@ -15,7 +15,7 @@ fn repair(cluster: &mut Cluster, node: u8, source: u8) -> bool {
     let (now, sources) = (cluster.own_time(node), NodeSet::only(NodeId::new(source).unwrap()));
     let node = cluster.node_mut(node);
     node.touched = true;
-    node.replica.both(|replica| replica.repair_from(now, sources))
+    node.replica.repair_from(now, sources)
 }
 
 fn status(cluster: &Cluster, node: u8) -> RepairStatus {
@@ -100,6 +100,6 @@ fn an_election_ends_a_repair() {
     cluster.run_for(Duration::from_millis(5)).unwrap();
     let now = cluster.own_time(leader);
     let replica = &mut cluster.nodes[usize::from(leader - 1)].replica;
-    assert!(replica.both(|replica| replica.hand_leadership_over(now, NodeId::new(node))));
+    assert!(replica.hand_leadership_over(now, NodeId::new(node)));
     assert_eq!(finish(&mut cluster, node).completed, 0);
 }

@@ -203,7 +203,7 @@ fn hc5a_a_read_behind_a_blocked_write_moves_on_unless_it_has_begun() {
         let [_, follower] = cluster.roles().unwrap();
         let node = cluster.node_mut(follower);
         node.application_paused_until = FOREVER;
-        node.replica.both(|replica| replica.set_executing(executing.clone()));
+        node.replica.set_executing(executing.clone());
         cluster.write(OTHER, b"second").unwrap();
         for _ in 0..3 {
             cluster.clients[SLOW].scan(cluster.now);
@@ -218,7 +218,7 @@ fn hc5a_a_read_behind_a_blocked_write_moves_on_unless_it_has_begun() {
 fn hc5a_prompt_members_are_patient_with_a_node_that_has_reported_the_read() {
     for_each_case(&three(), |cluster| {
         for node in &mut cluster.nodes {
-            node.replica.both(hovercraft::replica::Replica::expect_prompt_members);
+            node.replica.expect_prompt_members();
         }
         let replier = begin_slow_read(cluster, ms(200));
         cluster.run_for(ms(35)).unwrap();

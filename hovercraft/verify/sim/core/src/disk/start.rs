@@ -28,7 +28,7 @@ impl Disk {
         // Whoever starts a node has made room.
         self.files.set_full(false);
         let opened = open(&self.files);
-        if depth == Depth::Twin && self.promises.was_writing() {
+        if depth == Depth::Damage && self.promises.was_writing() {
             // As if the power went again, at each step of the start; more often where that leaves blocks of a torn write behind.
             let times = if opened.survey.torn > BLOCK { 20 } else { 1 };
             for changes in (0..times).flat_map(|_| 0..START_TAKES) {
@@ -40,7 +40,7 @@ impl Disk {
                 self.promises.find(&open(&files));
             }
         }
-        if depth == Depth::Twin {
+        if depth == Depth::Damage {
             self.try_damage(&opened);
         }
         self.promises.begin_with(self.promises.find(&opened));
@@ -86,27 +86,22 @@ impl<W: Workload> Node<W> {
         let id = self.id;
         let failed =
             |error: &dyn core::fmt::Display| -> ! { panic!("HC15: {id} cannot go on: {error}") };
-        self.replica.both(|replica| {
-            if let Some(found) =
-                opened.found(|| workload.service(id), seed).unwrap_or_else(|error| failed(&error))
-            {
-                replica.resume(own, found).unwrap_or_else(|error| failed(&error));
-            }
-        });
+        if let Some(found) =
+            opened.found(|| workload.service(id), seed).unwrap_or_else(|error| failed(&error))
+        {
+            self.replica.resume(own, found).unwrap_or_else(|error| failed(&error));
+        }
         self.execute_found(own);
         let standing = &opened.survey.standing;
         let replayed = opened.survey.replay(&opened.files, |one| {
-            let found = self.replica.both(|replica| {
-                replica.found(own, standing.committed, (one.index, one.entry), one.bytes)
-            });
+            let found =
+                self.replica.found(own, standing.committed, (one.index, one.entry), one.bytes);
             self.execute_found(own);
             found
         });
         replayed.unwrap_or_else(|error| failed(&error));
-        self.replica.both(|replica| {
-            replica.found_all().unwrap_or_else(|error| failed(&error));
-            replica.keep_on_disk(standing.starts);
-        });
+        self.replica.found_all().unwrap_or_else(|error| failed(&error));
+        self.replica.keep_on_disk(standing.starts);
         let disk = self.disk.as_mut().expect("it was opened");
         let running =
             opened.start(disk.knobs.snapshot_after).unwrap_or_else(|error| failed(&error));

@@ -142,7 +142,7 @@ impl<W: Workload> Cluster<W> {
         let mut approver = self.approver_of_stop(victim, &client)?;
         if approver == Some(victim) {
             let own = self.own_time(victim);
-            self.node_mut(victim).replica.both(|replica| replica.hand_leadership_over(own, None));
+            self.node_mut(victim).replica.hand_leadership_over(own, None);
             self.node_mut(victim).touched = true;
             self.run_watched(TIMEOUT)?;
             approver = self.approver_of_stop(victim, &client)?.filter(|&it| it != victim);
@@ -164,7 +164,7 @@ impl<W: Workload> Cluster<W> {
         self.wait_for_service(client, "lasting faults")?;
         let Some(leader) = self.leader().filter(|&it| self.is_running(it)) else { return Ok(None) };
         let (through, own) = (self.status(leader).last.next(), self.own_time(leader));
-        self.node_mut(leader).replica.both(|replica| replica.probe_log(own, through));
+        self.node_mut(leader).replica.probe_log(own, through);
         self.node_mut(leader).touched = true;
         self.step_nodes()?;
         self.run_watched(TIMEOUT / 4)?;

@@ -55,7 +55,7 @@ impl Cluster<Services> {
         if source.alive && source.paused_until.max(observer.sleeps_until) <= self.now {
             self.follow(&mut observer)?;
         }
-        if backs_up && !is_calm && observer.node.replica.both(|it| it.save_snapshot()).is_ok() {
+        if backs_up && !is_calm && observer.node.replica.save_snapshot().is_ok() {
             self.execute_observed(&mut observer.node)?;
             self.workload.backup = observer.node.courier.for_operator.take();
         }
@@ -88,8 +88,7 @@ impl Cluster<Services> {
         {
             let Services { simulation, new, .. } = &self.workload;
             let built = || build(simulation.instance(*new), &bytes, &self.knobs.limits, seed);
-            let installed =
-                observer.node.replica.both(|replica| replica.observe_snapshot(now, built()));
+            let installed = observer.node.replica.observe_snapshot(now, built());
             installed.map_err(|error| refused(point.index.to_wire(), error))?;
             self.execute_observed(&mut observer.node)?;
             observer.node.replica.drop_unwanted();
@@ -101,13 +100,12 @@ impl Cluster<Services> {
             return Ok(());
         }
         let mut records = Vec::new();
-        let applied =
-            self.nodes[place].replica.each(|it| it.drain_tap(|bytes| records = bytes.to_vec()));
+        let applied = self.nodes[place].replica.drain_tap(|bytes| records = bytes.to_vec());
         let mut rest = &records[..];
         while let Some((index, entry, bytes)) = take_record(&mut rest) {
             if observer.applied > 0 && index == observer.applied + 1 {
                 let entry = (LogIndex::from_wire(index), entry);
-                let observed = observer.node.replica.both(|it| it.observe_entry(now, entry, bytes));
+                let observed = observer.node.replica.observe_entry(now, entry, bytes);
                 observed.map_err(|error| refused(index, error))?;
                 self.execute_observed(&mut observer.node)?;
                 observer.applied = index;
@@ -115,8 +113,7 @@ impl Cluster<Services> {
             }
         }
         if applied.to_wire() > observer.applied {
-            observer.awaits_snapshot =
-                self.nodes[place].replica.both(|it| it.save_snapshot()).is_ok();
+            observer.awaits_snapshot = self.nodes[place].replica.save_snapshot().is_ok();
             self.nodes[place].touched = true;
         }
         Ok(())

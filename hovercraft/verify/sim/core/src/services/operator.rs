@@ -84,7 +84,7 @@ impl Cluster<Services> {
         let has_settings = !simulation.settings.is_empty() || !simulation.later_settings.is_empty();
         let settings = has_settings.then(|| simulation.settings_of(wanted));
         node.touched = true;
-        if node.replica.both(|replica| replica.configure_service(own, wanted, settings)).is_err() {
+        if node.replica.configure_service(own, wanted, settings).is_err() {
             self.checks.coverage.note("service_upgrades_refused");
             return Ok(());
         }

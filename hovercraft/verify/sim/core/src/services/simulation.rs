@@ -214,7 +214,7 @@ impl Simulation {
         Services {
             simulation: self.clone(),
             depth: match self.is_thorough {
-                true if random.chance(10) => Depth::Twin,
+                true if random.chance(10) => Depth::Damage,
                 true => Depth::Protocol,
                 false => Depth::Service,
             },
