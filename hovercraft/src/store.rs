@@ -94,7 +94,7 @@ pub struct Store {
     places: Places,
     waiting: WaitingList,
     entries: Fifo<Bound>,
-    /// The length at which `entries` loses its oldest ones. The log has fewer.
+    /// The length at which `entries` loses its oldest ones. It is twice the number of slots.
     entries_max: usize,
     /// The cursors of `entries`.
     released: LogIndex,

@@ -98,9 +98,7 @@ impl Store {
         if self.entries.get(0).is_some_and(|oldest| oldest.index <= up_to) {
             self.release_due(up_to, pool);
         }
-        if self.entries.len() >= self.entries_max {
-            self.shorten(pool);
-        }
+        self.bound_entries(pool);
     }
 
     #[inline(never)]
@@ -136,6 +134,18 @@ impl Store {
     }
 
     /// Repeated reads can name one body for ever, so the number of slots does not bound the ring (HC12).
+    #[inline(always)]
+    pub(crate) fn bound_entries(&mut self, pool: &mut Pool) {
+        if self.entries.len() >= self.entries_max {
+            self.shorten(pool);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn entries_len(&self) -> usize {
+        self.entries.len()
+    }
+
     #[cold]
     fn shorten(&mut self, pool: &mut Pool) {
         while self.entries.len() >= self.entries_max && self.evict_oldest_entry(pool) {}

@@ -13,7 +13,6 @@ use crate::copies::Reach;
 use crate::entry::EntryKind;
 use crate::log_time::micros;
 use crate::replica::Replica;
-use crate::replica::log::key_of;
 use crate::ring::Command;
 use crate::store::{BodyKey, BodyRef, Origin};
 use crate::table::{Asked, Kept, Known};
@@ -85,12 +84,7 @@ impl Replica {
         let found = if passes_on { None } else { self.store.find(&key) };
         if let Some(at) = found {
             let index = self.store.logged_at(at);
-            // A truncated request may have been ordered twice, and another entry may be at its index now.
-            let is_of_it = |&index: &LogIndex| {
-                let entry = self.core.entry(index);
-                index > self.dispatch.dispatched() && entry.and_then(key_of) == Some(key)
-            };
-            let index = index.filter(is_of_it);
+            let index = index.filter(|&index| index > self.dispatch.dispatched());
             match index.map(|index| (index, self.compare(now, &key, &origin, index))) {
                 Some((index, Named::Retry)) => {
                     self.pool.give_back(request.body);

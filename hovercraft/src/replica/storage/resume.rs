@@ -58,6 +58,7 @@ impl Replica {
     ) -> Result<(), FoundError> {
         let mut entry = wire::entries::read(entry).ok_or(FoundError::Unreadable)?;
         self.mark_inline(core::slice::from_mut(&mut entry));
+        self.store.bound_entries(&mut self.pool);
         let mut configuration = None;
         match &entry.payload {
             Payload::NoOp => {}
@@ -112,3 +113,6 @@ impl Replica {
         self.store.find(&key).map(drop).ok_or(FoundError::NoRoom)
     }
 }
+
+#[cfg(test)]
+mod tests;
