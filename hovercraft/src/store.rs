@@ -142,6 +142,12 @@ impl Store {
         self.listed > before
     }
 
+    /// Adds to the empty free list. While a member is down, retained bodies fill the store, and each new one evicts one.
+    #[cold]
+    fn free_a_slot(&mut self, pool: &mut Pool) -> bool {
+        self.list_more_slots() || self.evict_kept(pool)
+    }
+
     /// Finds a body in any state.
     #[inline(always)]
     #[must_use]
@@ -181,9 +187,7 @@ impl Store {
     ) -> Result<BodyRef, StoreFull> {
         debug_assert!(self.find(&key).is_none(), "S2: a body is stored once");
         let may_wait = !from_client || self.has_room(body.size() as usize);
-        let has_slot =
-            may_wait && (!self.free.is_empty() || self.list_more_slots() || self.evict_kept(pool));
-        if !has_slot {
+        if !may_wait || (self.free.is_empty() && !self.free_a_slot(pool)) {
             self.counters.unordered_full += 1;
             pool.give_back(body);
             return Err(StoreFull);
@@ -195,7 +199,8 @@ impl Store {
         self.admit(key.id, || key.hash, || origin, fill, from_client, pool).ok_or(StoreFull)
     }
 
-    /// Inserts a copy of a body. Returns `None`, and changes nothing, if it is stored already or anything is full.
+    /// Inserts a copy of a body. Returns `None` if it is stored already or anything is full. It may then have evicted a
+    /// retained body, and has changed nothing else.
     #[inline(always)]
     pub(crate) fn insert_new(
         &mut self,
@@ -232,6 +237,9 @@ impl Store {
         from_client: bool,
         pool: &mut Pool,
     ) -> Option<BodyRef> {
+        if self.free.is_empty() && !self.free_a_slot(pool) {
+            return None;
+        }
         let (at, home) = (self.free.pop()?, self.places.home(&id));
         let slots = &mut self.slots[..];
         if let Some(later) = self.free.get(self.free.len().wrapping_sub(AHEAD)) {

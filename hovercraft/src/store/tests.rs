@@ -141,3 +141,16 @@ fn hc1d_an_expired_body_is_retained_only_if_its_applied_entry_is() {
         assert_eq!(store.bodies(), 0);
     }
 }
+
+#[test]
+fn s4_a_store_that_is_full_of_retained_bodies_takes_a_copy() {
+    let (mut store, mut pool, _) = named_by(&[1]);
+    let origin = store.slots[0].origin;
+    for number in 2..=9 {
+        let id = RequestId { number, ..RequestId::default() };
+        store.set_applied(LogIndex::from_wire(number - 1));
+        let at = store.insert_new(id, || number, || origin, b"body", true, &mut pool).unwrap();
+        store.pin(at, LogIndex::from_wire(number));
+    }
+    assert_eq!((store.bodies(), store.counters.kept_evicted), (4, 5));
+}

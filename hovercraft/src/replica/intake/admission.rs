@@ -124,7 +124,7 @@ impl Replica {
             }
     }
 
-    /// Returns false, and changes nothing, if the store or the tables know the request or the store is full.
+    /// Returns false if the store or the tables know the request, or the store is full.
     #[inline(always)]
     fn store_if_new(&mut self, arrival: &Arrival<'_>, request: &UsualRequest<'_>) -> bool {
         let Self { dispatch, keys, heard, store, pool, trace, counters, .. } = self;

@@ -29,8 +29,8 @@ pub(super) struct BodyWriter<'a> {
 }
 
 impl BodyWriter<'_> {
-    /// Stores the request as a waiting body. Returns `None`, and changes nothing, if the store or the tables know the
-    /// request or the store is full.
+    /// Stores the request as a waiting body. Returns `None` if the store or the tables know the request, or the store
+    /// is full.
     #[inline(always)]
     pub(super) fn store(
         self,
