@@ -21,6 +21,7 @@
 //!   reply, and must continue for four election timeouts.
 //! - D8. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
 //!   single retry after an election timeout suffices. A client that has backed off may not send a second one.
+//! - D9. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
 
 use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
@@ -346,13 +347,14 @@ impl Replica {
         let is_overloaded =
             is_congested || self.intake.overload.is_limiting() || self.is_overloaded();
         let (applied, until) = (self.dispatch.applied(), self.detour_end(now));
+        let lagging = self.lagging_on_detour(request.client);
         let (detours, repliers) = (&mut self.intake.detours, self.ordering.repliers());
         let Some(retried) = detours.count_retry(now, request, interval) else { return };
         retried.is_heard |= via.is_none();
         let is_write = request.policy != Policy::ReplicatedRead;
         let is_executed = |&mut (node, index): &mut (NodeId, LogIndex)| {
             (if node == me { Some(applied) } else { repliers.applied(node) }) >= Some(index)
-                || (is_write && repliers.furthest() >= index)
+                || ((is_write || lagging.contains(node)) && repliers.furthest() >= index)
         };
         let failed = retried.replier.take_if(is_executed).map(|(node, _)| NodeSet::only(node));
         retried.failed = retried.failed.or(failed.unwrap_or(NodeSet::EMPTY));
@@ -426,13 +428,6 @@ impl Replica {
     /// The repliers that a detour can use. A voter that does not count would only cost the client another retry.
     pub(in crate::replica) fn detour_repliers(&mut self) -> NodeSet {
         self.eligible().and(self.counted(LogIndex::ZERO))
-    }
-
-    /// The repliers that a detour may be left with. A node whose service hangs and whose queue is full is never chosen,
-    /// so it would never be found to fail.
-    fn dependable_repliers(&mut self) -> NodeSet {
-        let all = self.detour_repliers();
-        self.able_of(all).or(self.ordering.repliers().with_room(all))
     }
 
     /// Whether this follower forwards all requests of the client's host.

@@ -8,7 +8,7 @@ use core::time::Duration;
 use r2p2::Instant;
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, NodeId};
+use raft_core::ids::{LogIndex, NodeId, NodeSet};
 
 use super::{Detours, KEPT, host_of, request_key};
 use crate::replica::Replica;
@@ -52,6 +52,22 @@ impl Detours {
 }
 
 impl Replica {
+    /// The repliers that a detour may be left with. A node whose service hangs and whose queue is full is never chosen,
+    /// so it would never be found to fail.
+    pub(super) fn dependable_repliers(&mut self) -> NodeSet {
+        let all = self.detour_repliers();
+        self.able_of(all).or(self.ordering.repliers().with_room(all))
+    }
+
+    /// The repliers whose services do not keep up, if the client's host has a detour (D9).
+    pub(super) fn lagging_on_detour(&mut self, client: ClientAddress) -> NodeSet {
+        if self.avoided_for(client).is_empty() {
+            return NodeSet::EMPTY;
+        }
+        let all = self.detour_repliers();
+        all.without(self.able_of(all))
+    }
+
     /// Whether the entry at `index` names another replier than the present leader, which then needs the retry (D6).
     pub(in crate::replica::intake) fn was_replier_a_follower(&self, index: LogIndex) -> bool {
         let Some(Payload::Command(request)) = self.core.entry(index).map(|it| it.payload) else {
