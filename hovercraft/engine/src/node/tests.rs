@@ -55,7 +55,9 @@ impl World {
         drop(lock);
         let node = |(member, endpoint): (&hovercraft_config::Member, _)| {
             let id = member.id.number();
-            let plan = Plan::new(cluster.clone(), None, Some(id)).unwrap();
+            let mut plan = Plan::new(cluster.clone(), None, Some(id)).unwrap();
+            // The seed decides the election timeouts, and with them which packets are lost.
+            plan.replica.seed = u64::from(id);
             let queue = SimQueue::new(&network, endpoint);
             let application = queue.transmit_queue();
             let ends =
