@@ -188,3 +188,43 @@ fn a_cluster_in_memory_comes_to_disks_by_a_snapshot() {
     cluster.start_all();
     assert_eq!(increment_once(&mut cluster.client(), b"n"), 4);
 }
+
+#[test]
+fn hc15a_a_write_does_not_wait_for_an_earlier_sync_and_survives_a_kill() {
+    const WRITERS: u8 = 4;
+    let directory = tempfile::tempdir().unwrap();
+    let library = directory.path().join("slow_sync.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/slow_sync.c");
+    run(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library)).succeeds();
+    let program = Program::from(NODE).env("LD_PRELOAD", library.to_str().unwrap());
+    let builder = TestCluster::processes(program).nodes(3).on_disk().steady();
+    let cluster = &builder.config(EARLY_SNAPSHOTS).start();
+    let median_latency = |key: u8, pause_ms: u64| {
+        let mut client = cluster.client();
+        let mut write = |count: u64| {
+            // Uneven pauses keep the writers from joining one batch.
+            thread::sleep(Duration::from_millis(pause_ms * (count * 7 + u64::from(key)) % 53));
+            let began = Instant::now();
+            assert_eq!(increment_once(&mut client, &[key]), count.cast_signed());
+            began.elapsed()
+        };
+        let mut latencies: Vec<Duration> = (1..=40).map(&mut write).collect();
+        latencies.sort_unstable();
+        latencies[latencies.len() / 2]
+    };
+    let alone = median_latency(WRITERS, 0);
+    let together = thread::scope(|scope| {
+        let writers: Vec<_> =
+            (0..WRITERS).map(|key| scope.spawn(move || median_latency(key, 13))).collect();
+        writers.into_iter().map(|writer| writer.join().unwrap()).max().unwrap()
+    });
+    // Without overlap, the ratio is 1.5.
+    testing::timely!(together < alone * 5 / 4, "{together:?} together, and {alone:?} alone");
+    let limits = ALL.map(|id| cluster.metric(id, "disk_concurrent_writes_limit").unwrap());
+    testing::timely!(limits.iter().any(|&limit| limit > 1.0), "{limits:?}");
+
+    cluster.kill_all();
+    cluster.start_all();
+    let mut client = cluster.client();
+    (0..=WRITERS).for_each(|key| assert_eq!(increment_once(&mut client, &[key]), 41));
+}

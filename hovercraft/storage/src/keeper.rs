@@ -46,7 +46,7 @@ impl<F: Files> Keeper<F> {
         let mut accounts = self.ledger.accounts();
         accounts.numbers.start += u64::from(unneeded.is_some());
         accounts.numbers.end += u64::from(adds);
-        accounts.marks.retain(|mark| Some(mark.0) != unneeded);
+        accounts.marks.retain(|mark| Some(mark.file) != unneeded);
         accounts.no_file &= accounts.wants_file();
         Ok(true)
     }

@@ -8,7 +8,9 @@
 //!   precede any commit could wait for a snapshot that covers it.
 //! - L4. The limit does not apply from the start of a snapshot's check, or from a panic of its reader, until a snapshot
 //!   is accepted. The log may then be the only way to restore the state.
-//! - L5. The log that is written while a snapshot is postponed does not count towards the limit.
+//! - L5. The log that is written while a snapshot is postponed does not count towards the limit. Neither does a
+//!   longer log that a node finds at its start.
+//! - L6. On a disk with ample space, padding postpones a snapshot that would be large in proportion to the log.
 
 use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +30,10 @@ const BOUND: u64 = 4;
 /// A snapshot can be postponed until the log has this multiple of the size at which it is due.
 const POSTPONED_MAX: u64 = 4;
 
+/// Padding makes a snapshot due only when the log has this multiple of the last snapshot's size, or of `snapshot_after`
+/// if that is less. The latter bounds the time for which a restart reads padding.
+const PADDED_MAX: u64 = 16;
+
 /// The space accounting of one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Ledger(Arc<Mutex<Accounts>>);
@@ -45,16 +51,27 @@ pub struct Usage {
     pub wanted: u64,
 }
 
+/// A file at which reading can start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mark {
+    pub(crate) file: u64,
+    /// The last index before the mark.
+    pub(crate) last: LogIndex,
+    /// [`Accounts::padding`] at the mark.
+    pub(crate) padding_before: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Accounts {
     file_bytes: u64,
     snapshot_after: u64,
-    /// Where the next write begins.
+    /// The end of the durable log.
     pub(crate) position: u64,
+    /// The bytes of padding that this process has written.
+    pub(crate) padding: u64,
     /// Numbers of the log's files.
     pub(crate) numbers: Range<u64>,
-    /// The files at which reading can start, each with the last index before it.
-    pub(crate) marks: Vec<(u64, LogIndex)>,
+    pub(crate) marks: Vec<Mark>,
     pub(crate) snapshot: Option<(Point, u64)>,
     /// The writer waits for a snapshot that covers this index.
     pub(crate) awaited: LogIndex,
@@ -72,12 +89,14 @@ pub(crate) struct Accounts {
 
 impl Ledger {
     pub(crate) fn new(survey: &Survey, snapshot_after: u64) -> Self {
-        Self(Arc::new(Mutex::new(Accounts {
+        let mark = |&(file, last)| Mark { file, last, padding_before: 0 };
+        let mut accounts = Accounts {
             file_bytes: survey.identity.file_bytes,
             snapshot_after,
             position: survey.position,
+            padding: 0,
             numbers: survey.numbers.clone(),
-            marks: survey.marks.clone(),
+            marks: survey.marks.iter().map(mark).collect(),
             snapshot: survey.snapshot,
             awaited: LogIndex::ZERO,
             saving: false,
@@ -87,7 +106,9 @@ impl Ledger {
             no_file: false,
             no_snapshot: false,
             no_write: false,
-        })))
+        };
+        accounts.postpone();
+        Self(Arc::new(Mutex::new(accounts)))
     }
 
     pub(crate) fn accounts(&self) -> MutexGuard<'_, Accounts> {
@@ -118,19 +139,18 @@ impl Ledger {
         accounts.awaited > accounts.covered() || accounts.needed_bytes() >= enough
     }
 
-    /// Like [`Self::wants_snapshot`], but postpones a snapshot while the log may still grow. `free_if_early` returns
-    /// the free bytes of the disk if the caller prefers to wait.
+    /// Like [`Self::wants_snapshot`], but postpones a snapshot while the log may still grow. `free` is the disk's free
+    /// space in bytes. `is_early` tells whether the caller prefers to wait.
     #[must_use]
-    pub fn wants_snapshot_now(&self, free_if_early: impl FnOnce() -> Option<u64>) -> bool {
+    pub fn wants_snapshot_now(&self, free: u64, is_early: impl FnOnce() -> bool) -> bool {
         if !self.wants_snapshot() {
             return false;
         }
-        let free = free_if_early();
+        let multiple = if is_early() { POSTPONED_MAX } else { 1 };
         let mut accounts = self.accounts();
-        let is_postponed = free.is_some_and(|free| accounts.can_postpone(free));
+        let is_postponed = accounts.can_postpone(free, multiple);
         if is_postponed {
-            accounts.postponed_bytes = accounts.needed_bytes().saturating_sub(accounts.due_after());
-            accounts.postponed_after = accounts.covered();
+            accounts.postpone();
         } else if accounts.postponed_after != accounts.covered() {
             accounts.postponed_bytes = 0;
         }
@@ -173,20 +193,39 @@ impl Accounts {
         self.snapshot_after.max(self.snapshot_bytes()).max(2 * self.file_bytes)
     }
 
-    /// The disk must keep twice the space for a snapshot that has grown by the whole log, and for the log's limit.
-    fn can_postpone(&self, free: u64) -> bool {
+    /// Whether the log may grow to this multiple of its usual size, besides its padding. The disk must keep twice the
+    /// space for a snapshot that has grown by the whole log, and for the log's limit.
+    fn can_postpone(&self, free: u64, multiple: u64) -> bool {
         let is_urgent = self.awaited > self.covered() || self.is_short() || self.no_snapshot;
         !is_urgent
             && !self.saving
-            && self.needed_bytes() < POSTPONED_MAX * self.due_after()
+            && self.needed_bytes() < multiple * self.due_after() + self.ignored_padding()
             && free / 2 >= self.snapshot_bytes() + (POSTPONED_MAX + BOUND) * self.due_after()
+    }
+
+    /// L5.
+    fn postpone(&mut self) {
+        self.postponed_bytes = self.needed_bytes().saturating_sub(self.due_after());
+        self.postponed_after = self.covered();
+    }
+
+    /// L6.
+    fn ignored_padding(&self) -> u64 {
+        let padding = self.padding - self.first_mark().map_or(0, |mark| mark.padding_before);
+        let padded_max = PADDED_MAX.saturating_mul(self.snapshot_bytes().min(self.snapshot_after));
+        padding.min(padded_max.saturating_sub(self.due_after()))
+    }
+
+    /// The last mark that the snapshot covers.
+    fn first_mark(&self) -> Option<&Mark> {
+        let covered = self.covered();
+        self.marks.iter().take_while(|mark| mark.last <= covered).last()
     }
 
     /// The first file to keep (L2). Files are released one by one, and a power failure may leave any of them as the
     /// first.
     fn first_needed(&self) -> u64 {
-        let mark = self.marks.iter().take_while(|mark| mark.1 <= self.covered()).last();
-        mark.map_or(self.numbers.start, |mark| mark.0)
+        self.first_mark().map_or(self.numbers.start, |mark| mark.file)
     }
 
     fn needed_bytes(&self) -> u64 {

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   open ──► Opened ── snapshot, replay ──► the replica resumes
-//!              └─ start ──► Writer   one write and one sync per batch
+//!              └─ start ──► Writer   one write and one sync per batch. Overlap decides how many are in flight
 //!                           Keeper   preallocates and reuses log files
 //!                           Saver    writes snapshots to a temporary file, then renames it
 //! ```
@@ -19,7 +19,9 @@ mod files;
 mod identity;
 mod keeper;
 mod ledger;
+mod log_write;
 mod open;
+mod overlap;
 mod reader;
 mod record;
 mod sector;
@@ -36,7 +38,9 @@ pub use files::{Files, Name, Point};
 pub use identity::{FORMAT, Identity, Owner};
 pub use keeper::Keeper;
 pub use ledger::{Ledger, Usage};
+pub use log_write::{LogWrite, Performed};
 pub use open::{Opened, Running, open};
+pub use overlap::{Overlap, Started};
 pub use record::{FoundEntry, Standing};
 pub use sector::BLOCK;
 pub use simulated::SimulatedDisk;

@@ -5,8 +5,8 @@
 //!   an incarnation that has promised nothing.
 //! - O2. All data that was found is synced before anything relies on it. A killed process can leave unsynced data that
 //!   a power failure would lose.
-//! - O3. A torn write is erased and synced before a new write takes its place. Otherwise sectors of both could look
-//!   like one write.
+//! - O3. Torn writes are erased and synced before a new write takes their place. Otherwise sectors of both could look
+//!   like one write, or a dropped write could follow the new one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::{io, thread};
@@ -172,6 +172,7 @@ impl<F: Files> Opened<F> {
         running.writer.seal();
         while running.keeper.step()? {}
         running.flush()?;
+        running.writer.close_file();
         Ok(running)
     }
 }

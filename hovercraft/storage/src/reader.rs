@@ -1,8 +1,8 @@
 //! Reads the log's complete batches in order, and classifies what follows the last one (HC15b).
 //!
 //! Invariants:
-//! - R1. A write starts only after the previous one was synced. An incomplete write is therefore torn if no sector of a
-//!   later write exists, and corrupt otherwise.
+//! - R1. An incomplete write is corrupt if a sector of a later write shows that it was synced. Otherwise it is torn,
+//!   and so are all later writes: none of them was reported as durable.
 //! - R2. A batch is atomic. An unfinished batch is dropped when the next one starts.
 
 use core::ops::Range;
@@ -95,7 +95,7 @@ impl<'a, F: Files> Reader<'a, F> {
             .map(|write| (write, from)))
     }
 
-    /// The size of a torn write after the last batch, or zero if there is none (R1).
+    /// The size of the torn writes after the last batch, or zero if there are none (R1).
     pub(crate) fn torn(&mut self) -> Result<usize, StorageError> {
         let file_bytes = self.identity.file_bytes;
         let next_file = (self.position / file_bytes + 1) * file_bytes;
@@ -105,9 +105,12 @@ impl<'a, F: Files> Reader<'a, F> {
         let ranges = core::iter::once(self.position..next_file).chain(fronts);
         let mut torn = 0;
         for at in ranges.flat_map(|range| range.step_by(SECTOR)) {
-            let Some((write, _)) = self.sector(at)? else { continue };
-            if write.position == self.position && !planted::is(Plant::Hc15Torn) {
-                torn = write.bytes().max(torn);
+            let Some((write, from)) = self.sector(at)? else { continue };
+            let synced = write.synced_before(at, &self.window[from..from + SECTOR]);
+            let was_in_flight = (self.position..next_file).contains(&write.position)
+                && synced.is_none_or(|synced| synced <= self.position);
+            if was_in_flight && !planted::is(Plant::Hc15Torn) {
+                torn = usize::try_from(write.end() - self.position).unwrap_or(0).max(torn);
             } else if !planted::is(Plant::Hc15Damage) {
                 let (name, offset) = self.identity.locate(self.stopped_at);
                 let what = "this sector has changed since it was synced, and later writes follow";

@@ -4,6 +4,8 @@
 //! - S1. A write covers whole blocks of one file, so it never touches a block that an earlier write made durable.
 //! - S2. A sector is valid at only one position in one incarnation's log. Leftovers in a reused file identify an
 //!   earlier write.
+//! - S3. A sector's padding ends with the number of bytes before its write that were not synced when the write started.
+//!   A write without such padding starts only when all earlier ones are synced. Earlier releases pad with zeros.
 
 use planted::Plant;
 
@@ -17,6 +19,9 @@ pub(crate) const SECTOR: usize = 512;
 
 /// The record bytes in a sector.
 pub(crate) const PAYLOAD: usize = SECTOR - 16;
+
+/// The offset in a sector of the count of unsynced bytes (S3).
+const UNSYNCED_AT: usize = PAYLOAD - 4;
 
 const BEGINS: u32 = 1 << 31;
 const ENDS: u32 = 1 << 30;
@@ -44,8 +49,42 @@ impl Extent {
         self.position + self.bytes() as u64
     }
 
-    /// Encodes `records` as the sectors of this write, replacing the contents of `out`.
-    pub(crate) fn write(&self, identity: &Identity, records: &[u8], out: &mut Vec<u8>) {
+    /// The bytes that the write needs only to fill its last block.
+    pub(crate) fn padding(&self) -> u64 {
+        (self.bytes() - (self.len * SECTOR).div_ceil(PAYLOAD)) as u64
+    }
+
+    /// Whether the write may start before the earlier ones are synced (S3).
+    pub(crate) fn can_overlap(&self) -> bool {
+        self.counts_unsynced(self.end() - SECTOR as u64)
+    }
+
+    /// Whether the sector at `at` has padding for the count of unsynced bytes.
+    fn counts_unsynced(&self, at: u64) -> bool {
+        let sectors_before = (at - self.position) / SECTOR as u64;
+        self.len as u64 <= sectors_before * PAYLOAD as u64 + UNSYNCED_AT as u64
+    }
+
+    /// The position up to which the log was synced when this write started, if its sector at `at` tells (S3).
+    pub(crate) fn synced_before(&self, at: u64, sector: &[u8]) -> Option<u64> {
+        if !self.can_overlap() {
+            return Some(self.position);
+        }
+        let count = sector[UNSYNCED_AT..].first_chunk().filter(|_| self.counts_unsynced(at))?;
+        Some(self.position.saturating_sub(u32::from_be_bytes(*count).into()))
+    }
+
+    /// Encodes `records` as the sectors of this write, replacing the contents of `out`. The log is durable up to the
+    /// position `synced`.
+    pub(crate) fn write(
+        &self,
+        identity: &Identity,
+        records: &[u8],
+        synced: u64,
+        out: &mut Vec<u8>,
+    ) {
+        let unsynced = u32::try_from(self.position - synced).unwrap_or(u32::MAX);
+        assert!(unsynced == 0 || self.can_overlap(), "S3");
         assert!(records.len() == self.len && self.len < ENDS as usize, "a write fits a file");
         let flags = if self.begins { BEGINS } else { 0 } | if self.ends { ENDS } else { 0 };
         let word = u32::try_from(self.len).unwrap_or(0) | flags;
@@ -54,6 +93,9 @@ impl Extent {
         for at in (self.position..self.end()).step_by(SECTOR) {
             let (mut sector, piece) = ([0; SECTOR], pieces.next().unwrap_or_default());
             sector[..piece.len()].copy_from_slice(piece);
+            if self.counts_unsynced(at) {
+                sector[UNSYNCED_AT..PAYLOAD].copy_from_slice(&unsynced.to_be_bytes());
+            }
             sector[PAYLOAD..PAYLOAD + 8].copy_from_slice(&self.position.to_be_bytes());
             sector[PAYLOAD + 8..SECTOR - 4].copy_from_slice(&word.to_be_bytes());
             let sum = checksum(identity, at, &sector[..SECTOR - 4]);

@@ -46,7 +46,7 @@ pub struct Survey {
     pub membership: Option<Membership>,
     /// The index of the log's first entry, or of the next entry if the log is empty.
     pub first: LogIndex,
-    /// The size of a torn write at [`Self::end`], or zero if there is none.
+    /// The size of the torn writes at [`Self::end`], or zero if there are none.
     pub torn: usize,
     /// Corruption that prevents a node from resuming. The other fields then describe the log up to that point.
     pub damage: Option<Damage>,

@@ -13,6 +13,7 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Seq, Term};
 use crate::*;
 
 mod format;
+mod overlapping;
 
 /// Files have four blocks.
 const FILE: usize = 4 * BLOCK;
@@ -308,18 +309,42 @@ fn l4_a_rejected_snapshot_replaces_nothing_and_blocks_no_write() {
 #[test]
 fn l5_a_snapshot_is_postponed_within_limits_and_blocks_no_write_sooner() {
     // Returns the entries until a snapshot begins, and the further ones that the log takes while it is written.
-    let entries = |free_if_early: Option<u64>| {
+    let entries = |free: u64, is_early: bool| {
         let (_disk, mut running) = bootstrapped();
         let ledger = running.ledger.clone();
         let mut writes =
             (1..).map(|index| write(&mut running, [entry(index, 1, FILE / 2)]).unwrap());
-        let before = writes.position(|_| ledger.wants_snapshot_now(|| free_if_early)).unwrap() + 1;
+        let before = writes.position(|_| ledger.wants_snapshot_now(free, || is_early)).unwrap() + 1;
         ledger.accounts().saving = true;
         (before, writes.position(|is_written| !is_written).unwrap())
     };
-    let (due, headroom) = entries(None);
-    assert_eq!(entries(Some(FILE as u64)), (due, headroom), "the disk has no space for more");
-    let (postponed, left) = entries(Some(u64::MAX));
+    let (due, headroom) = entries(u64::MAX, false);
+    assert_eq!(entries(FILE as u64, true), (due, headroom), "the disk has no space for more");
+    let (postponed, left) = entries(u64::MAX, true);
     assert!((3 * due..=5 * due).contains(&postponed), "{postponed} for {due}");
     assert!(left.abs_diff(headroom) <= 2, "{left} of {headroom}");
+}
+
+#[test]
+fn l6_padding_postpones_a_large_snapshot_on_a_disk_with_space() {
+    // Returns the log's size when the next snapshot is due, in multiples of `SNAPSHOT_AFTER`.
+    let due_at = |snapshot_len: u64, body_len: usize, free: u64| {
+        let (_disk, mut running) = bootstrapped();
+        assert!(write(&mut running, [entry(1, 1, 24)]).unwrap());
+        let bytes = &mut SnapshotBytes::new(vec![9; usize::try_from(snapshot_len).unwrap()]);
+        running.saver.save(point(1, 1), bytes, || true).unwrap();
+        for index in 2.. {
+            assert!(write(&mut running, [entry(index, 1, body_len)]).unwrap());
+            if running.ledger.wants_snapshot_now(free, || false) {
+                break;
+            }
+        }
+        running.ledger.accounts().position / SNAPSHOT_AFTER
+    };
+    assert_eq!(due_at(SNAPSHOT_AFTER, 24, u64::MAX), 16);
+    assert_eq!(due_at(SNAPSHOT_AFTER / 4, 24, u64::MAX), 4);
+    assert_eq!(due_at(4 * SNAPSHOT_AFTER, 24, u64::MAX), 16, "a restart reads the padding");
+    assert_eq!(due_at(100, 24, u64::MAX), 1, "a small snapshot costs less than the space");
+    assert_eq!(due_at(SNAPSHOT_AFTER, 3_700, u64::MAX), 1, "records count in full");
+    assert_eq!(due_at(SNAPSHOT_AFTER, 24, 4 * SNAPSHOT_AFTER), 1, "the disk has little space");
 }

@@ -319,10 +319,13 @@ impl Store {
             self.finish_checkpoint()?;
             while self.manage_files()? {}
         }
-        let free_if_early = || trials.postpones_checkpoint().then(|| self.folder.free().ok())?;
+        let is_due = || {
+            let free = self.folder.free().unwrap_or(0);
+            self.ledger.wants_snapshot_now(free, || trials.postpones_checkpoint())
+        };
         Ok(self.checkpoint.is_none()
             && Instant::now() >= self.attempt_at
-            && (self.ledger.wants_snapshot_now(free_if_early)
+            && ((self.ledger.wants_snapshot() && is_due())
                 || self.ledger.usage().covered.to_wire() < replay_floor)
             && self.last > self.ledger.usage().covered)
     }

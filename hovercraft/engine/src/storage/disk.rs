@@ -1,7 +1,7 @@
 //! Support for `durability: disk`: startup from the data directory (HC11d), and the threads that write to it.
 //!
 //! ```text
-//!   network half ── writes (ring) ──► hc-log          one write and one sync per batch
+//!   network half ── writes (ring) ──► hc-log          one write and one sync per batch, on up to four threads
 //!        ▲── durable, free space, snapshot request ── hc-files   preallocates and reuses files
 //!   application half ── snapshot ──► hc-checkpoint
 //! ```
@@ -32,6 +32,7 @@ use crate::plan::start_error::StartError;
 use crate::service::{execution, steps};
 
 mod copies;
+mod log_threads;
 mod meter;
 mod port;
 mod threads;

@@ -8,12 +8,13 @@ use std::time::Instant;
 
 use hovercraft::disk::Room;
 use hovercraft_config::Timing;
-use hovercraft_storage::{Flushed, Ledger, StorageError};
+use hovercraft_storage::{Flushed, Ledger, Performed};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raft_core::ids::LogIndex;
 
+use super::log_threads::LOG_THREADS;
 use crate::admin_client::responses::DiskReport;
 use crate::service::steps::Steps;
 use crate::service::trial::Trials;
@@ -47,7 +48,10 @@ pub(crate) struct Meter {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Numbers {
-    syncing: Option<Instant>,
+    /// When each log thread began its write.
+    syncing: [Option<Instant>; LOG_THREADS],
+    /// The number of log writes that may be in flight.
+    writes_limit: u32,
     /// Time and duration of the last syncs that took a third of the minimum election timeout or more, oldest first.
     slow: [Option<(Instant, Duration)>; SLOW],
     log_bytes: u64,
@@ -105,30 +109,36 @@ impl Meter {
     pub(super) fn snapshot_due(&self, trials: &Trials) -> Option<LogIndex> {
         let (covered, numbers) = (self.ledger.usage().covered, *self.numbers());
         let is_long = numbers.has_long_replay(self.steps.state().work);
-        let free_if_early = || numbers.free.filter(|_| trials.postpones_checkpoint());
-        (self.ledger.wants_snapshot_now(free_if_early) || covered < numbers.trusted_from || is_long)
+        let is_early = || trials.postpones_checkpoint();
+        let is_due = self.ledger.wants_snapshot_now(numbers.free.unwrap_or(0), is_early);
+        (is_due || covered < numbers.trusted_from || is_long)
             .then(|| covered.next().max(numbers.trusted_from))
     }
 
-    /// Measures a batch's write and sync.
-    pub(super) fn time(
-        &self,
-        flush: impl FnOnce() -> Result<Option<Flushed>, StorageError>,
-    ) -> Result<Option<Flushed>, StorageError> {
-        let began = *self.numbers().syncing.insert(Instant::now());
-        let flushed = flush()?;
+    /// Measures a write and its sync on the log thread with this number.
+    pub(super) fn time(&self, thread: usize, perform: impl FnOnce() -> Performed) -> Performed {
+        let began = *self.numbers().syncing[thread].insert(Instant::now());
+        let performed = perform();
         let (took, mut numbers) = (began.elapsed(), self.numbers());
-        numbers.syncing = None;
-        if took >= self.timing.election_min / 3 {
+        numbers.syncing[thread] = None;
+        // Overlapping writes that wait for the same stall count once.
+        let is_new = numbers.slow[SLOW - 1].is_none_or(|(ended, _)| ended <= began);
+        if took >= self.timing.election_min / 3 && is_new {
             numbers.slow.rotate_left(1);
             numbers.slow[SLOW - 1] = Some((began + took, took));
         }
-        if let Some(Flushed { entries, bytes, .. }) = flushed {
-            numbers.log_bytes += bytes;
+        if performed.is_synced() {
             self.seconds.observe(took.as_secs_f64());
-            self.entries.observe(u32::try_from(entries).unwrap_or(u32::MAX).into());
         }
-        Ok(flushed)
+        performed
+    }
+
+    /// Counts a durable batch, and notes how many writes may be in flight.
+    pub(super) fn flushed(&self, Flushed { entries, bytes, .. }: Flushed, writes_limit: u32) {
+        self.entries.observe(u32::try_from(entries).unwrap_or(u32::MAX).into());
+        let mut numbers = self.numbers();
+        numbers.log_bytes += bytes;
+        numbers.writes_limit = writes_limit;
     }
 
     /// `work` is the service's total when the snapshot was taken.
@@ -160,7 +170,8 @@ impl Meter {
             .flatten()
             .filter(|(at, _)| at.elapsed() < OF_LATE)
             .map(|(_, took)| *took);
-        let longest = of_late.clone().chain(numbers.syncing.map(|since| since.elapsed())).max();
+        let running = numbers.syncing.iter().flatten().map(Instant::elapsed);
+        let longest = of_late.clone().chain(running).max();
         let slow = longest
             .filter(|&longest| longest >= self.timing.election_max || of_late.count() == SLOW);
         DiskReport {
@@ -224,6 +235,11 @@ impl Meter {
                 "disk_slow",
                 self.report().slow_ms.is_some().into(),
                 "1 while `hovercraft-ctl health` reports the disk as slow",
+            ),
+            (
+                "disk_concurrent_writes_limit",
+                numbers.writes_limit.max(1).into(),
+                "Log writes that may be in flight at once. It is 1 on a fast disk, and on one that queues writes",
             ),
             ("disk_direct", self.direct.into(), "1 if log writes bypass the page cache"),
         ] {

@@ -5,7 +5,7 @@
 //! - The writes of one turn reach the writer together, so they form one batch if the ring has space for them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering, fence};
 use std::thread::JoinHandle;
 
 use crossbeam::channel::Sender;
@@ -27,6 +27,8 @@ pub(super) struct News {
     pub(super) room: AtomicU8,
     /// The minimum index that a requested snapshot must cover, or 0 if none is requested.
     pub(super) wanted: AtomicU64,
+    /// The number of the log thread that waits for records. It is out of range if none does.
+    pub(super) listener: AtomicUsize,
     /// Set when the node is stopping or a disk thread has exited.
     pub(super) ends: AtomicBool,
 }
@@ -37,7 +39,7 @@ pub(crate) struct DiskPort {
     pub(super) writes: Producer<Write>,
     pub(super) news: Arc<News>,
     pub(super) told: u64,
-    /// The disk threads, writer first.
+    /// The disk threads, those of the log first.
     pub(super) threads: Vec<JoinHandle<()>>,
     /// For the application half.
     pub(crate) checkpoints: Sender<Box<Taken>>,
@@ -71,7 +73,10 @@ impl DiskPort {
             && let Some(writes) = replica.drain_writes(room.len())
         {
             room.fill_from_iter(writes);
-            self.threads[0].thread().unpark();
+            fence(Ordering::SeqCst); // G3 of the log threads
+            if let Some(listener) = self.threads.get(self.news.listener.load(Ordering::Relaxed)) {
+                listener.thread().unpark();
+            }
         }
     }
 

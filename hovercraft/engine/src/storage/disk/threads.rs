@@ -3,19 +3,20 @@
 use core::time::Duration;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver};
 use dataplane::udp::Waker;
-use hovercraft::disk::{Room, Write};
+use hovercraft::disk::Room;
 use hovercraft::snapshot::Taken;
-use hovercraft_storage::{Folder, Keeper, Ledger, Running, Saved, Saver, StorageError, Writer};
+use hovercraft_storage::{Folder, Keeper, Ledger, Running, Saved, Saver, StorageError};
 use raft_core::ids::LogIndex;
-use rtrb::{Consumer, RingBuffer};
+use rtrb::RingBuffer;
 use tracing::{debug, error, info, warn};
 
+use super::log_threads::{LOG_THREADS, Log};
 use super::port::{DiskPort, News};
 use super::{Meter, retry_pause};
 use crate::service::trial::Trials;
@@ -24,7 +25,7 @@ use crate::service::trial::Trials;
 const RING: usize = 4_096;
 
 /// Idle time after which the log is sealed and the free space is checked. Operations that lacked space are retried.
-const REST: Duration = Duration::from_millis(500);
+pub(super) const REST: Duration = Duration::from_millis(500);
 
 /// Interval between shutdown checks while waiting for a snapshot.
 const LOOK: Duration = Duration::from_millis(20);
@@ -32,19 +33,19 @@ const LOOK: Duration = Duration::from_millis(20);
 /// A snapshot request is repeated after this timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// The threads' numbers. The log threads come first.
 const WRITER: usize = 0;
-const KEEPER: usize = 1;
-const SAVER: usize = 2;
-const NAMES: [&str; 3] = ["hc-log", "hc-files", "hc-checkpoint"];
+const KEEPER: usize = LOG_THREADS;
+const SAVER: usize = KEEPER + 1;
 
-/// State shared by the three threads.
-struct Crew {
+/// State shared by the threads.
+pub(super) struct Crew {
     ledger: Ledger,
-    news: Arc<News>,
-    meter: Arc<Meter>,
+    pub(super) news: Arc<News>,
+    pub(super) meter: Arc<Meter>,
     trials: Trials,
-    network: Option<Waker>,
-    threads: [OnceLock<Thread>; 3],
+    pub(super) network: Option<Waker>,
+    threads: [OnceLock<Thread>; SAVER + 1],
 }
 
 pub(super) fn start(
@@ -66,7 +67,11 @@ pub(super) fn start(
         threads: Default::default(),
     });
     let mut port = DiskPort { writes, news, told: 0, threads: Vec::new(), checkpoints, meter };
-    port.threads.push(crew.spawn(WRITER, move |crew| crew.write(writer, ring))?);
+    let log = Arc::new(Mutex::new(Log::new(writer, ring)));
+    for number in 0..LOG_THREADS {
+        let (log, folder) = (Arc::clone(&log), folder.clone());
+        port.threads.push(crew.spawn(number, move |crew| crew.write(&log, number, folder))?);
+    }
     port.threads.push(crew.spawn(KEEPER, move |crew| crew.keep(keeper, &folder))?);
     port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &taken))?);
     Ok(port)
@@ -89,7 +94,12 @@ impl Crew {
         work: impl FnOnce(&Self) -> Result<(), StorageError> + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
         let ends = Ends(Arc::clone(self));
-        thread::Builder::new().name(NAMES[which].to_owned()).spawn(move || {
+        let name = match which {
+            KEEPER => "hc-files",
+            SAVER => "hc-checkpoint",
+            _ => "hc-log",
+        };
+        thread::Builder::new().name(name.to_owned()).spawn(move || {
             let crew = &*ends.0;
             let _ = crew.threads[which].set(thread::current());
             if let Err(cause) = work(crew) {
@@ -104,11 +114,11 @@ impl Crew {
         })
     }
 
-    fn goes_on(&self) -> bool {
+    pub(super) fn goes_on(&self) -> bool {
         !self.news.ends.load(Ordering::Acquire)
     }
 
-    fn wake(&self, which: usize) {
+    pub(super) fn wake(&self, which: usize) {
         self.threads[which].get().into_iter().for_each(Thread::unpark);
     }
 
@@ -120,42 +130,8 @@ impl Crew {
         }
     }
 
-    fn write(
-        &self,
-        mut writer: Writer<Folder>,
-        mut ring: Consumer<Write>,
-    ) -> Result<(), StorageError> {
-        let mut written_at = Instant::now();
-        while self.goes_on() {
-            while writer.takes_more()
-                && let Ok(write) = ring.pop()
-            {
-                writer.push(&write);
-            }
-            if written_at.elapsed() >= REST {
-                writer.seal();
-            }
-            let flushed =
-                if writer.has_batch() { self.meter.time(|| writer.flush())? } else { None };
-            if let Some(flushed) = flushed {
-                self.news.durable.fetch_max(flushed.seq.to_wire(), Ordering::Release);
-                self.network.iter().for_each(Waker::wake);
-                written_at = Instant::now();
-            }
-            self.check_free_space();
-            if flushed.is_none() {
-                thread::park_timeout(REST);
-            }
-        }
-        if !self.meter.has_failed() {
-            writer.seal();
-            writer.flush()?;
-        }
-        Ok(())
-    }
-
-    /// Logs changes of the free space. Runs on the writer, which the other threads wake after a success or a failure.
-    fn check_free_space(&self) {
+    /// Logs changes of the free space. Runs on a log thread, which the others wake after a success or a failure.
+    pub(super) fn check_free_space(&self) {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
         }

@@ -6,9 +6,10 @@
 use core::time::Duration;
 
 use hovercraft::disk::Room;
-use hovercraft_storage::{Identity, Point, Running, SimulatedDisk, StorageError};
+use hovercraft_storage::{
+    Identity, LogWrite, Overlap, Point, Running, SimulatedDisk, Started, StorageError,
+};
 use r2p2::service::{Pieces, Snapshot, SnapshotBytes};
-use raft_core::ids::Seq;
 
 use crate::beside::Beside;
 use crate::random::Random;
@@ -53,8 +54,11 @@ pub struct Disk {
 #[derive(Debug)]
 struct Work {
     running: Running<SimulatedDisk>,
+    overlap: Overlap,
+    writes: Vec<InFlight>,
+    /// When a batch that has to wait is tried again.
+    retry_at: Option<Duration>,
     /// When each will be done.
-    writing: Option<Duration>,
     keeping: Option<Duration>,
     saving: Option<(Duration, Saved)>,
     /// No snapshot is asked for before this; never while one is on its way.
@@ -62,6 +66,14 @@ struct Work {
     room: Room,
     /// Set if snapshots are restored on trial.
     process: Option<Process>,
+}
+
+/// A log write that has started.
+#[derive(Debug)]
+struct InFlight {
+    ends_at: Duration,
+    write: LogWrite,
+    started: Started,
 }
 
 /// A snapshot: the last entry covered, and all its bytes. It has none if its reader has panicked.
@@ -112,7 +124,10 @@ impl Disk {
     /// When it next has news.
     #[must_use]
     pub fn next_event(&self) -> Duration {
-        let due = |work: &Work| [work.writing, work.keeping, work.saving.as_ref().map(|one| one.0)];
+        let due = |work: &Work| {
+            let written = work.writes.iter().map(|write| write.ends_at).min();
+            [written, work.retry_at, work.keeping, work.saving.as_ref().map(|one| one.0)]
+        };
         self.work
             .iter()
             .flat_map(due)
@@ -128,15 +143,21 @@ impl Disk {
         let mut ends =
             || now + random.time_below(knobs.latency) * if random.chance(1) { 20 } else { 1 };
         let Running { writer, ledger, .. } = &mut work.running;
-        if work.writing.is_none() {
-            while writer.takes_more()
-                && let Some(write) = replica.poll_write()
-            {
-                writer.push(&write);
-                promises.writes(write.what);
-            }
-            work.writing = writer.has_batch().then(&mut ends);
+        while work.overlap.next_start(now).is_some()
+            && writer.takes_more()
+            && let Some(write) = replica.poll_write()
+        {
+            promises.writes(write.what.clone(), !writer.has_batch());
+            writer.push(&write);
         }
+        if work.overlap.next_start(now) == Some(now)
+            && let Some(write) = writer.start_write()
+        {
+            work.writes.push(InFlight { ends_at: ends(), write, started: work.overlap.start(now) });
+        }
+        // A batch that could start waits for a file, a snapshot or an earlier write.
+        let retry_at = |start: Duration| if start > now { start } else { now + PAUSE / 10 };
+        work.retry_at = work.overlap.next_start(now).filter(|_| writer.has_batch()).map(retry_at);
         if work.keeping.is_none() && ledger.wants_keeper() {
             work.keeping = Some(ends());
         }
@@ -145,7 +166,7 @@ impl Disk {
         }
     }
 
-    /// Ends what is due at `now`, which is `own` for the node; whether the replica was told anything.
+    /// Ends what is due at `now`, which is `own` for the node; whether the node needs a turn.
     fn step(
         &mut self,
         now: Duration,
@@ -157,20 +178,21 @@ impl Disk {
         };
         work.save(now)?;
         work.keep(now)?;
-        let durable = work.write(now)?;
-        if let Some(seq) = durable {
+        let is_writer_due = work.write(now, &mut self.files)?;
+        while let Some(flushed) = work.running.writer.poll_durable() {
             self.promises.synced();
-            replica.persisted(own, seq);
+            replica.persisted(own, flushed.seq);
         }
         let ledger = &work.running.ledger;
         let (room, covered) = (ledger.room(), ledger.usage().covered);
         replica.set_room(room);
-        let asked =
-            now >= work.ask_at && ledger.wants_snapshot() && replica.checkpoint(covered).is_ok();
+        let asked = now >= work.ask_at
+            && ledger.wants_snapshot_now(0, || false)
+            && replica.checkpoint(covered).is_ok();
         if asked {
             work.ask_at = Duration::MAX;
         }
-        Ok(core::mem::replace(&mut work.room, room) != room || asked || durable.is_some())
+        Ok(core::mem::replace(&mut work.room, room) != room || asked || is_writer_due)
     }
 
     /// The node ends in the middle of whatever is under way: in one case of three its process alone, else the power goes.
@@ -182,8 +204,10 @@ impl Disk {
             let _ = work.save(Duration::MAX);
             self.files.end_after(Some(self.random.below(6)));
             let _ = work.keep(Duration::MAX);
-            self.files.end_after(Some(self.random.one_of(&[0, 1, 1, 1, 2, 3])));
-            let _ = work.write(Duration::MAX);
+            for InFlight { write, .. } in work.writes {
+                self.files.end_after(Some(self.random.one_of(&[0, 1, 1, 1, 2])));
+                let _ = write.perform(&mut self.files);
+            }
         }
         self.files.end_after(None);
         self.files.fail_sync(false);
@@ -195,15 +219,15 @@ impl Disk {
 }
 
 impl Work {
-    fn write(&mut self, now: Duration) -> Result<Option<Seq>, StorageError> {
-        if self.writing.take_if(|due| *due <= now).is_none() {
-            return Ok(None);
+    /// Performs the writes that are due. Returns whether the next one may be able to start.
+    fn write(&mut self, now: Duration, files: &mut SimulatedDisk) -> Result<bool, StorageError> {
+        let mut is_due = self.retry_at.take_if(|due| *due <= now).is_some();
+        for InFlight { write, started, .. } in self.writes.extract_if(.., |it| it.ends_at <= now) {
+            self.overlap.end(now, started);
+            self.running.writer.finish_write(write.perform(files))?;
+            is_due = true;
         }
-        let flushed = self.running.writer.flush()?;
-        self.writing = flushed.is_none().then(|| now.saturating_add(PAUSE / 10));
-        // As in the engine, a writer that waits for a file wakes the keeper. It must not wait for the node's next turn.
-        self.keeping = self.keeping.or(self.writing.filter(|_| self.running.ledger.wants_keeper()));
-        Ok(flushed.map(|flushed| flushed.seq))
+        Ok(is_due)
     }
 
     fn keep(&mut self, now: Duration) -> Result<(), StorageError> {

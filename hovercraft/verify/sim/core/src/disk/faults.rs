@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use hovercraft_storage::BLOCK;
 
-use super::Disk;
+use super::{Disk, Work};
 use crate::checks::{Found, Violation};
 use crate::cluster::Cluster;
 use crate::faults::{Fault, Plan, Planned, Target};
@@ -24,7 +24,7 @@ pub enum DiskFault {
     SyncFails,
     /// Its node ends, and begins again at once.
     Restarts,
-    /// The same in its next write of more than a block, which chance hardly ever hits.
+    /// The same once it has more than a block to write, which chance hardly ever hits.
     Tears,
     /// Its node ends, and begins again on an empty one.
     Wiped,
@@ -100,9 +100,11 @@ impl<W: Workload> Cluster<W> {
         let (node, now) = (&mut self.nodes[place], self.now);
         let Some(disk) = &mut node.disk else { return Ok(()) };
         let id = node.id.number();
-        if disk.tears
-            && disk.work.as_ref().is_some_and(|work| work.running.writer.waiting() > BLOCK)
-        {
+        let unsynced = |work: &Work| {
+            work.running.writer.waiting()
+                + work.writes.iter().map(|it| it.write.bytes()).sum::<usize>()
+        };
+        if disk.tears && disk.work.as_ref().is_some_and(|work| unsynced(work) > BLOCK) {
             self.checks.look(now, node)?;
             self.strike_disk(id, DiskFault::Restarts);
             return Ok(());

@@ -1,7 +1,7 @@
 //! What a node was told is durable, kept beside its files: nothing that it says may rest on more (HC1c, HC11d), and no start may find less
 //! (HC15).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 
 use hovercraft::disk::Record;
@@ -17,8 +17,8 @@ use crate::checks::{Found, Violation};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Promises {
     synced: Log,
-    /// The batch under way: found whole, or not at all.
-    writing: Vec<Record>,
+    /// The batches that are not yet durable. Each is found whole with all those before it, or not at all.
+    writing: VecDeque<Vec<Record>>,
     /// The highest index that was ever durable.
     pub(super) highest: LogIndex,
 }
@@ -71,8 +71,11 @@ impl Log {
 }
 
 impl Promises {
-    pub(super) fn writes(&mut self, record: Record) {
-        self.writing.push(record);
+    pub(super) fn writes(&mut self, record: Record, begins_batch: bool) {
+        if begins_batch {
+            self.writing.push_back(Vec::new());
+        }
+        self.writing.back_mut().expect("a batch has begun").push(record);
     }
 
     pub(super) fn was_writing(&self) -> bool {
@@ -80,7 +83,7 @@ impl Promises {
     }
 
     pub(super) fn synced(&mut self) {
-        for record in self.writing.drain(..) {
+        for record in self.writing.pop_front().expect("a batch was written") {
             self.synced.take(&record);
             self.highest = self.highest.max(self.synced.last());
         }
@@ -97,9 +100,12 @@ impl Promises {
         });
         replayed.expect("it was read before");
         let mut more = self.synced.clone();
-        self.writing.iter().for_each(|record| more.take(record));
+        let mut with_batch = |batch: &Vec<Record>| {
+            batch.iter().for_each(|record| more.take(record));
+            found == more.clone().behind(behind)
+        };
         assert!(
-            found == self.synced.clone().behind(behind) || found == more.behind(behind),
+            with_batch(&Vec::new()) || self.writing.iter().any(with_batch),
             "HC15: synced were {:?} and entries up to {}; found are {:?} and entries up to {}",
             self.synced.vote,
             self.synced.last(),
@@ -111,8 +117,11 @@ impl Promises {
 
     /// A node goes on from this.
     pub(super) fn begin_with(&mut self, found: Log) {
-        *self =
-            Self { highest: self.highest.max(found.last()), synced: found, writing: Vec::new() };
+        *self = Self {
+            highest: self.highest.max(found.last()),
+            synced: found,
+            writing: VecDeque::new(),
+        };
     }
 }
 

@@ -4,7 +4,9 @@ use core::time::Duration;
 
 use hovercraft::disk::Room;
 use hovercraft::outbox::Output;
-use hovercraft_storage::{BLOCK, Identity, Name, Opened, Owner, SimulatedDisk, StorageError};
+use hovercraft_storage::{
+    BLOCK, Identity, Name, Opened, Overlap, Owner, SimulatedDisk, StorageError,
+};
 
 use raft_core::ids::Member;
 
@@ -107,7 +109,9 @@ impl<W: Workload> Node<W> {
             opened.start(disk.knobs.snapshot_after).unwrap_or_else(|error| failed(&error));
         disk.work = Some(Work {
             running,
-            writing: None,
+            overlap: Overlap::default(),
+            writes: Vec::new(),
+            retry_at: None,
             keeping: None,
             saving: None,
             ask_at: Duration::ZERO,
