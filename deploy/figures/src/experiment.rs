@@ -186,4 +186,6 @@ pub struct Point {
     pub leader_cpu_percent: Option<f64>,
     /// The followers' mean CPU use, in percent of one core.
     pub follower_cpu_percent: Option<f64>,
+    /// The time for which the leader's threads work for each reply, in nanoseconds. Polling in vain does not count.
+    pub leader_busy_ns: Option<f64>,
 }

@@ -4,7 +4,8 @@
 //! times the back ends. The program then predicts clusters that it did not fit, and prints the errors.
 //!
 //! A shared host's speed changes by a factor of two within seconds. Each pass therefore measures everything briefly,
-//! and each time is the minimum over the passes. All costs then describe the same, undisturbed machine.
+//! so that all costs describe the same machine. A turn's time is its median over the passes, because a real node does not
+//! run at the best speed either.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,6 +27,9 @@ use stacks::Times;
 /// A turn's work, and the time that it took.
 type Sample = (Work, Duration);
 
+/// The sessions that take turns, as in `hovercraft-lab bench --where dpdk`. Their state does not fit the fastest cache.
+const SESSIONS: u32 = 1_000;
+
 const fn shape(mode: Mode, nodes: u8, batch: usize, request: usize, reply: usize) -> Shape {
     let (replier, wire) = (Replier::Jbsq, Wire::Memory);
     Shape {
@@ -35,11 +39,11 @@ const fn shape(mode: Mode, nodes: u8, batch: usize, request: usize, reply: usize
         reply,
         batch,
         replier,
-        key: false,
+        key: true,
         client_key: false,
         encryption: false,
         wire,
-        sessions: 0,
+        sessions: SESSIONS,
         service: ServiceName::Synthetic,
         reads_per_thousand: 0,
         read_index: false,
@@ -60,7 +64,8 @@ const FITTED: [Shape; 10] = [
     shape(Mode::Hovercraft, 3, 16, 24, 8),
     shape(Mode::Hovercraft, 3, 8, 512, 8),
     shape(Mode::Hovercraft, 9, 2, 24, 8),
-    shape(Mode::Hovercraft, 3, 1, 24, 6_000),
+    // With many sessions, the memory for long replies would still be growing after the warm-up.
+    Shape { sessions: 0, ..shape(Mode::Hovercraft, 3, 1, 24, 6_000) },
     shape(Mode::HovercraftPlusPlus, 3, 2, 24, 8),
 ];
 
@@ -102,10 +107,12 @@ pub(crate) fn write(file: &Path, rounds: u32) -> Result<()> {
         #[cfg(feature = "dpdk")]
         dpdk.keep_fastest(stacks::measure(sender, (receiver, crate::world::CLIENT), carry)?);
     }
-    let network =
-        |role: usize| fitted.iter().flat_map(|it| &it[role].best.network).copied().collect();
-    let application =
-        fitted.iter().flatten().flat_map(|it| &it.best.application).copied().collect();
+    let typical = |clusters: Vec<[Recording; 2]>| -> Vec<[Turns; 2]> {
+        clusters.into_iter().map(|nodes| nodes.map(Recording::into_medians)).collect()
+    };
+    let (fitted, checked) = (typical(fitted), typical(checked));
+    let network = |role: usize| fitted.iter().flat_map(|it| &it[role].network).copied().collect();
+    let application = fitted.iter().flatten().flat_map(|it| &it.application).copied().collect();
     let mut costs = Costs::default();
     costs.machine = machine();
     [costs.leader, costs.follower, costs.application] =
@@ -148,15 +155,15 @@ fn machine() -> String {
 }
 
 /// Prints the model's errors for [`CHECKED`].
-fn check(costs: &Costs, recordings: &[[Recording; 2]]) {
+fn check(costs: &Costs, recordings: &[[Turns; 2]]) {
     println!("CPU ns per request in clusters that were not fitted:");
     println!("mode          nodes batch request reply  thread       measured    model    error");
     for (shape, [leader, follower]) in CHECKED.into_iter().zip(recordings) {
         let Shape { mode, nodes, batch, request, reply, .. } = shape;
-        let Turns { network, application, requests } = &leader.best;
+        let Turns { network, application, requests } = leader;
         let rows: [(_, _, &Half); 3] = [
             ("leader", network, &costs.leader),
-            ("follower", &follower.best.network, &costs.follower),
+            ("follower", &follower.network, &costs.follower),
             ("application", application, &costs.application),
         ];
         for (thread, samples, half) in rows {

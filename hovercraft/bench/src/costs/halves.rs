@@ -11,6 +11,7 @@ use hovercraft::ring::Command;
 use r2p2::Instant;
 
 use super::Sample;
+use super::stacks::median;
 use crate::machine::{Datagram, Machine};
 use crate::network::{Memory, Rerun};
 use crate::shape::Shape;
@@ -36,14 +37,14 @@ pub(super) struct Turns {
     pub requests: u32,
 }
 
-/// The packets that one node of a cluster received, and the fastest time of each of its turns so far.
+/// The packets that one node of a cluster received, and the times of its turns in each replay.
 pub(super) struct Recording {
     shape: Shape,
     first: Machine,
     warm: Tape,
     measured: Tape,
     executed: u64,
-    pub best: Turns,
+    replays: Vec<Turns>,
 }
 
 impl Recording {
@@ -58,8 +59,7 @@ impl Recording {
         world.run(BATCHES.into(), Some(&mut warm))?;
         world.run(BATCHES.into(), Some(&mut measured))?;
         let executed = world.machines[world.measured].application.counters.executed;
-        let best = Turns { requests: BATCHES * u32::try_from(shape.batch)?, ..Turns::default() };
-        Ok(Self { shape, first, warm, measured, executed, best })
+        Ok(Self { shape, first, warm, measured, executed, replays: Vec::new() })
     }
 
     /// Times each turn once more.
@@ -70,18 +70,22 @@ impl Recording {
         let turns = replay.run(rerun.measured);
         let (again, executed) = (replay.machine.application.counters.executed, self.executed);
         ensure!(again == executed, "a replay executed {again} writes instead of {executed}");
-        keep_fastest(&mut self.best.network, turns.network);
-        keep_fastest(&mut self.best.application, turns.application);
+        self.replays.push(Turns { requests: BATCHES * u32::try_from(self.shape.batch)?, ..turns });
         Ok(())
     }
-}
 
-fn keep_fastest(best: &mut Vec<Sample>, samples: Vec<Sample>) {
-    if best.is_empty() {
-        return *best = samples;
-    }
-    for ((_, best), (_, time)) in best.iter_mut().zip(samples) {
-        *best = time.min(*best);
+    /// Each turn with its median time over the replays.
+    pub(super) fn into_medians(self) -> Turns {
+        let medians = |half: fn(&Turns) -> &Vec<Sample>| {
+            let turns = self.replays.iter().take(1).flat_map(half).enumerate();
+            let times = |at: usize| self.replays.iter().map(|replay| half(replay)[at].1).collect();
+            turns.map(|(at, &(work, _))| (work, median(times(at)))).collect()
+        };
+        Turns {
+            network: medians(|turns| &turns.network),
+            application: medians(|turns| &turns.application),
+            requests: self.replays.first().map_or(0, |turns| turns.requests),
+        }
     }
 }
 

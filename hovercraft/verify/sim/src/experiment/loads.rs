@@ -75,6 +75,11 @@ impl Interval {
         let mut point = Point::default();
         point.achieved_rps = real(outcomes.latencies.len() as u64) / time.as_secs_f64();
         point.refused_rps = real(outcomes.not_executed + outcomes.refused) / time.as_secs_f64();
+        if let Some(leader) = world.leader().filter(|_| !outcomes.latencies.is_empty()) {
+            let busy = world.cpu_times()[leader].saturating_sub(self.cpu_times[leader]);
+            point.leader_busy_ns =
+                Some(busy.as_secs_f64() * 1e9 / real(outcomes.latencies.len() as u64));
+        }
         // On DPDK every thread polls all the time.
         if let Some(leader) = world.leader().filter(|_| setup.kernel.is_some()) {
             let percent = |(now, then): (Duration, _)| {
