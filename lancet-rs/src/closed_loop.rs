@@ -1,8 +1,9 @@
-//! Runs a load on a Redis or Memcached server from another program, such as a benchmark.
+//! Runs a load on a cluster, or on a Redis or Memcached server, from another program, such as a benchmark.
 
 use core::time::Duration;
 
 use anyhow::{bail, ensure};
+use hovercraft_config::Cluster;
 
 use crate::cli::Arguments;
 use crate::job::Setup;
@@ -19,7 +20,7 @@ use crate::watch::Generator as _;
 /// A request fails the load after this time.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A closed loop over TCP, with one request in flight on each connection. It sends no password.
+/// A closed loop with one request in flight on each connection or session. It sends no password.
 #[derive(Clone, Debug)]
 pub struct ClosedLoop {
     arguments: Arguments,
@@ -27,7 +28,7 @@ pub struct ClosedLoop {
 }
 
 impl ClosedLoop {
-    /// `options` are those of `lancet` that name the protocol, the server and the workload, separated by spaces.
+    /// `options` are those of `lancet` that name the target and the workload, separated by spaces.
     ///
     /// # Errors
     ///
@@ -63,7 +64,8 @@ impl ClosedLoop {
         length: Duration,
         mut sample: impl FnMut() -> anyhow::Result<S>,
     ) -> anyhow::Result<(Line, [S; 2])> {
-        let setup = Setup::new(&self.arguments, &self.traffic, || bail!("add --protocol"))?;
+        let cluster = || Ok(Cluster::load(&self.arguments.config)?);
+        let setup = Setup::new(&self.arguments, &self.traffic, cluster)?;
         let job = |length, seed| setup.job.with_load(None, Phases::single("run", length), seed);
         with_threads(&setup, None, Progress::None, &Stop::new(), &connect, |threads| {
             if self.traffic.preload {

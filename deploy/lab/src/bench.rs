@@ -25,8 +25,10 @@ mod disk;
 pub mod dpdk;
 mod etcd_client;
 pub mod failures;
+mod init;
 mod meter;
 mod options;
+mod quota;
 pub mod redis;
 mod round;
 mod row;
@@ -51,6 +53,7 @@ use crate::process::{Identity, require};
 use crate::run::ELECTION;
 use beside::Members;
 pub use beside::{Load, System, load, load_with};
+use init::InitCluster;
 use meter::{Metered, meter};
 pub use options::Options;
 use round::with_replies;
@@ -137,7 +140,7 @@ pub fn run(
     run_with(plan, &Options::default(), say, interrupted)
 }
 
-/// Like [`run`], with one more row per cluster for each of [`Options::clients`].
+/// Like [`run`], with one more row per cluster for each of [`Options::clients`], and the rows of [`Options::init`].
 ///
 /// # Errors
 ///
@@ -172,6 +175,14 @@ pub fn run_with(
                 row::leader_us_per_op(rounds)
             ));
             rows.push(Row::new(place, &mode, open, rounds));
+        }
+    }
+    if options.init {
+        say(&format!("loopback, {}: {} rounds of {:?}", init::TITLE, plan.rounds, plan.length));
+        let measured = InitCluster::start(plan)
+            .and_then(|cluster| cells(plan, &loads, &cluster, say, interrupted));
+        for (load, rounds) in loads.iter().zip(measured.context("--init")?) {
+            rows.push(Row::new("loopback", &load.label(init::TITLE), load.open, &rounds));
         }
     }
     for &system in &plan.beside {
@@ -260,28 +271,47 @@ impl Measured for Cluster<'_> {
         floor(self.plan, command, to, (open, length), (&self.lab.view.path, self.echo))
     }
 
-    fn load(
-        &self,
-        Concurrency { open, clients }: Concurrency,
-        length: Duration,
-    ) -> anyhow::Result<Sample> {
+    fn load(&self, load: Concurrency, length: Duration) -> anyhow::Result<Sample> {
         let Self { plan, lab, .. } = self;
-        let program = &plan.load_program;
-        require(program)?;
-        let mut command = lab.client_command(program.as_os_str())?;
-        command.arg("--config").arg(lab.view.path.join("cluster.ron"));
-        command.args(["--open", &open.to_string(), "--sessions", &clients.to_string()]);
-        command.args(["--progress", "json"]);
-        let phases = format!("warm:{}ms,run:{}ms", WARM.as_millis(), length.as_millis());
-        // The sizes include the service's headers of 24 and 8 bytes.
-        let workload = format!("stss_0_{}_{}", plan.request - 24, plan.reply - 8);
-        command.args(["--phases", &phases, "--workload", &workload]);
+        require(&plan.load_program)?;
+        let lancet = Lancet {
+            command: lab.client_command(plan.load_program.as_os_str())?,
+            directory: &lab.view.path,
+            // The sizes include the service's headers of 24 and 8 bytes.
+            workload: format!("stss_0_{}_{}", plan.request - 24, plan.reply - 8),
+        };
         let (mut nodes, leader) = (lab.view.state.nodes.clone(), lab.view.latest_leader());
         nodes.sort_by_key(|&(id, _)| Some(id) != leader);
         let nodes: Vec<Identity> = nodes.iter().map(|&(_, node)| node).collect();
-        let log = lab.view.path.join("lancet.log");
+        lancet.measure(load, length, &nodes)
+    }
+}
+
+/// A run of `lancet`.
+struct Lancet<'a> {
+    command: Command,
+    /// It has the cluster's cluster.ron, and gets the log.
+    directory: &'a Path,
+    /// The value of `--workload` and its options, separated by spaces.
+    workload: String,
+}
+
+impl Lancet<'_> {
+    /// Measures one round. The leader is the first of the `nodes`.
+    fn measure(
+        self,
+        Concurrency { open, clients }: Concurrency,
+        length: Duration,
+        nodes: &[Identity],
+    ) -> anyhow::Result<Sample> {
+        let Self { mut command, directory, workload } = self;
+        command.arg("--config").arg(directory.join("cluster.ron"));
+        command.args(["--open", &open.to_string(), "--sessions", &clients.to_string()]);
+        command.args(["--progress", "json"]);
+        let phases = format!("warm:{}ms,run:{}ms", WARM.as_millis(), length.as_millis());
+        command.args(["--phases", &phases, "--workload"]).args(workload.split(' '));
         let Metered { report, servers, first: leader, client } =
-            meter::<Lines>(&mut command, &log, &nodes)?;
+            meter::<Lines>(&mut command, &directory.join("lancet.log"), nodes)?;
         let (sent, answered) = (report.operations, report.total.answered);
         let run = report.phases.get(1).context("no measured phase in the report")?;
         let [p50_us, p99_us] = [run.p50_us, run.p99_us].map(Option::unwrap_or_default);

@@ -83,3 +83,17 @@ fn a_short_bench_measures_every_cell_beside_the_floor() {
     assert_eq!(output.stdout.lines().count(), rows.len() + 2);
     assert!(!support::directory(&name).exists(), "something is left");
 }
+
+#[test]
+fn the_cluster_of_init_gets_rows_of_its_own() {
+    let name = support::lab_name("bench-init");
+    let options = "--init --where loopback --modes unreplicated --open 4 --rounds 1 --seconds 0.3";
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = lab_command(&format!("--name {name} bench {options}"));
+    let (output, rows) = Report::of(command.env("TMPDIR", directory.path()));
+    output.succeeds();
+    let row = &rows[1];
+    assert_eq!((&row["mode"], &row["answered"]), (&Value::from("init"), &row["sent"]), "{rows}");
+    assert!(figure(row, "rate") > 0.0 && figure(row, "cpu_us_per_op") > 0.0, "{row}");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0, "something is left");
+}

@@ -25,14 +25,18 @@ impl Sample {
     }
 
     /// All descendants of a node count as its server, including those that have exited.
-    pub(super) fn of_cluster(nodes: impl Iterator<Item = u32>, proxy: u32) -> anyhow::Result<Self> {
+    pub(super) fn of_cluster(
+        nodes: impl Iterator<Item = u32>,
+        proxy: Option<u32>,
+    ) -> anyhow::Result<Self> {
         let all: Vec<Stat> = Stat::all()?.collect();
         let replicas = nodes.map(|node| {
             let mut server = Server::default();
             server.add_descendants(&all, node);
             Ok((server, own_us(node)?))
         });
-        Ok(Self { replicas: replicas.collect::<anyhow::Result<_>>()?, proxy: own_us(proxy)? })
+        let proxy = proxy.map_or(Ok(0.0), own_us)?;
+        Ok(Self { replicas: replicas.collect::<anyhow::Result<_>>()?, proxy })
     }
 
     pub(super) fn per_request(&self, before: &Self, requests: u64) -> Times {
@@ -73,6 +77,13 @@ impl Server {
         let counted = before.reaped + exited.map(|(_, time)| time).sum::<f64>();
         self.running.iter().map(used).sum::<f64>() + (self.reaped - counted).max(0.0)
     }
+}
+
+/// A process and its descendants.
+pub(super) fn family(ancestor: u32) -> anyhow::Result<Vec<u32>> {
+    let mut server = Server::default();
+    server.add_descendants(&Stat::all()?.collect::<Vec<_>>(), ancestor);
+    Ok([ancestor].into_iter().chain(server.running.into_keys()).collect())
 }
 
 fn own_us(pid: u32) -> anyhow::Result<f64> {

@@ -166,6 +166,7 @@ fn check(options: &Bench, extra: &Options) -> anyhow::Result<()> {
         (!options.in_kernel.is_empty(), "--in-kernel"),
         (options.load_program.is_some(), "--load-program"),
         (!extra.clients.is_empty(), "--clients"),
+        (extra.init, "--init"),
     ];
     match refused.into_iter().find(|&(is_given, _)| is_given) {
         Some((_, option)) => bail!("{option}: not supported with --where dpdk. Omit it"),

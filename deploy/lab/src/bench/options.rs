@@ -12,7 +12,7 @@ use crate::cli::WhereName;
 const DPDK: &str = "dpdk";
 
 /// The options of `bench` that each failure case chooses for itself.
-const FIXED_BY_CASES: [&str; 12] = [
+const FIXED_BY_CASES: [&str; 13] = [
     "open",
     "modes",
     "places",
@@ -25,6 +25,7 @@ const FIXED_BY_CASES: [&str; 12] = [
     "in_kernel",
     "clients",
     "sessions",
+    "init",
 ];
 
 /// More options of `bench`. The default is none.
@@ -35,6 +36,10 @@ pub struct Options {
     /// --beside.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(2..=1_000))]
     pub clients: Vec<u32>,
+    /// Also measure the three nodes that `hovercraft-ctl init` configures, on loopback: puts to kv, with client keys,
+    /// encryption and the log on disk. The rows have the mode `init`.
+    #[arg(long)]
+    pub init: bool,
     /// With --where dpdk: the sessions that take turns to send the requests [default: 1000].
     #[arg(long, value_parser = clap::value_parser!(u32).range(2..=16_000))]
     pub sessions: Option<u32>,

@@ -11,7 +11,7 @@ use stdio::eprintln;
 
 use super::System;
 use super::beside::{KEYS, Members};
-use super::target::{Measured, Target, medians};
+use super::target::{KV, Measured, Target, medians};
 use crate::cli;
 use crate::cluster::Plan;
 use crate::disks::Disks;
@@ -44,6 +44,10 @@ pub struct Arguments {
     /// Cluster sizes for YCSB-E. Give no value to skip it.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_values_t = [1, 3, 5, 7], value_parser = clap::value_parser!(u8).range(1..=9))]
     ycsb_nodes: Vec<u8>,
+    /// For YCSB-E, limit each member and the standalone Redis to this percentage of a core, and also measure the service
+    /// kv. Choose it so that all members, the proxy and the load fit on this machine. Needs root.
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
+    cpu_quota: Option<u32>,
     /// Rounds per row.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
@@ -110,7 +114,7 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
     );
     stdio::can_write(&arguments.json)?;
     let (synced, mut rows) = (plan.disks != Disks::None, Vec::new());
-    let alone = Target::redis("alone", Members::redis_alone(synced)?);
+    let mut alone = Target::redis("alone", Members::redis_alone(synced)?);
     let waiting = Target::redis(WAITING, Members::start(System::Redis, synced)?);
     let ours = Target::replicated("hovercraft", plan)?;
     for &pipeline in &arguments.pipeline {
@@ -131,16 +135,22 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         rows.extend(arguments.rows(("GET", READERS, 1), &[&alone, &ours], gets)?);
     }
     [waiting, ours].into_iter().try_for_each(Target::stop)?;
-    let scans = |target: &Target| {
-        Client::to(target.address)?.ask(&["flushall"])?;
-        target.load("--workload ycsb-e --keys 10000 --scan-max 10 --preload", SCANNERS, 1_000)
-    };
+    alone.cpu_quota = arguments.cpu_quota;
     for &nodes in &arguments.ycsb_nodes {
-        eprintln!("YCSB-E, {nodes} nodes");
-        let ours = Target::replicated("hovercraft", &Plan { nodes, ..plan.clone() })?;
-        // The machine's speed varies, so the standalone server alternates with each cluster.
-        rows.extend(arguments.rows(("YCSB-E", SCANNERS, 1), &[&alone, &ours], scans)?);
-        ours.stop()?;
+        let with_kv = arguments.cpu_quota.map(|_| (KV, KV));
+        for (name, service) in [("hovercraft", plan.service.as_str())].into_iter().chain(with_kv) {
+            eprintln!("YCSB-E, {nodes} nodes, service {service}");
+            let mut plan = Plan { nodes, service: service.to_owned(), ..plan.clone() };
+            if arguments.cpu_quota.is_some() && arguments.cluster.idle.is_none() {
+                // `auto` would choose this too, but the nodes get their quota only after they have started.
+                "sleep".clone_into(&mut plan.idle);
+            }
+            let mut ours = Target::replicated(name, &plan)?;
+            ours.cpu_quota = arguments.cpu_quota;
+            // The machine's speed varies, so the standalone server alternates with each cluster.
+            rows.extend(arguments.rows(("YCSB-E", SCANNERS, 1), &[&alone, &ours], scans)?);
+            ours.stop()?;
+        }
     }
     if let Some(file) = &arguments.json {
         let lines = rows.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?;
@@ -148,6 +158,13 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
             .with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(table(&rows))
+}
+
+fn scans(target: &Target) -> anyhow::Result<ClosedLoop> {
+    if target.name != KV {
+        Client::to(target.address)?.ask(&["flushall"])?;
+    }
+    target.load("--workload ycsb-e --keys 10000 --scan-max 10 --preload", SCANNERS, 1_000)
 }
 
 fn table(rows: &[Row]) -> String {

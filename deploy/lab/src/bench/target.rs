@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use lancet_rs::closed_loop::ClosedLoop;
+use lancet_rs::report::Line;
 use stdio::eprintln;
 
 use super::WARM;
 use super::beside::{Members, free};
-use super::cpu::{Sample, Times};
+use super::cpu::{Sample, Times, family};
+use super::quota::Quota;
 use super::round::with_replies;
 use crate::cluster::{Lab, Plan};
 use crate::floor::FloorReport;
@@ -23,6 +25,9 @@ use crate::run::ELECTION;
 use crate::wait;
 use crate::{ffi, memcached};
 
+/// The name of the key-value service.
+pub(super) const KV: &str = "kv";
+
 /// A running system under test.
 pub(super) struct Target {
     pub(super) name: &'static str,
@@ -30,12 +35,16 @@ pub(super) struct Target {
     /// The value of `lancet --protocol`.
     protocol: &'static str,
     processes: Processes,
+    /// The percentage of a core that each member gets during a measurement.
+    pub(super) cpu_quota: Option<u32>,
 }
 
 enum Processes {
     Memcached(Owned),
     Redis(Members),
     Replicated(Door, Box<Lab>),
+    /// A cluster of the service `kv`, which needs no proxy.
+    Kv(Box<Lab>),
 }
 
 /// One round.
@@ -60,37 +69,53 @@ impl Target {
         });
         connected?.with_context(|| format!("memcached does not listen at {address}"))?;
         let (address, processes) = (address.into(), Processes::Memcached(server));
-        Ok(Self { name: "plain memcached", address, protocol: "memcached", processes })
+        Ok(Self {
+            name: "plain memcached",
+            address,
+            protocol: "memcached",
+            processes,
+            cpu_quota: None,
+        })
     }
 
     pub(super) fn redis(name: &'static str, members: Members) -> Self {
         let (address, processes) = (members.leader.into(), Processes::Redis(members));
-        Self { name, address, protocol: "resp", processes }
+        Self { name, address, protocol: "resp", processes, cpu_quota: None }
     }
 
-    /// Starts a cluster and its proxy.
+    /// Starts a cluster, and its proxy if the service has one.
     pub(super) fn replicated(name: &'static str, plan: &Plan) -> anyhow::Result<Self> {
         let mut lab = Lab::up(plan, &mut |line| eprintln!("{line}"))?;
         lab.wait_for_leader(ELECTION, &wait::interrupted)?;
         let config = lab.view.path.join("cluster.ron");
         let program = |name| plan.lab_program.with_file_name(name);
+        if plan.service == KV {
+            let (address, processes) =
+                (lab.view.group().members[0].data, Processes::Kv(Box::new(lab)));
+            return Ok(Self { name, address, protocol: "r2p2", processes, cpu_quota: None });
+        }
         let (protocol, proxy) = if plan.service == redis::SERVICE {
             ("resp", Door::start(&program(redis::DOOR), &config)?)
         } else {
             ("memcached", memcached::start_proxy(&program(memcached::PROXY), &config)?)
         };
         let (address, processes) = (proxy.address, Processes::Replicated(proxy, Box::new(lab)));
-        Ok(Self { name, address, protocol, processes })
+        Ok(Self { name, address, protocol, processes, cpu_quota: None })
     }
 
     pub(super) fn stop(self) -> anyhow::Result<()> {
-        let Processes::Replicated(proxy, lab) = self.processes else { return Ok(()) };
-        drop(proxy);
-        lab.down()
+        match self.processes {
+            Processes::Replicated(proxy, lab) => {
+                drop(proxy);
+                lab.down()
+            }
+            Processes::Kv(lab) => lab.down(),
+            Processes::Memcached(_) | Processes::Redis(_) => Ok(()),
+        }
     }
 
     pub(super) fn is_replicated(&self) -> bool {
-        matches!(self.processes, Processes::Replicated(..))
+        matches!(self.processes, Processes::Replicated(..) | Processes::Kv(_))
     }
 
     /// A load on this target. `workload` has options of `lancet`.
@@ -100,20 +125,47 @@ impl Target {
         connections: u16,
         value: u32,
     ) -> anyhow::Result<ClosedLoop> {
-        let options = format!("--protocol {} --server {} {workload}", self.protocol, self.address);
-        ClosedLoop::new(&options, connections.into(), value)
+        let target = match &self.processes {
+            Processes::Kv(lab) => {
+                format!("--read-index --config {}", lab.view.path.join("cluster.ron").display())
+            }
+            _ => format!("--protocol {} --server {}", self.protocol, self.address),
+        };
+        ClosedLoop::new(&format!("{target} {workload}"), connections.into(), value)
+    }
+
+    /// The process ID of each server or node.
+    fn members(&self) -> anyhow::Result<Vec<u32>> {
+        Ok(match &self.processes {
+            Processes::Memcached(server) => vec![server.0.id()],
+            Processes::Redis(all) => all.identities()?.iter().map(|it| it.pid).collect(),
+            Processes::Replicated(_, lab) | Processes::Kv(lab) => {
+                lab.view.state.nodes.iter().map(|(_, node)| node.pid).collect()
+            }
+        })
     }
 
     /// Reads the CPU times so far.
     fn sample(&self) -> anyhow::Result<Sample> {
+        let members = self.members()?.into_iter();
         match &self.processes {
-            Processes::Memcached(server) => Sample::of_servers([server.0.id()].into_iter()),
-            Processes::Redis(all) => Sample::of_servers(all.identities()?.iter().map(|it| it.pid)),
-            Processes::Replicated(proxy, lab) => {
-                let nodes = lab.view.state.nodes.iter().map(|(_, node)| node.pid);
-                Sample::of_cluster(nodes, proxy.pid())
-            }
+            Processes::Memcached(_) | Processes::Redis(_) => Sample::of_servers(members),
+            Processes::Replicated(proxy, _) => Sample::of_cluster(members, Some(proxy.pid())),
+            Processes::Kv(_) => Sample::of_cluster(members, None),
         }
+    }
+
+    /// Runs a load. The quota applies from the first sample on, so that it does not slow the preloading.
+    fn run(&self, load: &ClosedLoop, length: Duration) -> anyhow::Result<(Line, [Sample; 2])> {
+        let mut quotas = Vec::new();
+        load.run(WARM, length, || {
+            if let Some(percent) = self.cpu_quota.filter(|_| quotas.is_empty()) {
+                for member in self.members()? {
+                    quotas.push(Quota::new(percent, &family(member)?)?);
+                }
+            }
+            self.sample()
+        })
     }
 }
 
@@ -127,7 +179,7 @@ pub(super) fn medians(
     for _ in 0..rounds {
         for (target, rounds) in targets.iter().zip(&mut all) {
             wait::check_interrupt()?;
-            let measure = |length| load(target)?.run(WARM, length, || target.sample());
+            let measure = |length| target.run(&load(target)?, length);
             let run =
                 with_replies(Duration::from_secs_f64(seconds), measure, |it| it.0.answered > 0);
             let (line, [before, after]) = run.context(target.name)?;
