@@ -37,6 +37,7 @@ use crate::data_path::kernel::Kernel;
 use crate::data_path::turn::{self, Relief};
 use crate::http::Admin;
 use crate::os::predecessor::{listen, take};
+use crate::os::cgroups;
 use crate::os::threads::{self, Started};
 use crate::plan::Plan;
 use crate::plan::start_error::{StartError, StartFailure, with_dpdk_hint};
@@ -229,7 +230,11 @@ impl Node {
         handle.boards().kernel.get_or_init(|| kernel);
         let Group { node: NodeConfig { idle, .. }, limits, durability, .. } = &handle.plan().group;
         let (policy, window, durability) = (*idle, limits.plain_window, *durability);
-        let shared = if matches!(wire, Wire::Udp(_)) { Idle::Auto } else { Idle::Yield };
+        let wanted_count = if handle.is_inline() { 1 } else { 2 };
+        let shared = match wire {
+            Wire::Udp(_) => threads::idle_under_quota(cgroups::cpu_quota(), wanted_count),
+            _ => Idle::Yield,
+        };
         let wanted = |thread, place: usize| {
             let core = cores.get(place).copied().flatten();
             let others = cores.iter().enumerate().filter(|&(other, _)| other != place);
@@ -250,7 +255,6 @@ impl Node {
             card: None,
             dialer: None,
         };
-        let wanted_count = if handle.is_inline() { 1 } else { 2 };
         if handle.is_inline() {
             let wanted = wanted("hc-inline", 0);
             let idling = Idling::new(wanted.idle, window).of_network(durability);

@@ -3,6 +3,8 @@
 use std::fs::read_to_string;
 use std::path::Path;
 
+use super::cgroups;
+
 /// Sizes in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Memory {
@@ -22,7 +24,7 @@ struct Hierarchy {
 
 const HIERARCHIES: [Hierarchy; 2] = [
     Hierarchy {
-        controller: "",
+        controller: cgroups::UNIFIED,
         limits: &["memory.max", "memory.high"],
         usage: "memory.current",
         cache: ["active_file", "inactive_file"],
@@ -79,11 +81,8 @@ fn descendants_in(proc: &Path, ancestor: u64) -> u64 {
 
 impl Hierarchy {
     fn available(&self, root: &Path) -> Option<u64> {
-        let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
-        let marker = format!(":{}:/", self.controller);
-        let (_, own) = groups.lines().find_map(|line| line.split_once(&marker))?;
-        let mount = root.join("sys/fs/cgroup").join(self.controller);
-        Path::new(own).ancestors().filter_map(|group| self.left_in(&mount.join(group))).min()
+        let groups = cgroups::directories(root, self.controller);
+        groups.iter().filter_map(|group| self.left_in(group)).min()
     }
 
     fn left_in(&self, group: &Path) -> Option<u64> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod aborts;
 pub(crate) mod allocator;
+pub(crate) mod cgroups;
 #[allow(unsafe_code, reason = "calls libc: see the header of the module")]
 pub mod ffi;
 pub(crate) mod memory;

@@ -3,6 +3,7 @@
 //! `idle: auto` is resolved here for each thread. Busy polling pays off on a dedicated core. On a shared core it costs
 //! the other thread, or another node, a whole scheduler time slice. There, a thread polls briefly after its last work
 //! and then sleeps. DPDK devices cannot wake a thread, so on DPDK it keeps polling and yields the core.
+//! Under a small CPU quota, polling would use up the time that requests need, so a thread sleeps at once.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -66,6 +67,13 @@ pub fn idle(policy: Idle, core: Option<usize>, others: &[usize], shared: Idle) -
     }
 }
 
+/// The meaning of `auto` on a shared core, if a packet can wake the thread. `quota` is the process's CPU quota in percent
+/// of a core. Each of the node's `pollers` can use a whole core. The disk and the service's processes need one more.
+pub(crate) fn idle_under_quota(quota: Option<u64>, pollers: u64) -> Idle {
+    let is_small = quota.is_some_and(|percent| percent < 100 * (pollers + 1));
+    if is_small { Idle::Sleep } else { Idle::Auto }
+}
+
 /// Whether the thread is pinned to an isolated core that no other thread of this node uses.
 fn is_own(core: Option<usize>, others: &[usize], isolated: &BTreeSet<usize>) -> bool {
     core.is_some_and(|core| isolated.contains(&core) && !others.contains(&core))
@@ -119,6 +127,13 @@ mod tests {
         assert!(!is_own(None, &[], &isolated), "on any core");
         assert_eq!(idle(Idle::Sleep, Some(2), &[], Idle::Yield), Idle::Sleep, "told so");
         assert_eq!(idle(Idle::Auto, None, &[], Idle::Auto), Idle::Auto);
+    }
+
+    #[test]
+    fn auto_does_not_poll_under_a_small_cpu_quota() {
+        let inline = [None, Some(200), Some(199)].map(|quota| idle_under_quota(quota, 1));
+        assert_eq!(inline, [Idle::Auto, Idle::Auto, Idle::Sleep]);
+        assert_eq!(idle_under_quota(Some(200), 2), Idle::Sleep);
     }
 
     #[test]

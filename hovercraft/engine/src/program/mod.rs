@@ -24,6 +24,7 @@ use crate::node::control::{self, Ended};
 use crate::node::{Node, Wire, logs};
 use crate::observer;
 use crate::os::ffi::Signals;
+use crate::os::cgroups;
 use crate::os::threads::Started;
 use crate::os::{allocator, notify};
 use crate::plan::{self, DpdkOptions, Plan, features, words};
@@ -248,6 +249,9 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
             node.card().into_iter().for_each(|card| info!("{card}"));
         }
         Wire::Dpdk(description) => info!("{description}"),
+    }
+    if let Some(percent_of_core) = cgroups::cpu_quota() {
+        info!(percent_of_core, "the node has a CPU quota");
     }
     for Started { thread, core, idle } in node.started() {
         info!(thread, core, idle = words::idle(*idle), "thread runs");
