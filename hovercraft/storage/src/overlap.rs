@@ -211,7 +211,7 @@ mod tests {
                     *lane = now.max(*lane) + sync;
                     self.in_flight.push((*lane, self.overlap.start(now)));
                     requests += u32::try_from(waiting.len()).unwrap();
-                    total += waiting.drain(..).map(|arrived| *lane - arrived).sum();
+                    total += waiting.drain(..).map(|arrived| lane.saturating_sub(arrived)).sum();
                 }
                 assert!(self.in_flight.len() <= Overlap::WRITES_MAX as usize);
             }
