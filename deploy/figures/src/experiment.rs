@@ -161,6 +161,14 @@ pub enum Load {
         /// The fraction, from 0 to 1.
         utilization: f64,
     },
+    /// Evenly spaced bursts of requests, as a load generator sends them when it is the bottleneck. One point. Only the
+    /// simulator runs it.
+    Bursts {
+        /// The requests of a burst.
+        requests: u32,
+        /// Requests per second.
+        rate: u32,
+    },
 }
 
 /// One measurement. A value that was not measured is `None`.

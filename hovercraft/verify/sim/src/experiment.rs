@@ -70,6 +70,10 @@ pub fn run(experiment: &Experiment, costs: &Costs, effort: Effort) -> Result<Vec
             }
             testbed.paced(utilizations)
         }
+        &Load::Bursts { requests, rate } => {
+            let burst = within("requests", requests, 1..=1_000)?;
+            Ok(vec![testbed.bursts(burst, within("rate", rate, 1_000..=100_000_000)?)?])
+        }
         &Load::LeaderKilled { utilization } => {
             within("nodes of a cluster that loses its leader", setup.nodes, 3..=9)?;
             testbed.leader_killed(within("utilization", utilization, 0.001..=1.0)?)

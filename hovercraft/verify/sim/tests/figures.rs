@@ -83,6 +83,17 @@ fn a_server_without_costs_is_an_m_d_1_queue() {
 }
 
 #[test]
+fn bursts_cost_the_leader_less_per_request_than_single_requests() {
+    let [single, bursts] = [1, 32].map(|requests| {
+        let load = Load::Bursts { requests, rate: 50_000 };
+        points(&with_load(paper("hovercraft-8", "hovercraft", 0), load))[0]
+    });
+    assert_ratio(single.achieved_rps, 50_000.0, 0.98, 1.02);
+    assert_ratio(bursts.achieved_rps, 50_000.0, 0.98, 1.02);
+    assert_ratio(bursts.leader_busy_ns.unwrap(), single.leader_busy_ns.unwrap(), 0.1, 0.6);
+}
+
+#[test]
 fn figure_7_replication_adds_little_latency_and_costs_little_throughput() {
     let [alone, replicated] =
         ["unreplicated", "hovercraft++"].map(|mode| points(&paper("hovercraft-7", mode, 0)));

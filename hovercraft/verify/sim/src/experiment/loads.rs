@@ -212,6 +212,11 @@ impl Testbed {
         utilizations.iter().map(|share| paced.open(share * capacity, self.requests() / 3)).collect()
     }
 
+    pub(super) fn bursts(&self, burst: u32, rate: u32) -> Result<Point> {
+        let workload = Workload { is_paced: true, burst, ..self.workload };
+        Self { workload, ..*self }.open(rate.into(), self.requests())
+    }
+
     /// Each point covers the requests that ended in the interval around its time.
     pub(super) fn leader_killed(&self, utilization: f64) -> Result<Vec<Point>> {
         let highest = self.under_slo(LEADER_KILLED_P99_US)?.offered_rps.unwrap_or_default();

@@ -204,9 +204,12 @@ impl Clients {
     pub(super) fn step(&mut self, now: Duration, network: &mut Network) {
         while let Some(workload) = self.workload.filter(|_| self.next_arrival <= now) {
             self.next_arrival += workload.draw_gap(&mut self.random);
-            let at = usize::try_from(self.random.below(self.hosts.len() as u64)).expect("a client");
-            self.outcomes.not_executed += u64::from(!self.submit(now, at, &workload));
-            self.wake(at, now);
+            for _ in 0..workload.burst {
+                let at = self.random.below(self.hosts.len() as u64);
+                let at = usize::try_from(at).expect("a client");
+                self.outcomes.not_executed += u64::from(!self.submit(now, at, &workload));
+                self.wake(at, now);
+            }
         }
         while let Some(&(_, at)) = self.due.first().filter(|(due, _)| *due <= now) {
             let Host { client, port, .. } = &mut self.hosts[at];

@@ -22,6 +22,8 @@ pub struct Workload {
     pub rate: u32,
     /// Whether arrivals are evenly spaced. Otherwise they are a Poisson process.
     pub is_paced: bool,
+    /// Requests that arrive together in an open loop.
+    pub(crate) burst: u32,
     /// Requests that each client has open, at most. A closed loop keeps that many open.
     pub open: usize,
     /// The application thread's time for each.
@@ -71,6 +73,7 @@ impl Default for Workload {
         Self {
             rate: 0,
             is_paced: false,
+            burst: 1,
             open: 4_096,
             service_time: Duration::from_micros(1),
             request_bytes: 24,
@@ -81,10 +84,10 @@ impl Default for Workload {
 }
 
 impl Workload {
-    /// The time until the next arrival of an open loop.
+    /// The time until the next burst of an open loop.
     pub(super) fn draw_gap(&self, random: &mut Random) -> Duration {
         let in_means = if self.is_paced { 1.0 } else { -random.fraction().ln() };
-        Duration::from_secs_f64(in_means / f64::from(self.rate))
+        Duration::from_secs_f64(in_means * f64::from(self.burst) / f64::from(self.rate))
     }
 
     /// The next request's policy and body.
