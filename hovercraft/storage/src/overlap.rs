@@ -18,8 +18,10 @@ const INTERVAL_MIN: Duration = Duration::from_micros(250);
 /// The limit is reviewed when at least so many writes have overlapped, for this multiple of a lone write's duration.
 const REVIEW_AFTER: u32 = 8;
 
-/// A limit that was too high is tried again after this multiple of a lone write's duration.
-const RETRY_AFTER: u32 = 256;
+/// A limit that was too high is tried again after this multiple of a lone write's duration. Jitter can make one review
+/// fail, so the first pause is short. It grows with each further failure.
+const RETRY_AFTER_FIRST: u32 = 16;
+const RETRY_AFTER_MAX: u32 = 256;
 
 /// So many writes run alone at the start, and after each [`MEASURE_AFTER`] overlapping ones in a row (P4).
 const LONE_WRITES: u32 = 4;
@@ -63,6 +65,8 @@ struct Pause {
     since: Duration,
     /// The duration of a lone write at that time.
     lone: Duration,
+    /// The length of the pause, in lone writes.
+    writes: u32,
 }
 
 /// A write in flight.
@@ -149,7 +153,7 @@ impl Overlap {
     /// A pause is shorter if the device has become faster, and is not longer if it has become slower.
     fn is_paused(&self, now: Duration) -> bool {
         let (Some(pause), Some(lone)) = (self.pause, self.lone) else { return false };
-        now < pause.since + pause.lone.min(lone) * RETRY_AFTER
+        now < pause.since + pause.lone.min(lone) * pause.writes
     }
 
     fn advance(&mut self, now: Duration) {
@@ -170,7 +174,10 @@ impl Overlap {
         self.reviewed = self.started;
         if delay > overlapped / 2 {
             self.level = self.level.saturating_sub(1);
-            self.pause = Some(Pause { since: now, lone });
+            let writes = self.pause.map_or(RETRY_AFTER_FIRST, |last| 4 * last.writes);
+            self.pause = Some(Pause { since: now, lone, writes: writes.min(RETRY_AFTER_MAX) });
+        } else if self.limit() == Self::WRITES_MAX {
+            self.pause = None;
         } else if !self.is_paused(now) {
             self.level = Self::WRITES_MAX.ilog2().min(self.level + 1);
         }
@@ -188,11 +195,21 @@ mod tests {
         overlap: Overlap,
         now: Duration,
         in_flight: Vec<(Duration, Started)>,
+        /// Each write takes up to this percentage more or less time.
+        jitter: u32,
+        random: u32,
     }
 
     impl Device {
         fn new() -> Self {
-            Self { overlap: Overlap::default(), now: Duration::ZERO, in_flight: Vec::new() }
+            let (overlap, in_flight) = Default::default();
+            Self { overlap, now: Duration::ZERO, in_flight, jitter: 0, random: 1 }
+        }
+
+        /// The duration of the next write, in percent of the mean.
+        fn draw_percent(&mut self) -> u32 {
+            self.random = self.random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            100 - self.jitter + (self.random >> 16) % (2 * self.jitter + 1)
         }
 
         /// Runs for 2,000 syncs. Returns the mean time until a request is durable, in hundredths of a sync.
@@ -208,7 +225,7 @@ mod tests {
                 waiting.push(now);
                 if self.overlap.next_start(now) == Some(now) {
                     let lane = lanes.iter_mut().min().unwrap();
-                    *lane = now.max(*lane) + sync;
+                    *lane = now.max(*lane) + step * self.draw_percent();
                     self.in_flight.push((*lane, self.overlap.start(now)));
                     requests += u32::try_from(waiting.len()).unwrap();
                     total += waiting.drain(..).map(|arrived| lane.saturating_sub(arrived)).sum();
@@ -248,6 +265,20 @@ mod tests {
     fn a_device_with_two_lanes_is_faster_than_without_overlap() {
         let latency = Device::new().mean_latency(10 * MILLISECOND, 2);
         assert!(latency < 130, "{latency}");
+    }
+
+    #[test]
+    fn p3_jitter_is_not_taken_for_queueing_and_does_not_hide_it() {
+        for random in 1..=20 {
+            let latency = |lanes| {
+                Device { jitter: 66, random, ..Device::new() }.mean_latency(60 * MILLISECOND, lanes)
+            };
+            let (parallel, queueing) = (latency(16), latency(1));
+            assert!(
+                parallel <= 122 && queueing <= 170,
+                "{parallel}, {queueing} with seed {random}"
+            );
+        }
     }
 
     #[test]
