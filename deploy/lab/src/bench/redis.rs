@@ -44,8 +44,8 @@ pub struct Arguments {
     /// Cluster sizes for YCSB-E. Give no value to skip it.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_values_t = [1, 3, 5, 7], value_parser = clap::value_parser!(u8).range(1..=9))]
     ycsb_nodes: Vec<u8>,
-    /// For YCSB-E, limit each member and the standalone Redis to this percentage of a core, and also measure the service
-    /// kv. Choose it so that all members, the proxy and the load fit on this machine. Needs root.
+    /// For YCSB-E, limit each member and the standalone Redis to this percentage of a core (10 to 100), and also measure
+    /// the service kv. Choose it so that all members, the proxy and the load fit on this machine. Needs root.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
     cpu_quota: Option<u32>,
     /// Rounds per row.

@@ -182,6 +182,8 @@ pub(super) fn medians(
             let measure = |length| target.run(&load(target)?, length);
             let run =
                 with_replies(Duration::from_secs_f64(seconds), measure, |it| it.0.answered > 0);
+            // Ctrl-C also ends the servers, so the load's error would be misleading.
+            wait::check_interrupt()?;
             let (line, [before, after]) = run.context(target.name)?;
             let cpu = after.per_request(&before, line.answered);
             rounds.push(Measured { report: FloorReport::of(&line), cpu });
