@@ -95,5 +95,8 @@ fn the_cluster_of_init_gets_rows_of_its_own() {
     let row = &rows[1];
     assert_eq!((&row["mode"], &row["answered"]), (&Value::from("init"), &row["sent"]), "{rows}");
     assert!(figure(row, "rate") > 0.0 && figure(row, "cpu_us_per_op") > 0.0, "{row}");
-    assert_eq!(directory.path().read_dir().unwrap().count(), 0, "something is left");
+    // The directory that all labs of a user share stays, and must be empty.
+    let left = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let counts: Vec<_> = left.map(|path| path.read_dir().unwrap().count()).collect();
+    assert_eq!(counts, [0], "something is left");
 }
