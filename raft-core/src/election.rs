@@ -11,6 +11,10 @@
 //! - I5. The timer restarts when the term's leader opens a round (HC9b), and when this node votes (Raft, 5.2). A node
 //!   that has heard from a leader within the minimum election timeout grants no vote, unless that leader is
 //!   transferring leadership or is reported dead (`succession.rs`).
+//! - I6. The timer stands still while this node writes a term or a vote. A node that has voted then waits twice as long
+//!   as that write took, in addition to its timeout, because the other voters have to write their votes too.
+//! - I7. That timeout doubles with each term without a leader, from the third one on. One split vote is no evidence
+//!   that the timeout is too short.
 //!
 //! I2 and I3 give *Election Safety* (Raft, figure 3).
 
@@ -28,6 +32,13 @@ use crate::quorum;
 use crate::raft::Raft;
 use crate::succession::Rank;
 use planted::{Bug, Plant};
+
+/// I7: the terms without a leader that have the configured timeout.
+const TERMS_BEFORE_BACKOFF: u32 = 2;
+
+/// I6, I7: the greatest factor by which a measurement or the backoff may exceed the configured timeout. It bounds the
+/// time to recover from a fault that has ended.
+const STRETCH_MAX: u32 = 16;
 
 /// A node's role in its current term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
@@ -65,6 +76,10 @@ pub(crate) struct Election {
     pub(crate) heard: Option<Instant>,
     pub(crate) timer_from: Instant,
     timeout: Duration,
+    /// I6: since when a write of term and vote has been pending.
+    saving_since: Option<Instant>,
+    /// I7: the terms that have begun since this node last knew a leader.
+    pub(crate) terms_without_leader: u32,
     random: u64,
 }
 
@@ -96,8 +111,16 @@ impl Election {
             heard: None,
             timer_from: now,
             timeout: Duration::ZERO,
+            saving_since: None,
+            terms_without_leader: 0,
             random: seed,
         }
+    }
+
+    /// Notes a change of term or vote, which has to be written.
+    fn note_unsaved(&mut self, now: Instant) {
+        self.unsaved = true;
+        self.saving_since.get_or_insert(now);
     }
 
     /// Uniform below `span` (splitmix64).
@@ -151,8 +174,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let granted = as_new && self.election.vote.is_none_or(|vote| vote == from);
         if granted && self.election.vote.is_none() {
             self.election.vote = Some(from);
-            self.election.unsaved = true;
-            self.restart_election_timer(now);
+            self.election.note_unsaved(now);
+            self.await_result(now);
         }
         self.save_vote();
         let needs = if granted { self.disk.needs_vote() } else { Seq::ZERO }; // I2
@@ -197,9 +220,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// The election timer has run out.
     pub(crate) fn stand(&mut self, now: Instant) {
         self.restart_election_timer(now);
-        self.election.role = Role::Follower;
         self.election.leader = None;
         self.election.successor = None;
+        if self.election.saving_since.is_some() {
+            return; // I6
+        }
+        self.election.role = Role::Follower;
         if self.may_stand() {
             self.ask_for_pre_votes(now);
         }
@@ -249,12 +275,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return;
         };
         self.counters.elections_started += 1;
-        self.begin_term(term);
+        self.begin_term(now, term);
         self.election.vote = Some(self.me);
         self.election.role = Role::Candidate;
         self.election.leader = None;
         self.election.votes.clear();
-        self.restart_election_timer(now);
+        self.await_result(now);
         self.save_vote();
         let needs = self.disk.needs_vote();
         self.ask_for_votes(term, false, transfer, needs);
@@ -277,7 +303,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let before = (self.election.term, self.election.role, self.election.leader);
         self.save_entries();
         if term > self.election.term {
-            self.begin_term(term);
+            self.begin_term(now, term);
         }
         if self.election.role == Role::Leader {
             if term == before.0 {
@@ -295,10 +321,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    fn begin_term(&mut self, term: Term) {
+    fn begin_term(&mut self, now: Instant, term: Term) {
         self.election.vote = self.vote_in_new_term();
         self.election.term = term;
-        self.election.unsaved = true;
+        self.election.note_unsaved(now);
+        self.election.terms_without_leader = self.election.terms_without_leader.saturating_add(1);
         self.election.heard = None;
         self.election.successor = None;
         self.commit.begin_term();
@@ -347,6 +374,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// The leader of this term has opened a round that was not heard of before (HC9b).
     pub(crate) fn heard_leader(&mut self, now: Instant) {
         self.election.heard = Some(now);
+        self.election.terms_without_leader = 0;
         self.election.successor = None;
         self.restart_election_timer(now);
     }
@@ -360,6 +388,27 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let (min, max) = (self.config.election_timeout_min, self.config.election_timeout_max);
         self.election.timer_from = now;
         self.election.timeout = min + self.election.random_below(max.saturating_sub(min));
+    }
+
+    /// Restarts the timer after this node has voted (I7).
+    fn await_result(&mut self, now: Instant) {
+        assert!(self.election.vote.is_some(), "only a voter waits for the result");
+        self.restart_election_timer(now);
+        let doublings = self.election.terms_without_leader.saturating_sub(TERMS_BEFORE_BACKOFF);
+        self.election.timeout *= 1 << doublings.min(STRETCH_MAX.ilog2());
+    }
+
+    /// Resumes the timer if a write of term and vote has just ended (I6).
+    #[inline]
+    pub(crate) fn resume_election_timer(&mut self, now: Instant) {
+        let election = &mut self.election;
+        let is_saved = |_: &mut Instant| !election.unsaved && self.disk.needs_vote() == Seq::ZERO;
+        let Some(since) = election.saving_since.take_if(is_saved) else { return };
+        election.timer_from += now.saturating_sub(since.max(election.timer_from));
+        if election.vote.is_some() && election.leader.is_none() {
+            let longest = self.config.election_timeout_max * STRETCH_MAX;
+            election.timeout += (2 * now.saturating_sub(since)).min(longest);
+        }
     }
 
     #[inline]

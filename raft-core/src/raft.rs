@@ -327,6 +327,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// When `seq` was never handed out.
     pub fn persisted(&mut self, now: Instant, seq: Seq) {
         self.disk.persisted(seq);
+        self.resume_election_timer(now);
         match self.election.role {
             Role::Candidate if self.disk.needs_vote() == Seq::ZERO => {
                 self.count_vote(now, self.me);

@@ -46,7 +46,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let first = self.log.push(Entry { term, payload: Payload::NoOp });
         self.commit.name_first_of_term(first);
         self.packing.note_other(first);
-        self.leading.start(now, &self.config);
+        self.election.terms_without_leader = 0;
+        self.leading.start(now, &self.config, now.saturating_sub(self.election.timer_from));
         self.follow_configuration();
         self.outputs.push(Output::BecameLeader { term, first });
     }

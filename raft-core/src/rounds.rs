@@ -1,14 +1,15 @@
 //! The leader's timers: heartbeat rounds, check-quorum and leadership transfer (design HC9b).
 //!
 //! Invariants:
-//! - T1. A leader steps down if, within the maximum election timeout, no majority replied to rounds opened in that
-//!   period.
-//! - T2. A leader accepts no commands during a transfer, until the transfer has failed for an election timeout
-//!   (faults.md R27).
+//! - T1. A leader steps down if, within its timeout, no majority replied to rounds opened in that period.
+//! - T2. A leader accepts no commands during a transfer, until the transfer has failed for that timeout (faults.md R27).
+//! - T3. That timeout is the maximum election timeout, or twice the time that the leader waited for its votes if that
+//!   is longer. The wait is a round trip and a sync of a majority.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::fmt::Debug;
+use core::time::Duration;
 
 use planted::Plant;
 
@@ -45,6 +46,8 @@ pub(crate) struct Leading {
     pub(crate) late: Option<LateNews>,
     pub(crate) transfer: Option<Transfer>,
     heartbeat_at: Instant,
+    /// T3.
+    timeout: Duration,
     check_at: Instant,
     /// Answers count from this round on.
     pub(crate) check_from: Round,
@@ -73,19 +76,21 @@ impl Leading {
             late: None,
             transfer: None,
             heartbeat_at: Instant::ZERO,
+            timeout: Duration::ZERO,
             check_at: Instant::ZERO,
             check_from: Round::ZERO,
         }
     }
 
-    pub(crate) fn start(&mut self, now: Instant, config: &Config) {
+    pub(crate) fn start(&mut self, now: Instant, config: &Config, votes_took: Duration) {
         self.unison.reset(config.inflight_max);
         self.least = None;
         self.followers.clear();
         self.round = Round::ZERO.next();
         self.check_from = self.round;
         self.heartbeat_at = now + config.heartbeat_interval;
-        self.check_at = now + config.election_timeout_max;
+        self.timeout = config.election_timeout_max.max(2 * votes_took);
+        self.check_at = now + self.timeout;
         self.transfer = None;
         self.late = None;
         self.due = true;
@@ -219,7 +224,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         };
         let kept =
             quorum::agrees(self.configurations.newest(), |member| member == me || answered(member));
-        self.leading.check_at = now + self.config.election_timeout_max;
+        self.leading.check_at = now + self.leading.timeout;
         self.leading.check_from = self.leading.round.next();
         kept
     }
@@ -245,7 +250,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let mut all = self.leading.followers.iter();
         let target = all.find(|one| one.member.id == to && one.reachable && one.votes);
         let to = target.ok_or(TransferError::NotAVoter)?.member;
-        let until = now + self.config.election_timeout_max;
+        let until = now + self.leading.timeout;
         self.leading.transfer = Some(Transfer { to, ordered: None, until });
         self.leading.due = true;
         Ok(())
