@@ -26,9 +26,10 @@
 //! | `catch_up` | snapshot transfer and installation |
 //! | `storage` | the log on disk |
 //! | `progress` | measures progress, and detects paths that drop long packets |
+//! | `peers` | one record of each member, which decides who counts, replies and leads next |
 //! | `status` | read-only reports |
 //!
-//! Each module except `status` has a state struct whose fields are private to it. Other modules use the methods in its
+//! Each module except `peers` and `status` has a state struct whose fields are private to it. Other modules use the methods in its
 //! `mod.rs`, and its `Replica` methods that are marked `pub(in crate::replica)`. `turn.rs` calls the modules in order.
 //! Comments cite the rules of design.md, such as HC7c, where the code enforces them.
 
@@ -63,6 +64,7 @@ mod machine;
 mod membership;
 mod multicast_watch;
 mod ordering;
+mod peers;
 mod planted_bugs;
 mod progress;
 mod reads;

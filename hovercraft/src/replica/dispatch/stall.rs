@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use r2p2::Instant;
-use raft_core::ids::{LogIndex, NodeId};
+use raft_core::ids::LogIndex;
 
 use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
@@ -43,12 +43,12 @@ impl Replica {
     #[inline(always)]
     pub(in crate::replica) fn check_stall(&mut self, now: Instant) {
         let diverged = self.has_diverged();
-        if diverged && self.leads() {
-            self.step_aside(now);
+        if diverged {
+            self.step_aside(now, |peer| peer.is_trusted);
         }
         let is_behind = self.is_application_behind();
         self.core.set_campaign_delay(is_behind || diverged || self.has_disk_trouble(now));
-        if is_behind && self.leads() && !self.core.is_transferring() {
+        if is_behind && self.leads() {
             self.transfer_from_full(now);
         }
     }
@@ -78,16 +78,8 @@ impl Replica {
         if now < self.ordering.elected_at() + self.settings.election_timeout_max {
             return;
         }
-        let (applied, last) = (self.dispatch.applied, self.core.last_index());
-        let better = |id: &NodeId| {
-            self.core.match_index(*id) == Some(last)
-                && self.ordering.repliers().applied(*id).is_some_and(|theirs| theirs > applied)
-        };
-        // A voter with a full disk would pass leadership on.
-        let voters = self.core.configuration().voters.iter().map(|voter| voter.id);
-        if let Some(to) = voters.filter(better).min_by_key(|&id| self.is_disk_full(id)) {
-            let started = self.hand_leadership_over(now, Some(to));
-            self.counters.handed_over_full += u64::from(started);
-        }
+        let (applied, last) = (Some(self.dispatch.applied), self.core.last_index());
+        let started = self.step_aside(now, |peer| peer.stored == last && peer.applied > applied);
+        self.counters.handed_over_full += u64::from(started);
     }
 }

@@ -13,14 +13,14 @@
 //!   must have received multicast later than the leader, so a unicast request has no effect. A process may be paused,
 //!   so an unread packet counts from its earliest possible arrival, and the leader reads one more burst before it acts.
 //! - N3. The leader transfers only to a follower that has its whole log. A member that is catching up holds requests
-//!   that were answered long ago. The follower's service must keep up too, or it would soon give leadership back.
+//!   that were answered long ago. The follower must also be as fit to lead as the leader is.
 //! - N4. A node transfers at most once in the lifetime of a detour. If two client hosts reach different nodes, every
 //!   leader misses some requests. The followers then relay them (HC27c).
 
 use core::time::Duration;
 
 use r2p2::Instant;
-use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 
 use crate::replica::{Mode, Replica, is_leader};
 use crate::store::BodyRef;
@@ -87,7 +87,7 @@ struct LongPlain {
 #[derive(Clone, Copy, Debug)]
 struct Missed {
     /// The follower that reported it.
-    by: NodeId,
+    by: Member,
     /// When the leader last received a multicast request.
     heard: Instant,
     /// Whether the leader has since read every packet that arrived before the report.
@@ -188,12 +188,10 @@ impl Replica {
         let silent = self.store.unordered() == 0 && now >= deaf_since + PATIENCE;
         let heard = Duration::from_millis(said.heard_ms.into());
         let missed = came > self.intake.deaf_leader.group_heard + heard + SPREAD;
-        let able = core.configuration().voters.contains(&from)
-            && core.match_index(from.id) == Some(core.last_index())
-            && !self.able_of(NodeSet::only(from.id)).is_empty();
-        if silent && missed && able && now >= self.intake.deaf_leader.next_transfer {
+        let has_log = core.match_index(from.id) == Some(core.last_index());
+        if silent && missed && has_log && now >= self.intake.deaf_leader.next_transfer {
             let heard = self.intake.deaf_leader.group_heard;
-            self.intake.deaf_leader.missed = Some(Missed { by: from.id, heard, read_on: false });
+            self.intake.deaf_leader.missed = Some(Missed { by: from, heard, read_on: false });
         }
     }
 
@@ -207,7 +205,7 @@ impl Replica {
         if !missed.read_on {
             self.intake.deaf_leader.missed = Some(Missed { read_on: true, ..missed });
         } else if self.intake.deaf_leader.group_heard == missed.heard {
-            let started = self.hand_leadership_over(now, Some(missed.by));
+            let started = self.step_aside(now, |peer| peer.member == missed.by);
             if started {
                 self.counters.handed_over_deaf += 1;
                 self.intake.deaf_leader.next_transfer = self.detour_end(now);

@@ -22,6 +22,9 @@ use crate::spans::Span;
 use crate::strangers;
 use crate::trace::Phase;
 
+/// The reserve for starved clients is `in_system_max` divided by this.
+const RESERVE_PART: u64 = 8;
+
 /// A received packet, as the back end delivers it.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
@@ -111,7 +114,7 @@ impl Replica {
             }
             return;
         }
-        if first && leads && self.is_overloaded() {
+        if first && leads && self.is_overloaded() && !self.fits_reserve(packet) {
             self.counters.refused_overload += 1;
             return self.refuse(form_of(packet), arrival.from, Reason::Overload);
         }
@@ -176,6 +179,19 @@ impl Replica {
         let bounds = (self.settings.in_system_max, self.settings.commands_max);
         let most = if self.membership.stage() == Stage::Unreplicated { bounds.1 } else { bounds.0 };
         self.in_system() >= most.into()
+    }
+
+    /// Whether a request may exceed `in_system_max`, because its client has no other one admitted (HC20f). A client with
+    /// many requests in flight would otherwise take every free place.
+    #[cold]
+    fn fits_reserve(&self, packet: &Packet<'_>) -> bool {
+        let is_starved = packet.extension.is_some_and(|it| {
+            it.flags.opens || (it.session != 0 && it.flags.repeats && it.above_floor == 0)
+        });
+        let most = u64::from(self.settings.in_system_max);
+        is_starved
+            && self.membership.stage() == Stage::Member
+            && self.in_system() < most + most.div_ceil(RESERVE_PART)
     }
 
     /// Handles a complete request.

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::Appended;
 use crate::entry::ServiceEntry;
 use crate::replica::Replica;
-use crate::replica::membership::{answered_recently, has_yet_to_answer};
+use crate::replica::peers::{answered_recently, has_yet_to_answer};
 use crate::ring::configure_body;
 
 /// Why the service's version and settings were not changed.

@@ -5,10 +5,10 @@ use core::net::SocketAddr;
 
 use planted::Plant;
 use r2p2::Instant;
-use raft_core::ids::{Member, NodeId, NodeSet, Round, Seq};
-use raft_core::progress::Progress;
+use raft_core::ids::{Member, NodeId, NodeSet, Seq};
 
 use crate::members::{ChangeError, MemberChange, MemberState, Standing, states};
+use crate::replica::peers::answered_recently;
 use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{self, PACKET_MAX};
 
@@ -168,19 +168,4 @@ impl Replica {
             may_leave,
         }
     }
-}
-
-/// Whether a follower has answered one of the last rounds of this term.
-pub(in crate::replica) fn answered_recently(core: &Core, follower: &Progress) -> bool {
-    follower.answered > Round::ZERO && is_recent(core, follower.answered)
-}
-
-/// Whether the term has just begun, and a follower's first answer may still be on its way.
-pub(in crate::replica) fn has_yet_to_answer(core: &Core, follower: &Progress) -> bool {
-    follower.answered == Round::ZERO && is_recent(core, Round::ZERO)
-}
-
-fn is_recent(core: &Core, round: Round) -> bool {
-    let (newest, _) = core.newest_round();
-    round.to_wire() + 3 >= newest.to_wire()
 }

@@ -1,12 +1,17 @@
 //! Leadership transfer, and hints that the leader has failed (design HC19). The driver finds the evidence of a failure,
 //! and `raft-core` acts on it.
+//!
+//! Invariants:
+//! - L1. Unless the operator names the successor, it is the follower with the highest [`Peer::successor_rank`].
+//! - L2. A leader that transfers leadership because of a fault of its own chooses among the followers that do not have
+//!   this fault, and that are at least as fit as itself. Two faulty nodes therefore do not pass it back and forth.
 
 use core::net::SocketAddr;
 
 use r2p2::Instant;
-use raft_core::ids::{LogIndex, NodeId, Term};
-use raft_core::progress::Progress;
+use raft_core::ids::{NodeId, Term};
 
+use crate::replica::peers::Peer;
 use crate::replica::{Replica, Stage, is_leader};
 
 impl Replica {
@@ -39,25 +44,36 @@ impl Replica {
         }
     }
 
-    /// Starts a leadership transfer to `to`, or by default to the live voter with the longest log, preferably one that
-    /// counts. Returns whether it has started, which requires that this node is the leader.
+    /// Starts a leadership transfer to `to`, or by default to the voter that is best able to lead. Returns whether it
+    /// has started, which requires that this node is the leader.
     pub fn hand_leadership_over(&mut self, now: Instant, to: Option<NodeId>) -> bool {
-        let counted = self.counted(LogIndex::ZERO);
-        let core = &mut self.core;
-        let me = core.me().id;
-        let voters = &core.configuration().voters;
-        let newest = core.followers().iter().map(|one| one.answered.to_wire()).max();
-        // On an idle cluster, a dead follower has as long a log as any other, but it has not answered recently.
-        let merit = |one: &&Progress| {
-            let lives = Some(one.answered.to_wire() + 1) >= newest;
-            (counted.contains(one.member.id), lives, one.matched, one.answered)
-        };
-        let others = core.followers().iter().filter(|one| one.member.id != me);
-        let best = others.filter(|one| voters.contains(&one.member)).max_by_key(merit);
-        let best = best.map(|one| one.member.id);
-        let Some(to) = to.or(best) else { return false };
-        let started = is_leader(core) && core.transfer(now, to).is_ok();
+        let Some(to) = to.or_else(|| self.best_successor(|_| true)) else { return false };
+        let started = self.leads() && self.core.transfer(now, to).is_ok();
         self.drain_core(now, now);
         started
+    }
+
+    /// Transfers leadership because of a fault of this leader, if a follower `is_better` in that respect (L2). Returns
+    /// whether a transfer has started.
+    #[cold]
+    pub(in crate::replica) fn step_aside(
+        &mut self,
+        now: Instant,
+        is_better: impl Fn(&Peer) -> bool,
+    ) -> bool {
+        if !self.leads() || self.core.is_transferring() {
+            return false;
+        }
+        let own = self.own_peer().fitness();
+        let successor = self.best_successor(|peer| peer.fitness() >= own && is_better(peer));
+        successor.is_some() && self.hand_leadership_over(now, successor)
+    }
+
+    /// L1.
+    fn best_successor(&self, qualifies: impl Fn(&Peer) -> bool) -> Option<NodeId> {
+        let newest = self.core.followers().iter().map(|one| one.answered).max()?;
+        let candidates = self.followers().filter(qualifies);
+        let ranked = candidates.filter_map(|it| Some((it.successor_rank(newest)?, it.member.id)));
+        ranked.max().map(|(_, id)| id)
     }
 }

@@ -43,7 +43,6 @@ pub use addresses::AddressesVersion;
 use addresses::Senders;
 pub(super) use addresses::{newest_configuration, slots};
 pub(super) use bootstrap::no_member;
-pub(super) use changes::{answered_recently, has_yet_to_answer};
 use leave::Leavers;
 pub use leave::Leaving;
 pub use reconfigure::ReconfigureError;
@@ -163,10 +162,9 @@ impl Membership {
         self.leavers.let_go()
     }
 
-    /// Removes diverged and rolled-back members from `repliers`, unless that leaves none.
-    #[inline]
-    pub(super) fn trusted_of(&self, repliers: NodeSet) -> NodeSet {
-        self.suspects.trusted_of(repliers)
+    /// Whether a member has neither diverged nor been rolled back.
+    pub(super) fn trusts(&self, id: NodeId) -> bool {
+        self.suspects.trusts(id)
     }
 
     /// The followers that this leader repairs after a rollback (HC18b).

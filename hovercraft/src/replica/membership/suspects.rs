@@ -17,7 +17,6 @@ use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Term};
 use raft_core::message::Append;
 
 use super::addresses::newest_configuration;
-use super::changes::answered_recently;
 use super::rollbacks::Rollbacks;
 use crate::entry::Request;
 use crate::replica::Replica;
@@ -62,9 +61,8 @@ pub(super) struct Suspects {
 
 impl Suspects {
     /// S2.
-    pub(super) fn trusted_of(&self, repliers: NodeSet) -> NodeSet {
-        let trusted = repliers.without(self.diverged.or(self.rollbacks.in_repair));
-        if trusted.is_empty() { repliers } else { trusted }
+    pub(super) fn trusts(&self, id: NodeId) -> bool {
+        !self.diverged.or(self.rollbacks.in_repair).contains(id)
     }
 }
 
@@ -94,26 +92,6 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn has_diverged(&self) -> bool {
         self.membership.suspects.diverged.contains(self.settings.me)
-    }
-
-    /// A leader that has diverged transfers leadership.
-    #[cold]
-    pub(in crate::replica) fn step_aside(&mut self, now: Instant) {
-        let core = &self.core;
-        let sound = core.followers().iter().filter(|one| {
-            core.configuration().is_voter(one.member)
-                && answered_recently(core, one)
-                && !self
-                    .membership
-                    .suspects
-                    .diverged
-                    .or(self.membership.suspects.rollbacks.in_repair)
-                    .contains(one.member.id)
-        });
-        let best = sound.max_by_key(|one| one.matched).map(|one| one.member.id);
-        if best.is_some() && !core.is_transferring() {
-            self.hand_leadership_over(now, best);
-        }
     }
 
     /// S1: whether this append contradicts what is committed, or an earlier one has stopped the node.

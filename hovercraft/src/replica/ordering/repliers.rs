@@ -34,27 +34,10 @@ impl Replica {
     pub(in crate::replica) fn eligible(&mut self) -> NodeSet {
         let stands = (self.core.configuration().epoch, self.ordering.repliers.generation());
         if self.ordering.eligible.0 != stands {
-            self.ordering.eligible = (stands, self.find_eligible());
+            self.ordering.eligible = (stands, self.find_repliers());
             self.ordering.repliers.set_repliers(self.ordering.eligible.1.len());
         }
         self.ordering.eligible.1
-    }
-
-    #[cold]
-    fn find_eligible(&self) -> NodeSet {
-        let configuration = self.core.configuration();
-        let mut set = NodeSet::EMPTY;
-        // Only a learner or an outgoing voter can share a voter's ID.
-        let change = configuration.is_joint() || !configuration.learners.is_empty();
-        for member in &configuration.voters {
-            let alone = !change || configuration.incarnation_of(member.id) == Some(*member);
-            // HC11e: a member that may shut down sends no replies.
-            let stays = self.membership.let_go() != Some(*member);
-            if alone && stays && !self.ordering.repliers.is_of_another_life(*member) {
-                set.insert(member.id);
-            }
-        }
-        self.membership.trusted_of(set)
     }
 
     pub(in crate::replica) fn forget_eligible(&mut self) {

@@ -83,6 +83,15 @@ struct Sample {
     applied: LogIndex,
 }
 
+/// What a member must have reached by now, if it keeps up with its leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Required {
+    /// It must have answered a later round.
+    pub(super) round: Round,
+    pub(super) stored: LogIndex,
+    pub(super) applied: LogIndex,
+}
+
 impl Monitor {
     pub(super) fn new(settings: &Settings, now: Instant) -> Self {
         Self {
@@ -125,6 +134,16 @@ impl Monitor {
     /// Whether the service has been executing the same entry for an election timeout.
     pub(super) fn is_service_stuck(&self, applied: LogIndex) -> bool {
         self.service.0 == applied && self.service.1 > SAMPLES
+    }
+
+    /// What the leader of `term` had reached an election timeout ago. `commit` is its present commit index.
+    pub(super) fn required(&self, term: Term, commit: LogIndex) -> Required {
+        let oldest = if self.term.0 == term { self.samples[0] } else { Sample::default() };
+        Required {
+            round: oldest.round,
+            stored: if commit > oldest.commit { oldest.commit } else { oldest.last },
+            applied: self.samples[0].applied,
+        }
     }
 
     /// When the next burst takes a sample.

@@ -1,19 +1,12 @@
-//! The definition of progress (design HC27a, HC27b).
-//!
-//! Invariants:
-//! - P1. A voter counts only if it has answered a round of the last election timeout, and has acknowledged all entries
-//!   that were committed at its start. On disk, an acknowledgement means that the entry is synced.
-//! - P2. While nothing commits, a voter must also have acknowledged the entries that were pending then.
-//! - P3. A voter whose disk is full does not count, because a majority that needs it refuses writes.
-//! - P4. A voter whose service hangs still counts, but the cluster cannot rely on it for long. It has already failed.
+//! The definition of progress (design HC27b). `peers.rs` defines which voters count.
 
 use core::time::Duration;
 
 use planted::Bug;
 use r2p2::Instant;
-use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Round};
+use raft_core::ids::{LogIndex, Member, NodeSet, Round};
 
-use super::{SAMPLES, Sample};
+use super::SAMPLES;
 use crate::replica::{Replica, Stage};
 
 /// How a node fails to make progress. Each kind has lasted for a maximum election timeout.
@@ -71,7 +64,8 @@ impl Replica {
         let voters = configuration.electorate();
         let counted = if self.leads() { Some(self.counted(through)) } else { self.reported() };
         let all = counted.unwrap_or(NodeSet::EMPTY);
-        let able = self.able_of(all);
+        // Only the leader knows whose service keeps up.
+        let able = if self.leads() { all.and(self.executing()) } else { all };
         // If too few services keep up, the voters that count evidently suffice. One of those services must remain.
         let present = if configuration.is_quorum(able) { able } else { all };
         let spare = |half: &[Member]| {
@@ -154,42 +148,9 @@ impl Replica {
         (is_left_out && core.is_voter()).then_some(Stall::Uncounted)
     }
 
-    /// Those of `counted` whose services keep up (P4). Only the leader has the evidence.
-    pub(in crate::replica) fn able_of(&self, counted: NodeSet) -> NodeSet {
-        if !self.leads() || Bug::EveryVoterCounts.is_planted() {
-            return counted;
-        }
-        let is_able = |&id: &NodeId| {
-            let reported = self.ordering.repliers().applied(id);
-            let applied =
-                if id == self.settings.me { Some(self.dispatch.applied()) } else { reported };
-            applied >= Some(self.monitor.samples[0].applied)
-        };
-        counted.iter().filter(is_able).map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
-    }
-
     /// The voters that this follower's leader has reported to count.
     fn reported(&self) -> Option<NodeSet> {
         let (voters, _) = self.monitor.reported?;
         (self.monitor.term.0 == self.core.term()).then_some(voters)
-    }
-
-    /// The voters that this leader counts (P1 to P3).
-    pub(in crate::replica) fn counted(&self, through: LogIndex) -> NodeSet {
-        let (core, configuration) = (&self.core, self.core.configuration());
-        if Bug::EveryVoterCounts.is_planted() {
-            return configuration.electorate();
-        }
-        let is_of_term = self.monitor.term.0 == core.term();
-        let oldest = if is_of_term { self.monitor.samples[0] } else { Sample::default() };
-        let old = if core.commit() > oldest.commit { oldest.commit } else { oldest.last };
-        let needed = old.max(through).max(core.first_of_term().unwrap_or(LogIndex::ZERO));
-        let followers = (core.followers().iter())
-            .filter(|one| one.reachable() && one.answered > oldest.round && one.matched >= needed)
-            .map(|one| one.member);
-        followers
-            .chain((core.durable() >= needed).then(|| core.me()))
-            .filter(|&member| configuration.is_voter(member) && !self.is_disk_full(member.id))
-            .fold(NodeSet::EMPTY, |set, member| set.or(NodeSet::only(member.id)))
     }
 }

@@ -160,6 +160,16 @@ impl Replication {
         self.tail_probe.rtt.smoothed()
     }
 
+    /// The longest of the recent commit times. It follows a slowdown at once.
+    pub(super) fn longest_commit_time(&self) -> Duration {
+        Duration::from_nanos(self.tail_probe.longest_ns)
+    }
+
+    /// The uncommitted entries are sent only now, so their wait so far says nothing about the followers.
+    pub(super) fn restart_commit_timer(&mut self, now: Instant) {
+        self.tail_probe.restart(now);
+    }
+
     /// Whether appends go through an aggregator.
     #[inline]
     pub(super) fn uses_aggregator(&self) -> bool {

@@ -9,6 +9,7 @@ use raft_core::ids::LogIndex;
 
 use crate::replica::Replica;
 use crate::replica::turn::NEVER;
+use crate::spans::nanoseconds;
 
 /// A commit is overdue when it is at least this much later than expected, in nanoseconds.
 const MARGIN: u64 = 500_000;
@@ -28,19 +29,34 @@ pub(super) struct TailProbe {
     due_ns: u64,
     /// The time from an append to its commit.
     pub(super) rtt: Rtt,
+    /// The longest such time, in nanoseconds. Each later sample takes an eighth off.
+    pub(super) longest_ns: u64,
     /// Appends sent again. Total.
     pub(super) retransmitted: u64,
 }
 
 impl TailProbe {
     pub(super) fn new() -> Self {
-        let rtt = Rtt::default();
-        Self { index: LogIndex::ZERO, since: 0, probes: 0, due_ns: NEVER, rtt, retransmitted: 0 }
+        Self {
+            index: LogIndex::ZERO,
+            since: 0,
+            probes: 0,
+            due_ns: NEVER,
+            rtt: Rtt::default(),
+            longest_ns: 0,
+            retransmitted: 0,
+        }
     }
 
     /// A new term has begun.
     pub(super) fn reset(&mut self) {
         (self.index, self.due_ns) = (LogIndex::ZERO, NEVER);
+    }
+
+    /// Times the same entry from `now`.
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.since = nanoseconds(now);
+        self.set_probes(0);
     }
 
     #[inline]
@@ -77,6 +93,7 @@ impl Replica {
         }
         if probe.index > LogIndex::ZERO {
             let took = now.saturating_sub(probe.since);
+            probe.longest_ns = took.max(probe.longest_ns - probe.longest_ns / 8);
             // After a probe the sample is only an upper bound. It still counts a little, because the path may have
             // become slower.
             let most = if probe.probes == 0 { took } else { 2 * probe.rtt.timeout_ns(MARGIN) };

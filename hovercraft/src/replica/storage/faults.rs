@@ -5,7 +5,10 @@
 //!   the others with `DiskFull`.
 //! - T2. A follower stores no requests in the space that is reserved for elections. No node accepts requests into its
 //!   log while [`WAITING_MAX`] writes are queued.
-//! - T3. A leader transfers leadership if its own disk holds the cluster back.
+//! - T3. A leader transfers leadership if its own disk holds the cluster back. A disk that is merely as slow as the
+//!   others does not.
+
+use core::time::Duration;
 
 use r2p2::Instant;
 use r2p2::refusal::Reason;
@@ -17,10 +20,13 @@ use crate::command::AnswerTo;
 use crate::disk::Room;
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
-use crate::replica::membership::{answered_recently, has_yet_to_answer};
+use crate::replica::peers::{answered_recently, has_yet_to_answer};
 
 /// The number of writes that may be queued for the driver before T2 applies.
 const WAITING_MAX: usize = 4_096;
+
+/// T3: a leader's disk is slower than those of a majority if one sync takes as long as this many commits.
+const COMMITS_PER_STALL: u32 = 2;
 
 /// The free disk space of each node, by [`NodeId::place`]. Followers report theirs in their answers to rounds.
 pub(super) type FreeSpace = [Room; NodeId::MAX_NODES as usize];
@@ -33,7 +39,7 @@ impl Replica {
         }
     }
 
-    fn space_of(&self, id: NodeId) -> Room {
+    pub(in crate::replica) fn space_of(&self, id: NodeId) -> Room {
         self.storage.disk.as_ref().map_or(Room::Writes, |disk| disk.free_space[id.place()])
     }
 
@@ -61,8 +67,13 @@ impl Replica {
 
     /// Whether a pending sync has made no progress for an election timeout.
     pub(super) fn disk_stalls(&self, now: Instant) -> bool {
+        self.is_sync_older_than(now, self.settings.election_timeout_max)
+    }
+
+    #[inline]
+    fn is_sync_older_than(&self, now: Instant, age: Duration) -> bool {
         let owed = self.storage.disk.as_ref().and_then(|disk| disk.owed);
-        owed.is_some_and(|(_, since)| now >= since + self.settings.election_timeout_max)
+        owed.is_some_and(|(_, since)| now >= since + age)
     }
 
     /// Whether this node's disk is full or stalled. The node is then a poor candidate, and cannot use a snapshot.
@@ -86,12 +97,12 @@ impl Replica {
     pub(in crate::replica) fn check_disks(&mut self, now: Instant) -> bool {
         if self.disk_stalls(now) {
             self.send_held_appends_directly(now);
-            self.transfer_to_better(now, |it, one| one.matched > it.core.durable());
+            self.leave_stalled_disk(now);
         }
         if self.storage.disk.as_ref().is_some_and(|disk| disk.free_space != FreeSpace::default()) {
             let (own, majority) = (self.space_of(self.settings.me), self.space_of_majority());
             if majority < own {
-                self.transfer_to_better(now, |it, one| it.space_of(one.member.id) <= majority);
+                self.step_aside(now, |peer| peer.space <= majority); // T3
             }
             // During a leadership transfer, the waiting requests are left to the next leader.
             if own.max(majority) > Room::Writes && !self.core.is_transferring() {
@@ -130,12 +141,15 @@ impl Replica {
         [Room::Writes, Room::Reads, Room::Elections].into_iter().find(suffices).unwrap_or_default()
     }
 
-    /// T3.
-    fn transfer_to_better(&mut self, now: Instant, is_better: impl Fn(&Self, &Progress) -> bool) {
-        let better = self.voters_that_answer().filter(|one| is_better(self, one));
-        let best = better.max_by_key(|one| one.matched).map(|one| one.member.id);
-        if best.is_some() && !self.core.is_transferring() {
-            self.hand_leadership_over(now, best);
+    /// Transfers leadership if the others commit without this leader, and much faster than its disk syncs (T3).
+    #[cold]
+    fn leave_stalled_disk(&mut self, now: Instant) {
+        // The commit of this burst may be the first slow one.
+        self.time_commit();
+        let durable = self.core.durable();
+        let usual = self.replication.longest_commit_time();
+        if durable < self.core.commit() && self.is_sync_older_than(now, usual * COMMITS_PER_STALL) {
+            self.step_aside(now, |peer| peer.stored > durable);
         }
     }
 

@@ -151,6 +151,7 @@ impl Replica {
     /// Sends all held appends directly, because this node's disk has stalled (H3).
     pub(super) fn send_held_appends_directly(&mut self, now: Instant) {
         while let Some((to, append)) = self.next_append(|_| true) {
+            self.replication.restart_commit_timer(now);
             self.send_append(now, to, append, Seq::ZERO);
         }
     }

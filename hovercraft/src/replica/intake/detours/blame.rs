@@ -56,7 +56,7 @@ impl Replica {
     /// so it would never be found to fail.
     pub(super) fn dependable_repliers(&mut self) -> NodeSet {
         let all = self.detour_repliers();
-        self.able_of(all).or(self.ordering.repliers().with_room(all))
+        all.and(self.executing()).or(self.ordering.repliers().with_room(all))
     }
 
     /// The repliers whose services do not keep up, if the client's host has a detour (D9).
@@ -64,8 +64,7 @@ impl Replica {
         if self.avoided_for(client).is_empty() {
             return NodeSet::EMPTY;
         }
-        let all = self.detour_repliers();
-        all.without(self.able_of(all))
+        self.detour_repliers().without(self.executing())
     }
 
     /// Whether the entry at `index` names another replier than the present leader, which then needs the retry (D6).
