@@ -38,6 +38,12 @@ pub fn read_password(option: &str, file: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(password.into())
 }
 
+/// Whether an error in reading cluster.ron may end by itself, so that the proxy should be restarted.
+#[must_use]
+pub fn is_temporary(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(hovercraft_config::ConfigError::is_temporary)
+}
+
 /// The position of the first group that runs `service` and has this `name`, if one is given.
 ///
 /// # Errors

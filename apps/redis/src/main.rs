@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::thread;
 
-use app_common::proxy::{RETRY_MAX, find_group, read_password, stop_flag};
+use app_common::proxy::{RETRY_MAX, find_group, is_temporary, read_password, stop_flag};
 use clap::Parser;
 use hovercraft_client::{Client, ClientBuilder};
 use hovercraft_config::{Cluster, cluster_file};
@@ -44,7 +44,10 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     if let Some(result) = options.migration.run_alone() {
         return result.map_err(|error| (error, FAILED));
     }
-    let (builder, password) = read(arguments).map_err(|error| (error, WRONG))?;
+    let (builder, password) = read(arguments).map_err(|error| {
+        let status = if is_temporary(&error) { FAILED } else { WRONG };
+        (error, status)
+    })?;
     if let Some(result) =
         options.migration.run(builder.get_cluster(), builder.get_group(), arguments.timeout)
     {

@@ -25,6 +25,7 @@ mod closing;
 mod cluster_id;
 mod fork;
 mod keep_alive;
+mod names;
 mod opening;
 mod read_index;
 mod stale;
@@ -37,6 +38,7 @@ pub use types::{Answer, Completion, Kind};
 use closing::ClosingEndpoint;
 use fork::{Reopen, system_seed};
 use keep_alive::KeepAlive;
+use names::Names;
 use timestamps::Timestamped;
 
 /// The longest single wait. It bounds the delay if a deadline was miscalculated.
@@ -78,6 +80,7 @@ pub struct Client<Q = Udp> {
     timestamped: Option<Box<Timestamped>>,
     /// Set if the session is kept alive.
     keep_alive: Option<Box<KeepAlive>>,
+    names: Option<Box<Names>>,
     process: Process,
     /// None for a queue that the caller opened.
     reopen: Option<Box<Reopen<Q>>>,
@@ -139,6 +142,7 @@ impl<Q: Queue> Client<Q> {
             ready,
             timestamped: None,
             keep_alive,
+            names: Names::of(&builder.cluster, group),
             process: Process::current(),
             reopen: None,
         })
@@ -284,6 +288,9 @@ impl<Q: Queue> Client<Q> {
         }
         // Read the clock after the packets, so that no completion is timestamped too early.
         let now = queue.now();
+        if let Some(names) = &mut self.names {
+            names.tick(endpoint, now);
+        }
         endpoint.tick(now);
         if self.shares && endpoint.open() > 1 && endpoint.is_batching() {
             queue.ask(now, self.group, endpoint.servers());

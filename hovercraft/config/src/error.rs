@@ -101,7 +101,7 @@ pub enum Problem {
         /// The value in the file.
         found: String,
     },
-    /// A host name cannot be resolved, and no other member of the group can be resolved either.
+    /// A host name cannot be resolved, and it is the node's own or no member of the group can be resolved.
     #[error(
         "{found:?} cannot be resolved: {cause}. Check the name and this host's resolver, or use an IP address"
     )]
@@ -236,6 +236,16 @@ pub enum Warning {
         /// The number of members.
         members: usize,
     },
+}
+
+impl ConfigError {
+    /// Whether the same file may be accepted later. A resolver may start after this program does, and may learn a name
+    /// only when its host is up. A server should then exit as after a failure, so that it is restarted.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(*self.problem, Problem::UnknownName { .. })
+            && self.more.iter().all(Self::is_temporary)
+    }
 }
 
 impl fmt::Display for ConfigError {

@@ -1,5 +1,5 @@
-//! Host name resolution. Names are resolved when the file is read, and a node resolves a member's name again when that
-//! member does not respond. All other code uses addresses.
+//! Host name resolution. Names are resolved when the file is read, and again when members do not respond. All other code
+//! uses addresses.
 //!
 //! Invariants:
 //! - N1. An unresolvable name does not prevent startup, as long as one member of its group resolves. Its host gets the
@@ -17,6 +17,7 @@ use std::path::Path;
 
 use hovercraft_address::source_towards;
 
+use crate::cluster::Cluster;
 use crate::error::{ConfigError, Problem, Warning};
 use crate::family::Family;
 use crate::file::{File, GroupFile};
@@ -55,6 +56,78 @@ pub fn look_up_in(name: &str, preferred: Option<Family>) -> io::Result<Vec<Socke
     let preferred = preferred.unwrap_or_else(by_route);
     found.sort_by_key(|&address| !preferred.has(address));
     if found.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(found) }
+}
+
+/// An address of cluster.ron, with the name that can move it.
+#[derive(Clone, Debug)]
+pub(crate) struct Host {
+    name: Option<String>,
+    pub(crate) address: SocketAddr,
+    /// A data address changes its family only by an operator's command.
+    keeps_family: bool,
+}
+
+impl Host {
+    pub(crate) fn of(cluster: &Cluster, address: SocketAddr) -> Self {
+        let named = cluster.names.iter().find(|(resolved, _)| *resolved == address);
+        let keeps_family = cluster.member_at(address).is_none_or(|(_, it)| it.admin != address);
+        Self { name: named.map(|(_, name)| name.clone()), address, keeps_family }
+    }
+
+    pub(crate) fn has_name(&self) -> bool {
+        self.name.is_some()
+    }
+
+    /// The host's present address. It stays the same while the name still resolves to it.
+    pub(crate) fn look_up(&self) -> io::Result<SocketAddr> {
+        let Some(name) = &self.name else { return Ok(self.address) };
+        let family = Family::of(self.address.ip());
+        let found = look_up_in(name, Some(family))?;
+        let stays = found.contains(&self.address)
+            || (self.keeps_family && !family.has(found[0]))
+            || (is_own_loopback(name, found[0]) && !self.address.ip().is_loopback());
+        Ok(if stays { self.address } else { found[0] })
+    }
+}
+
+impl Cluster {
+    /// Resolves again the name from which this file has the address `of_file`. Returns `last`, the address in use, if
+    /// there is no such name or if it still resolves to `last`. The system resolver may block for seconds.
+    ///
+    /// # Errors
+    ///
+    /// The resolver's error.
+    pub fn resolve_again(&self, of_file: SocketAddr, last: SocketAddr) -> io::Result<SocketAddr> {
+        Host { address: last, ..Host::of(self, of_file) }.look_up()
+    }
+
+    /// Checks that an address of this file is no placeholder for a name that did not resolve (N1).
+    ///
+    /// # Errors
+    ///
+    /// A [temporary](ConfigError::is_temporary) error with that name.
+    pub fn require_resolved(&self, address: SocketAddr) -> Result<(), ConfigError> {
+        let name = Host::of(self, address).name;
+        let problem = self.warnings.iter().find_map(|warning| match warning {
+            Warning::UnknownName { name: found, cause } if Some(found) == name.as_ref() => {
+                Some(Problem::UnknownName { found: found.clone(), cause: cause.clone() })
+            }
+            _ => None,
+        });
+        let Some(problem) = problem else { return Ok(()) };
+        Err(ConfigError {
+            file: self.file.clone(),
+            position: None,
+            field: String::new(),
+            problem: Box::new(problem),
+            more: Vec::new(),
+        })
+    }
+}
+
+/// N2.
+fn is_own_loopback(name: &str, address: SocketAddr) -> bool {
+    address.ip().is_loopback() && !name.starts_with("localhost:")
 }
 
 /// Whether the text is `host:port` with a host name instead of an address.
@@ -178,7 +251,7 @@ impl Resolver<'_> {
         let placeholder = unroutable(self.found.names.len(), text, family);
         let address = match self.ask.then(|| look_up_in(text, family)) {
             None => Some(placeholder),
-            Some(Ok(all)) if all[0].ip().is_loopback() && !text.starts_with("localhost:") => {
+            Some(Ok(all)) if is_own_loopback(text, all[0]) => {
                 return Err(error(Problem::OwnName { found: text.clone(), address: all[0] }));
             }
             Some(Ok(all)) => Some(all[0]),

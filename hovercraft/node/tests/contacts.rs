@@ -1,6 +1,9 @@
 //! Replaces every member listed in a file, one by one, while the cluster serves. Clients and `hovercraft-ctl` keep
-//! working with the old file.
+//! working with the old file. Programs also cope with host names that move, or that do not resolve yet.
 
+use std::net::{SocketAddr, UdpSocket};
+
+use hovercraft_client::{Listen, ListenError, Listener, Sources};
 use hovercraft_config::Cluster;
 
 use crate::support::*;
@@ -41,10 +44,24 @@ fn finds_everybody(cluster: &TestCluster) {
     }
 }
 
+/// Reads a listener until one of these nodes serves it.
+fn wait_for_node(listener: &mut Listener, nodes: &[SocketAddr]) {
+    wait_until("a node for the listener", || {
+        let next = listener.next(Duration::from_millis(20));
+        assert!(matches!(next, Ok(_) | Err(ListenError::Unavailable(_))), "{next:?}");
+        listener.node().is_some_and(|node| nodes.contains(&node))
+    });
+}
+
 #[test]
 fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
     let cluster = &nodes(3).mode("raft").steady().start();
     let (mut client, mut written) = (cluster.client(), 0);
+    // It stays with the node that is replaced last, so it never connects while the members change.
+    let mut listener = cluster.wait_for("a listener at node 3", || {
+        let listener = patient(&cluster.config()).listen(Listen::stream(1), &Sources::default());
+        listener.ok().filter(|it| it.node() == Some(cluster.admin(3)))
+    });
     let write = || written += increment(&mut client, b"n", 20).len();
     meanwhile(write, || {
         replace(cluster, 1, 4);
@@ -60,6 +77,7 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
     });
     // No member listed in its file is running now.
     written += increment(&mut client, b"n", 200).len();
+    wait_for_node(&mut listener, &[4, 5, 6].map(|id| cluster.admin(id)));
     // It learns of the last one when it asks next.
     wait_until("the members of today", || {
         written += increment(&mut client, b"n", 20).len();
@@ -81,4 +99,40 @@ fn hc11a_a_node_with_an_old_file_votes_again_under_a_leader_that_came_later() {
     increment(&mut cluster.client(), b"n", 100);
     cluster.start(3);
     wait_until("the vote of node 3", || all_vote(&cluster, "", &[2, 3, 4])["leader"] == 4);
+}
+
+#[test]
+fn clients_and_listeners_resolve_the_names_again_when_no_member_answers() {
+    for mode in ["hovercraft", "raft"] {
+        let cluster = nodes(3).mode(mode).config("fan_out: unicast").steady().start();
+        // The file as a program has it that resolved the names before the members moved. An address resolves to itself.
+        let (mut config, mut former_hosts) = (cluster.config(), Vec::new());
+        let members = config.groups[0].members.iter_mut();
+        for address in members.flat_map(|member| [&mut member.data, &mut member.admin]) {
+            let silent = UdpSocket::bind((address.ip(), 0)).unwrap();
+            let name = address.to_string();
+            *address = silent.local_addr().unwrap();
+            config.names.push((*address, name));
+            former_hosts.push(silent);
+        }
+        let mut client = patient(&config).connect().unwrap();
+        assert_eq!(increment_once(&mut client, b"n"), 1, "{mode}");
+        let mut listener = patient(&config).listen(Listen::stream(1), &Sources::default()).unwrap();
+        wait_for_node(&mut listener, &ALL.map(|id| cluster.admin(id)));
+    }
+}
+
+/// The unit of a node restarts it after status 1, and not after status 2.
+#[test]
+fn a_node_whose_name_does_not_resolve_fails_so_that_it_is_restarted() {
+    let cluster = nodes(3).create();
+    // The resolver rejects an empty label without asking a server.
+    let names = ALL.map(|id| (cluster.data(id).to_string(), format!("node..{id}:8000")));
+    let names = names.each_ref().map(|(address, name)| (address.as_str(), name.as_str()));
+    for unresolved in [&names[..1], &names[..]] {
+        cluster.variant("names.ron", unresolved);
+        let mut node = cluster.node_command(1, "--config names.ron");
+        run(&mut node).exits(1).says(r#""node..1:8000" cannot be resolved"#);
+    }
+    run(&mut cluster.node_command(1, "--config names.ron --check-config")).exits(2);
 }

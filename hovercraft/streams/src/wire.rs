@@ -151,7 +151,8 @@ pub struct Position {
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Record<'a> {
-    /// The node serves the request. This is the first record, unless that is [`Self::End`].
+    /// The node serves the request. This is the first record, unless that is [`Self::End`]. A listener gets it again
+    /// when the members change.
     Accepted {
         /// The cluster's ID.
         cluster: u64,

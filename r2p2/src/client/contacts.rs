@@ -96,6 +96,26 @@ impl Client {
         &self.config.servers
     }
 
+    /// Whether a query for the members has gone unanswered, and no later one was answered.
+    #[must_use]
+    pub fn has_lost_contact(&self) -> bool {
+        self.contacts.in_vain > 1
+    }
+
+    /// Changes the address of each server to what `moved` returns for it, for example because host names resolve to
+    /// other addresses. The cluster's next list of members replaces these addresses again.
+    pub fn move_servers(&mut self, now: Instant, moved: impl Fn(SocketAddr) -> SocketAddr) {
+        self.set_now(now);
+        let Contacts { given, known, tries, due, .. } = &mut self.contacts;
+        for server in self.config.servers.iter_mut().chain(given) {
+            *server = moved(*server);
+        }
+        if let Some((_, epoch)) = known {
+            *epoch = 0;
+        }
+        (*tries, *due) = (0, self.now);
+    }
+
     /// The destination of a query that is due. Its header is in [`Client::head`].
     pub(super) fn send_question(&mut self) -> Option<SocketAddr> {
         let every = self.contacts.every?;

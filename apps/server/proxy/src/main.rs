@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use app_common::proxy::{RETRY_MAX, find_group, listen, stop_flag};
+use app_common::proxy::{RETRY_MAX, find_group, is_temporary, listen, stop_flag};
 use clap::Parser;
 use hovercraft_client::{Client, ClientBuilder};
 use hovercraft_config::{Cluster, cluster_file};
@@ -18,7 +18,10 @@ const WRONG: u8 = 2;
 fn main() -> ExitCode {
     stdio::run(Arguments::try_parse(), WRONG, |arguments| {
         let ended = read(&arguments)
-            .map_err(|error| (error, WRONG))
+            .map_err(|error| {
+                let status = if is_temporary(&error) { FAILED } else { WRONG };
+                (error, status)
+            })
             .and_then(|builder| serve(&arguments, builder).map_err(|error| (error, FAILED)));
         let Err((error, status)) = ended else { return ExitCode::SUCCESS };
         eprintln!("hovercraft-proxy: {error:#}");

@@ -1,8 +1,10 @@
 //! Follows the members of a group, which may no longer be those of cluster.ron.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use hovercraft_client::{ClientBuilder, Sources};
+use hovercraft_config::MemberFinder;
 
 use crate::wire::STATUS;
 
@@ -10,6 +12,7 @@ use crate::wire::STATUS;
 #[derive(Clone, Debug)]
 pub struct Members {
     builder: ClientBuilder,
+    finder: MemberFinder,
     /// They are sorted.
     addresses: Vec<SocketAddr>,
     /// The addresses without those of learners.
@@ -25,7 +28,8 @@ impl Members {
         let group = builder.get_cluster().group(builder.get_group()).into_iter();
         let addresses = sorted(group.flat_map(|it| &it.members).map(|it| it.admin).collect());
         let voters = addresses.clone();
-        Self { builder: builder.clone(), addresses, voters, index: 0 }
+        let finder = MemberFinder::new(builder.get_cluster(), addresses.clone());
+        Self { builder: builder.clone(), finder, addresses, voters, index: 0 }
     }
 
     /// The addresses, in ascending order.
@@ -56,10 +60,13 @@ impl Members {
     pub fn refresh(&mut self, index: u64) -> bool {
         let mut sources = self.addresses.clone();
         sources.rotate_left(rand::random_range(0..self.addresses.len().max(1)));
-        let Ok(mut reader) = self.builder.reader(&Sources::only(sources)) else {
+        self.finder.set_reported(sources);
+        let Ok(mut reader) = self.builder.reader(&Sources::only(self.finder.addresses())) else {
             return false;
         };
-        let Ok(answer) = reader.read_at_least(index.max(self.index), STATUS) else { return false };
+        let answer = reader.read_at_least(index.max(self.index), STATUS);
+        self.finder.poll(Instant::now(), answer.is_ok());
+        let Ok(answer) = answer else { return false };
         self.index = answer.index;
         let addresses = sorted(reader.members().to_vec());
         if !addresses.contains(&answer.from) {

@@ -8,6 +8,7 @@ use core::time::Duration;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
+use hovercraft_config::MemberFinder;
 use hovercraft_streams::wire::{End, Operation, Record, Request};
 use hovercraft_types::keys::MacKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -34,8 +35,8 @@ const BACKOFF_LASTS: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Link {
     nodes: Vec<SocketAddr>,
-    /// The addresses in cluster.ron, if it also follows the members. Behind NAT, only these may be reachable.
-    configured: Option<Vec<SocketAddr>>,
+    /// The source of `nodes`, unless the caller has chosen them.
+    finder: Option<MemberFinder>,
     /// The position in `nodes` of the current or next connection.
     place: usize,
     key: Option<MacKey>,
@@ -88,7 +89,7 @@ impl Link {
         }
         let has_one_network = group.members.iter().all(|it| it.admin.ip() == it.data.ip());
         Ok(Self {
-            configured: sources.is_none().then(|| nodes.clone()),
+            finder: sources.is_none().then(|| MemberFinder::new(&builder.cluster, nodes.clone())),
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
             key: builder
@@ -176,15 +177,14 @@ impl Link {
         });
         // A node that accepts and refuses in one breath has not served.
         let is_refusal = matches!(result, Err((End::Forbidden, _)));
-        if let Some(mut members) = members.filter(|_| !is_refusal) {
+        if let Some(members) = members.filter(|_| !is_refusal) {
             self.restart();
             self.outage = None;
-            if let Some(configured) = &self.configured {
-                members.extend(configured);
-                members.sort_unstable();
-                members.dedup();
-                self.place = members.iter().position(|&it| it == node).unwrap_or(0);
-                self.nodes = members;
+            if let Some(finder) = &mut self.finder {
+                finder.set_reported(members);
+                finder.poll(Instant::now(), true);
+                self.nodes = finder.addresses();
+                self.place = self.nodes.iter().position(|&it| it == node).unwrap_or(0);
             }
         }
         result.or_else(|failure| self.fail(node, failure))
@@ -246,6 +246,7 @@ impl Link {
         if self.attempts < self.nodes.len() {
             return Ok(());
         }
+        self.resolve_names();
         self.connect_at = Instant::now() + self.pause.mul_f64(rand::random_range(0.5..1.0));
         (self.attempts, self.pause) = (0, (2 * self.pause).min(self.pause_max));
         let refusal = |(node, (end, text)): &(SocketAddr, Failure)| match end {
@@ -255,6 +256,16 @@ impl Link {
             _ => None,
         };
         self.failures.iter().find_map(refusal).map_or(Ok(()), Err)
+    }
+
+    /// Every node has failed, so the members may have moved. The next round starts at a new address, if there is one.
+    fn resolve_names(&mut self) {
+        let Some(finder) = &mut self.finder else { return };
+        if let Some(moved) = finder.poll(Instant::now(), false).first() {
+            self.nodes = finder.addresses();
+            self.place = self.nodes.iter().position(|&it| it == moved.to).unwrap_or(0);
+            self.failures.retain(|(node, _)| self.nodes.contains(node));
+        }
     }
 
     /// Fails once for each `patience` without a node.

@@ -66,7 +66,7 @@ impl Reader {
         Ok(members.filter(|&(_, &flag)| flag == 1).map(|(&admin, _)| admin).collect())
     }
 
-    /// The admin addresses of the members, according to the node that answered last. They can be a few seconds old.
+    /// The admin addresses of the members, according to the node that answered last.
     #[must_use]
     pub fn members(&self) -> &[SocketAddr] {
         &self.members

@@ -5,14 +5,11 @@
 //! address. A member that an operator moved therefore never reverts to its old address.
 
 use core::time::Duration;
-use std::io;
-use std::net::SocketAddr;
 use std::time::Instant;
 
 use hovercraft::members::MemberChange;
 use hovercraft::replica::Role;
 use hovercraft::wire::MemberAddress;
-use hovercraft_config::{Family, Member, Named, look_up_in};
 use tracing::info;
 
 use crate::control_plane::handle::Handle;
@@ -42,12 +39,15 @@ impl Resolver {
         let known = handle.members().map(|known| known.members).unwrap_or_default();
         for member in plan.group.members.iter().filter(|member| member.id != plan.member.id) {
             let listed = known.iter().find(|one| one.id == member.id.number());
-            let before = listed.map_or((member.data, member.admin), |one| (one.data, one.admin));
-            let Ok(found) = place(&plan.cluster.names, member, before) else { continue };
-            let at = MemberAddress { id: member.id, data: found.0, admin: found.1 };
+            let (data, admin) =
+                listed.map_or((member.data, member.admin), |it| (it.data, it.admin));
+            let before = MemberAddress { id: member.id, data, admin };
+            let Ok(data) = plan.cluster.resolve_again(member.data, data) else { continue };
+            let Ok(admin) = plan.cluster.resolve_again(member.admin, admin) else { continue };
+            let at = MemberAddress { id: member.id, data, admin };
             handle.moved(at);
             if role == Role::Leader as u64
-                && found != before
+                && at != before
                 && applicant == Some((member.id, at.data))
                 && matches!(handle.wish(MemberChange::Replace(at)), Ok(Ok(())))
             {
@@ -56,42 +56,5 @@ impl Resolver {
                     configuration");
             }
         }
-    }
-}
-
-/// Resolves a member's data and admin addresses. An address in `before` is kept while the name still resolves to it.
-fn place(
-    names: &[Named],
-    member: &Member,
-    before: (SocketAddr, SocketAddr),
-) -> io::Result<(SocketAddr, SocketAddr)> {
-    let now = |of_file: SocketAddr, before: SocketAddr| -> io::Result<SocketAddr> {
-        let Some((_, name)) = names.iter().find(|(address, _)| *address == of_file) else {
-            return Ok(before);
-        };
-        let family = Family::of(before.ip());
-        let found = look_up_in(name, Some(family))?;
-        // A data address changes its family only by an operator's command.
-        let stays = found.contains(&before) || (!family.has(found[0]) && of_file == member.data);
-        Ok(if stays { before } else { found[0] })
-    };
-    Ok((now(member.data, before.0)?, now(member.admin, before.1)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use raft_core::ids::NodeId;
-
-    use super::*;
-
-    #[test]
-    fn a_name_that_leads_elsewhere_moves_its_member() {
-        let at = |text: &str| -> SocketAddr { text.parse().unwrap() };
-        let (data, admin) = (at("240.0.0.1:8000"), at("10.0.0.1:9000"));
-        let member = Member { id: NodeId::new(1).unwrap(), data, admin };
-        let names = [(data, "localhost:8000".to_owned())];
-        let now = place(&names, &member, (data, admin)).unwrap();
-        assert_eq!(now, (at("127.0.0.1:8000"), admin), "an address in the file stays");
-        assert_eq!(place(&names, &member, now).unwrap(), now);
     }
 }

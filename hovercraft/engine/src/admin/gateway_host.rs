@@ -12,8 +12,8 @@ use crate::control_plane::handle::Handle;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion};
 use crate::gateway::{Host, HostStatus, Question};
 
-/// The interval at which the network thread is asked for the members.
-const MEMBERS_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which the network thread is asked for the members, if entries were applied meanwhile.
+const MEMBERS_EVERY: Duration = Duration::from_millis(200);
 
 /// The readiness checks whose failure means that the state is wrong.
 const DEFECTS: [&str; 2] = ["service", "diverged"];
@@ -42,6 +42,8 @@ pub(crate) struct MemberHost {
 #[derive(Debug, Default)]
 struct Known {
     at: Option<Instant>,
+    /// The applied index at that time.
+    applied: u64,
     cluster: u64,
     members: Vec<MemberState>,
     has_listeners: bool,
@@ -59,6 +61,7 @@ impl MemberHost {
         let is_alone = self.handle.plan().group.mode == Mode::Unreplicated;
         *known = Known {
             at: Some(Instant::now()),
+            applied: view.status.applied.to_wire(),
             cluster: if is_alone { view.status.incarnation } else { view.status.cluster_id },
             members: view.members,
             has_listeners,
@@ -73,13 +76,15 @@ impl Host for MemberHost {
             checks.iter().filter(|it| names.contains(&it.name)).find_map(|it| it.trouble.clone())
         };
         let known = &mut *self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_current = known.at.is_some_and(|at| at.elapsed() < MEMBERS_EVERY);
+        let applied = handle.boards().network.get("applied");
+        let is_current =
+            known.at.is_some_and(|at| applied <= known.applied || at.elapsed() < MEMBERS_EVERY);
         if !is_current || known.cluster == 0 || known.has_listeners != has_listeners {
             self.refresh(known, has_listeners);
         }
         HostStatus {
             cluster: known.cluster,
-            applied: handle.boards().network.get("applied"),
+            applied,
             members: known.members.iter().map(|member| member.admin).collect(),
             votes: Some(known.members.iter().map(|member| member.voter).collect()),
             defect: trouble(&DEFECTS),

@@ -66,6 +66,8 @@ pub(super) struct Connection {
     output: Vec<u8>,
     /// The bytes of `output` that the stream has taken.
     sent: usize,
+    /// The members that the client was last told of.
+    members: Vec<SocketAddr>,
     heartbeat: Duration,
     sent_at: Instant,
 }
@@ -87,6 +89,7 @@ impl Connection {
             records: Vec::new(),
             output: [UPGRADED, &nonce].concat(),
             sent: 0,
+            members: Vec::new(),
             heartbeat: Duration::ZERO,
             sent_at: now,
         })
@@ -139,7 +142,7 @@ impl Connection {
             return self.end(now, End::OtherCluster, "");
         }
         self.heartbeat = Duration::from_millis(request.heartbeat_ms.clamp(50, 60_000));
-        let accepted = Record::Accepted { cluster: host.cluster, members: host.members.clone() };
+        let accepted = self.acceptance(host);
         self.state = match request.operation {
             Operation::Listen(listen) => {
                 match Feed::new(listen, host.cluster, self.key.as_ref().map(ClientKey::id)) {
@@ -157,6 +160,11 @@ impl Connection {
             _ => return self.end(now, End::Unsupported, "the node does not serve this request"),
         };
         accepted.write(&mut self.records);
+    }
+
+    fn acceptance(&mut self, host: &HostStatus) -> Record<'static> {
+        self.members.clone_from(&host.members);
+        Record::Accepted { cluster: host.cluster, members: host.members.clone() }
     }
 
     fn send_voters(&mut self, now: Instant, accepted: &Record<'_>, host: &HostStatus) {
@@ -214,7 +222,7 @@ impl Connection {
         host.defect.as_deref().map(|defect| (End::Unavailable, defect))
     }
 
-    /// Enforces timeouts, and changes of the host or its access list.
+    /// Enforces timeouts, and changes of the host or its access list. Tells a listener when the members change.
     pub(super) fn check(&mut self, now: Instant, host: &HostStatus) {
         match self.state {
             State::Idle(until) | State::Ending(until) if until <= now => self.state = State::Closed,
@@ -229,7 +237,12 @@ impl Connection {
             }
             State::Listening(_) | State::Reading(_) => {
                 if let Some((end, text)) = self.objection(host) {
-                    self.end(now, end, text);
+                    return self.end(now, end, text);
+                }
+                // W2: one such record waits at a time.
+                let is_listening = matches!(self.state, State::Listening(_));
+                if is_listening && self.members != host.members && self.records.is_empty() {
+                    self.acceptance(host).write(&mut self.records);
                 }
             }
             _ => {}

@@ -34,6 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use crossbeam::channel::{self, Sender};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
+use hovercraft_config::MemberFinder;
 use serde::Serialize;
 use tracing::error;
 
@@ -60,6 +61,8 @@ pub(crate) struct Observer {
     options: Options,
     access: Arc<InForce>,
     state: Mutex<State>,
+    /// The admin addresses of the members.
+    finder: Mutex<MemberFinder>,
     queries: Sender<Query>,
     /// Held while a snapshot is being sent.
     saving: Mutex<()>,
@@ -158,6 +161,10 @@ impl State {
 impl Observer {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn finder(&self) -> MutexGuard<'_, MemberFinder> {
+        self.finder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cluster keys in force, if the cluster has any.

@@ -5,6 +5,9 @@ use core::time::Duration;
 use std::thread;
 use std::time::Instant;
 
+use hovercraft_config::Move;
+use tracing::info;
+
 use super::Observer;
 use super::connection::Connection;
 use crate::admin_client::ask_each;
@@ -60,6 +63,9 @@ impl Prober {
                 Err(why) => reasons.push(format!("{address}: {why}")),
             }
         }
+        for Move { from, to, .. } in observer.finder().poll(Instant::now(), !useful.is_empty()) {
+            info!(%from, %to, "a member's host name resolves to a new address");
+        }
         useful.sort_by_key(|candidate| rank(&candidate.position, received));
         (useful, reasons)
     }
@@ -84,13 +90,10 @@ pub(super) fn addresses(observer: &Observer) -> Vec<SocketAddr> {
     if !observer.options.from.is_empty() {
         return observer.options.from.clone();
     }
-    let mut all = observer.state().members.clone();
-    for member in &observer.plan.group.members {
-        if !all.contains(&member.admin) {
-            all.push(member.admin);
-        }
-    }
-    all
+    let reported = observer.state().members.clone();
+    let mut finder = observer.finder();
+    finder.set_reported(reported);
+    finder.addresses()
 }
 
 /// The standby thread. It asks a second source to keep a backlog, so that a fail-over needs no snapshot. It also finds

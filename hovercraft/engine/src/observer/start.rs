@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use crossbeam::channel;
-use hovercraft_config::{Cluster, Mode};
+use hovercraft_config::{Cluster, MemberFinder, Mode};
 use r2p2::service::Service;
 use tracing::{info, warn};
 
@@ -98,9 +98,11 @@ pub(crate) fn run<S: Service + Send + 'static>(
     let (queries, mailbox) = channel::bounded(QUERIES_MAX);
     let access = Publishing::default();
     plan.credentials.follow(&access.in_force);
+    let admin_addresses = plan.group.members.iter().map(|member| member.admin);
     let observer = Arc::new(Observer {
         access: Arc::clone(&access.in_force),
         state: Mutex::default(),
+        finder: Mutex::new(MemberFinder::new(&plan.cluster, admin_addresses)),
         saving: Mutex::new(()),
         queries,
         options,

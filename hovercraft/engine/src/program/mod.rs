@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use dataplane::udp::BufferSizes;
-use hovercraft_config::{Cluster, Resources, cluster_file};
+use hovercraft_config::{Cluster, ConfigError, Resources, cluster_file};
 use stdio::eprintln;
 use tracing::{error, info, warn};
 
@@ -77,7 +77,11 @@ pub fn follow(
     } else {
         plan(services, &args, back_end).map(|(known, plan)| serve(known, plan))
     };
-    outcome.unwrap_or_else(|error| refuse(&*error))
+    let is_temporary = |error: &ConfigError| error.is_temporary() && !args.check_config;
+    outcome.unwrap_or_else(|error| match error.downcast_ref().is_some_and(is_temporary) {
+        true => fail(&*error),
+        false => refuse(&*error),
+    })
 }
 
 /// `--observe`: runs an observer until it ends.
@@ -190,6 +194,8 @@ fn plan<'a>(
 ) -> Result<(&'a Known, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
+    plan.cluster.require_resolved(plan.member.data)?;
+    plan.cluster.require_resolved(plan.member.admin)?;
     plan.credentials.load_certificate()?;
     let plan = Plan {
         owns_process: true,

@@ -87,6 +87,13 @@ struct End {
     refused: u64,
 }
 
+impl GroupsError {
+    /// Whether a later start may succeed with the same file.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Config(error) if error.is_temporary())
+    }
+}
+
 /// One group's switch, owned by its thread.
 #[derive(Debug)]
 pub(super) struct GroupSwitch {

@@ -58,7 +58,7 @@ pub fn main() -> ExitCode {
         Operation::Forward(eal, args) => serve(eal, args),
         Operation::Aggregate(args) => match aggregate::run(args) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error @ AggregateError::Groups(_)) => refuse(&error),
+            Err(AggregateError::Groups(error)) if !error.is_temporary() => refuse(&error),
             Err(error) => hovercraft_engine::program::fail(&error),
         },
     }
@@ -68,7 +68,7 @@ pub fn main() -> ExitCode {
 fn serve(eal: &[String], args: &cli::SwitchArgs) -> ExitCode {
     match run::run(eal, args) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error @ run::SwitchError::Groups(_)) => refuse(&error),
+        Err(run::SwitchError::Groups(error)) if !error.is_temporary() => refuse(&error),
         Err(error) => hovercraft_engine::program::fail(&error),
     }
 }
