@@ -21,6 +21,7 @@ pub mod disk;
 pub mod entry;
 mod fifo;
 mod forwards;
+pub mod leader_watch;
 mod log_meta;
 mod log_time;
 pub mod members;

@@ -359,9 +359,8 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::LeaderAdmin(to) => {
             let _ = to.try_send(replica.leader_admin());
         }
-        NetworkQuestion::SuspectLeader(term) => replica.suspect_leader(now, term),
-        NetworkQuestion::SuspectSilentLeader(term, heard) => {
-            if replica.leader_heard_at().is_none_or(|at| at == heard) {
+        NetworkQuestion::SuspectLeader(term, evidence) => {
+            if evidence.holds(replica.leader_heard_at()) {
                 replica.suspect_leader(now, term);
             }
         }

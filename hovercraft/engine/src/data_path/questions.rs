@@ -4,9 +4,10 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use crossbeam::channel::{self, Sender};
-use dataplane::backend::{Instant, Queue};
+use dataplane::backend::Queue;
 use hovercraft::access::AccessList;
 use hovercraft::audit::AuditEntry;
+use hovercraft::leader_watch::Evidence;
 use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
@@ -86,9 +87,7 @@ pub(crate) enum NetworkQuestion {
     /// The term and the admin address of the leader that this node follows.
     LeaderAdmin(Sender<Option<(Term, SocketAddr)>>),
     /// The leader of this term seems dead.
-    SuspectLeader(Term),
-    /// Like `SuspectLeader`, but ignored if the leader has sent a message since this heartbeat.
-    SuspectSilentLeader(Term, Instant),
+    SuspectLeader(Term, Evidence),
     /// Stop the thread.
     Stop,
 }
