@@ -265,6 +265,12 @@ impl SimNetwork {
         self.blocked.remove(&(from, to));
     }
 
+    /// Whether all packets from `from` to `to` are dropped.
+    #[must_use]
+    pub fn is_blocked(&self, from: EndpointId, to: EndpointId) -> bool {
+        self.blocked.get(&(from, to)) == Some(&0)
+    }
+
     /// Whether a member receives no multicast.
     #[must_use]
     pub fn is_deaf(&self, member: EndpointId) -> bool {

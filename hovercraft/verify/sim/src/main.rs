@@ -23,6 +23,7 @@ use hovercraft_sim::report::Report;
 use hovercraft_sim::run::run_plan;
 use hovercraft_sim::timed::{Setup, cases};
 use hovercraft_sim::{machines, store};
+use hovercraft_sim_core::recoveries::Recoveries;
 use hovercraft_sim_core::shrink::shrink;
 use planted::Plant;
 use stdio::{eprint, eprintln, println};
@@ -135,6 +136,10 @@ struct RunArguments {
     /// Fail if a named state was never reached. Intended for long runs
     #[arg(long)]
     all_states: bool,
+    /// Fail if more than this percentage of the runs needs over three election timeouts to serve again under lasting
+    /// faults. A small sample may exceed it by three standard deviations
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
+    slow_max: Option<u8>,
     /// Write the totals to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
@@ -264,7 +269,14 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         println!("\nseed {seed} FAILED; again: cargo xtask sim{option} --from {seed} --seeds 1");
         println!("{}", shrink(&knobs, &plan, outcome.clone(), &run, arguments.shrink));
     }
+    let recoveries = Recoveries::of(&totals.coverage);
+    println!("{recoveries}");
+    let exceeded = arguments.slow_max.filter(|&percent| recoveries.exceed(percent));
+    if let Some(percent) = exceeded {
+        println!("FAILED: --slow-max allows {percent} %");
+    }
     Ok(totals.failures.is_empty()
+        && exceeded.is_none()
         && !(arguments.all_states && misses_states(&totals, arguments.service)))
 }
 

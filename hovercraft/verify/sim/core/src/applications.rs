@@ -70,6 +70,7 @@ impl<W: Workload> Cluster<W> {
     fn serve(&mut self, place: usize) -> Found {
         let (node, cluster_now) = (&mut self.nodes[place], self.now);
         let (now, heard) = (node.clock.own(self.now), node.replica.heard_us());
+        let mut busy_for = Duration::ZERO;
         for _ in 0..=self.random.below(W::BATCH_MAX) {
             if let Some(time) =
                 node.slow_reads.as_mut().and_then(|it| it.delay(node.commands.front()?))
@@ -80,6 +81,7 @@ impl<W: Workload> Cluster<W> {
             let Some(command) = node.commands.pop_front() else { break };
             let (mut answered, endpoint) = (None, node.endpoint);
             let served = Served::before(&command);
+            let takes_time = matches!(command, Command::Execute(_)) && !node.service_time.is_zero();
             let mut transmit = |to: SocketAddr, head: &[u8], payload: &[u8]| {
                 answered = Some(to);
                 if let Some((to, parts)) = node.signer.sign(to, [head, payload]) {
@@ -91,8 +93,12 @@ impl<W: Workload> Cluster<W> {
             let service = node.application.service();
             self.checks.serves(cluster_now, place, &served, answered, service)?;
             self.workload.served(cluster_now, node)?;
+            if takes_time {
+                busy_for = node.service_time;
+                break;
+            }
         }
-        let rest = Duration::from_micros(1 + self.random.below(20));
+        let rest = busy_for + Duration::from_micros(1 + self.random.below(20));
         node.application_due = (!node.commands.is_empty()).then(|| self.now + rest);
         node.complete(now);
         // Its loads are light (HC4b). In the other seeds followers answer as under a heavy one.

@@ -24,6 +24,7 @@ use crate::node::Node;
 use crate::random::Random;
 use crate::stops::Stops;
 use crate::switch::{self, Switch};
+use crate::watches::Watcher;
 use crate::workload::{Depth, Workload};
 
 /// The cluster's multicast address.
@@ -60,6 +61,8 @@ pub struct Cluster<W: Workload> {
     /// Who is to end, and to begin again.
     pub(crate) stops: Stops,
     pub(crate) hints: Hints,
+    /// One for each node, or none.
+    pub(crate) watchers: Vec<Watcher>,
     /// `None` except during the liveness check.
     pub(crate) lasting: Option<Lasting>,
     /// Turns of the loop: a run that does not end is a finding.
@@ -147,6 +150,7 @@ impl<W: Workload> Cluster<W> {
             is_calm: false,
             checks,
             hints: Hints::new(knobs.seed),
+            watchers: Vec::new(),
             knobs,
             network,
             nodes,
@@ -169,11 +173,8 @@ impl<W: Workload> Cluster<W> {
     ///
     /// Habits that make no client.
     pub fn add_client(&mut self, habits: Habits) {
-        self.add_client_with(habits, false);
-    }
-
-    /// With `or_copies`, the client falls back from multicast to a copy for each node.
-    pub(crate) fn add_client_with(&mut self, habits: Habits, or_copies: bool) {
+        // Under random faults, a client falls back from multicast to a copy for each node, as the client library does.
+        let or_copies = habits.mode == ClientMode::Session && !self.knobs.storm.is_zero();
         let name = self.clients.len() as u64;
         let host = u8::try_from(name + 1).expect("few clients");
         let own = SocketAddr::from(([10, 0, 2, host], 4_000));
@@ -264,6 +265,7 @@ impl<W: Workload> Cluster<W> {
                 switch.tick(self.now, &mut self.network);
             }
             self.step_hints();
+            self.step_watchers();
             self.step_applications()?;
             self.step_nodes()?;
             self.step_stops()?;
@@ -359,6 +361,7 @@ impl<W: Workload> Cluster<W> {
         dead.die(loses_power);
         self.network.set_paused(dead.endpoint, false);
         self.network.clear_inbox(dead.endpoint);
+        self.wake_watchers(node);
     }
 
     /// It comes back: with a fresh life (HC11a), or with the one that its disk remembers (HC11d).
@@ -403,6 +406,7 @@ impl<W: Workload> Cluster<W> {
         self.network.heal();
         self.network.set_weather(Weather::CALM);
         for node in &mut self.nodes {
+            node.service_time = Duration::ZERO;
             node.paused_until = self.now;
             (node.application_paused_until, node.hangs_until) = (self.now, None);
             node.clock.set_rate(self.now, TRUE_RATE);
@@ -423,6 +427,7 @@ impl<W: Workload> Cluster<W> {
         let clients = self.clients.iter().map(SimClient::deadline);
         let switch = self.switch.iter().filter_map(Switch::deadline);
         let planned = self.stops.next_event().into_iter().chain(self.hints.next_event());
+        let planned = planned.chain(self.watchers.iter().map(|it| it.wake_at));
         nodes
             .chain(wakes)
             .chain(clients)

@@ -115,6 +115,7 @@ const STATES: &[(&str, Option<&str>)] = &[
     ("plain_ids_wrapped", None),
     ("lasting_faults", None),
     ("lasting_served_in_3_timeouts", None),
+    ("lasting_overloads", None),
     ("lasting_core_outvoted", None),
     ("messages_split", Some("messages_split")),
     ("drains_approved", None),

@@ -45,6 +45,8 @@ pub struct Disk {
     promises: Promises,
     /// Nothing ends before this.
     pub(crate) stalled_until: Duration,
+    /// See [`Self::slow_down`].
+    extra_latency: Duration,
     /// See [`DiskFault::Tears`].
     tears: bool,
     work: Option<Work>,
@@ -86,6 +88,11 @@ impl Disk {
         self.files.syncs()
     }
 
+    /// From now on, each write takes this much longer.
+    pub fn slow_down(&mut self, extra_latency: Duration) {
+        self.extra_latency = extra_latency;
+    }
+
     /// A copy of a stopped node's disk, as a snapshot of its volume would be.
     #[must_use]
     pub fn copy(&self) -> Self {
@@ -116,6 +123,7 @@ impl Disk {
             identity: None,
             promises,
             stalled_until: Duration::ZERO,
+            extra_latency: Duration::ZERO,
             tears: false,
             work: None,
         }
@@ -139,9 +147,10 @@ impl Disk {
 
     /// Begins what there is to do.
     pub(crate) fn begin(&mut self, now: Duration, replica: &mut Beside, snapshot: Option<Saved>) {
+        let earliest = now + self.extra_latency;
         let Self { work: Some(work), random, knobs, promises, .. } = self else { return };
         let mut ends =
-            || now + random.time_below(knobs.latency) * if random.chance(1) { 20 } else { 1 };
+            || earliest + random.time_below(knobs.latency) * if random.chance(1) { 20 } else { 1 };
         let Running { writer, ledger, .. } = &mut work.running;
         while work.overlap.next_start(now).is_some()
             && writer.takes_more()

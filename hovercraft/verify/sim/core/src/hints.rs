@@ -1,4 +1,4 @@
-//! Hints that the leader is dead (design HC19): true ones after a crash, and false ones beside any other fault.
+//! Hints that the leader is dead (design HC19), given by a script or falsely beside a fault. `watches.rs` finds the true ones.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::workload::Workload;
 /// How often a node repeats a hint. The pauses double from a millisecond.
 const REPEATS: u32 = 7;
 
-/// The times of a hint and its repetitions, as in `hovercraft/engine/src/control_plane/leader_watch.rs`.
+/// The times of a hint and its repetitions.
 pub fn times(first: Duration) -> impl Iterator<Item = Duration> {
     (0..REPEATS).map(move |repeat| first + Duration::from_millis((1 << repeat) - 1))
 }
@@ -21,8 +21,8 @@ pub fn times(first: Duration) -> impl Iterator<Item = Duration> {
 pub(crate) struct Hints {
     /// Separate from the run's, so that hints do not change which faults a seed has.
     random: Random,
-    /// Whether faults come with hints in this run.
-    is_on: bool,
+    /// Whether the followers watch their leader in this run, and faults come with false hints.
+    pub(crate) is_on: bool,
     due: Vec<(Duration, u8, Term)>,
 }
 
@@ -47,13 +47,12 @@ impl<W: Workload> Cluster<W> {
     /// Follows a fault, before which `leader` led.
     pub(crate) fn draw_hints(&mut self, leader: Option<u8>) {
         let Some(leader) = leader.filter(|_| self.hints.is_on) else { return };
-        let is_true = !self.nodes[usize::from(leader - 1)].alive;
-        if !is_true && !self.hints.random.chance(25) {
+        if !self.node(leader).alive || !self.hints.random.chance(25) {
             return;
         }
-        self.checks.coverage.note(if is_true { "true_hints" } else { "false_hints" });
+        self.checks.coverage.note("false_hints");
         for node in 1..=self.knobs.nodes {
-            if self.hints.random.chance(if is_true { 90 } else { 50 }) {
+            if self.hints.random.chance(50) {
                 let delay = self.hints.random.time_below(Duration::from_millis(2));
                 self.hint(node, delay);
             }

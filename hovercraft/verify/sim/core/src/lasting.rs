@@ -54,6 +54,8 @@ pub(crate) struct Lasting {
     clients: Vec<usize>,
     /// The nodes that listeners and observers cannot reach, although their UDP may work.
     without_tcp: Vec<u8>,
+    /// The nodes that only TCP reaches.
+    without_udp: Vec<u8>,
     /// Whether every link carries the packets that the protocol needs at least. Otherwise a leader may be able to
     /// commit only short requests, so only those are sent.
     has_minimum_mtu: bool,
@@ -74,6 +76,16 @@ struct Streak {
     pending: Option<u64>,
     /// When the first reply of the streak came.
     began: Duration,
+    /// Whether the client had to wait for another session to expire. That time is no measure of the recovery.
+    has_awaited_expiry: bool,
+}
+
+/// Why a client gets no session.
+#[derive(Clone, Copy, Debug)]
+enum Denial {
+    /// The table holds sessions that no client uses. They must expire in time for this client to be served.
+    UntilExpiry,
+    Lasting,
 }
 
 impl<W: Workload> Cluster<W> {
@@ -116,6 +128,9 @@ impl<W: Workload> Cluster<W> {
         W::expect_delivery(self);
         let (before, since) = (self.lasting().leaders, self.now);
         while self.now < since + STABLE_FOR || !W::is_delivered(self) {
+            if self.now >= since + STABLE_FOR {
+                self.end_overload();
+            }
             if self.now > since + BOUND {
                 return Err(
                     self.stuck_despite("listeners or the observer lack events", "lasting faults")
@@ -129,13 +144,20 @@ impl<W: Workload> Cluster<W> {
             let text = format!("the leader has changed {elections} times in {time:?} of service");
             return Err(Violation::new(LIVENESS, text));
         }
+        self.end_overload();
         self.try_drain()
     }
 
     /// Lets these clients send requests one by one, until each is served. Returns since when all are.
     fn wait_for_service(&mut self, clients: &[usize], after: &str) -> Result<Duration, Violation> {
         let end = self.now + BOUND;
-        let new = |&place| Streak { place, length: 0, pending: None, began: self.now };
+        let new = |&place| Streak {
+            place,
+            length: 0,
+            pending: None,
+            began: self.now,
+            has_awaited_expiry: false,
+        };
         let mut streaks: Vec<_> = clients.iter().map(new).collect();
         while let Some(unserved) = streaks.iter().find(|it| it.length < STREAK) {
             if self.now >= end {
@@ -155,19 +177,27 @@ impl<W: Workload> Cluster<W> {
 
     /// Whether the leader opens no session by design: its table is full, or it has yet to put the first client keys in
     /// force. Those need all members, as the upgrade to ordered sessions does.
-    fn denies_sessions(&self) -> bool {
-        self.leader().is_some_and(|leader| {
-            self.status(leader).sessions >= self.knobs.limits.sessions_max as usize
-                || (self.knobs.closed && self.node(leader).replica.access().keys().is_empty())
-        })
+    fn denies_sessions(&self) -> Option<Denial> {
+        let (leader, limits) = (self.leader()?, self.knobs.limits);
+        if self.knobs.closed && self.node(leader).replica.access().keys().is_empty() {
+            return Some(Denial::Lasting);
+        }
+        let (most, in_use) =
+            (limits.sessions_max as usize, self.clients.iter().filter(|it| it.has_session()));
+        let drains = in_use.count() < most && limits.session_expiry < BOUND / 2;
+        let denial = if drains { Denial::UntilExpiry } else { Denial::Lasting };
+        (self.status(leader).sessions >= most).then_some(denial)
     }
 
     fn continue_streak(&mut self, streak: &mut Streak) {
         let has_minimum_mtu = self.lasting().has_minimum_mtu;
-        let is_excused = self.denies_sessions() || self.clients[streak.place].is_order_denied();
+        let is_order_denied = self.clients[streak.place].is_order_denied();
+        let denial = if is_order_denied { Some(Denial::Lasting) } else { self.denies_sessions() };
         let client = &mut self.clients[streak.place];
-        if is_excused && !client.has_session() {
-            streak.length = STREAK;
+        match denial.filter(|_| !client.has_session()) {
+            Some(Denial::Lasting) => streak.length = STREAK,
+            Some(Denial::UntilExpiry) => streak.has_awaited_expiry = true,
+            None => {}
         }
         if !client.is_idle() || streak.length >= STREAK {
             return;
@@ -177,7 +207,7 @@ impl<W: Workload> Cluster<W> {
             let is_refused = client.last_refusal == Some(Reason::NotKept);
             streak.length =
                 if client.answered() > before || is_refused { streak.length + 1 } else { 0 };
-            if streak.length == 1 {
+            if streak.length == 1 && !streak.has_awaited_expiry {
                 streak.began = self.now;
             }
         }
@@ -210,6 +240,13 @@ impl<W: Workload> Cluster<W> {
     fn tell_lasting(&mut self, what: String) {
         let (now, leader) = (self.now, self.leader().unwrap_or(0));
         self.lasting().story.push((now, format!("{what}  [leader: {leader}]")));
+    }
+
+    /// Whether TCP works between two nodes, if a lasting fault treats it differently from UDP.
+    pub(crate) fn has_tcp_between(&self, one: u8, other: u8) -> Option<bool> {
+        let Lasting { without_tcp, without_udp, .. } = self.lasting.as_ref()?;
+        let affects = |nodes: &[u8]| nodes.contains(&one) || nodes.contains(&other);
+        if affects(without_tcp) { Some(false) } else { affects(without_udp).then_some(true) }
     }
 
     /// During the check: whether a listener or an observer leaves this node. It does so if the connection is silent, or

@@ -62,11 +62,13 @@ pub struct Node<W: Workload> {
     pub application_paused_until: Duration,
     /// Its application half stands still until then, from the next write on that it is given. A hang in a read
     /// costs that read (HC5a), and is the subject of `slow_reads`.
-    pub(crate) hangs_until: Option<Duration>,
+    pub hangs_until: Option<Duration>,
     /// The reads that keep its service busy.
     pub slow_reads: Option<SlowReads>,
     pub(crate) application_due: Option<Duration>,
     pub(crate) application_delay: Duration,
+    /// How long its service is busy with each request. Usually that takes no time.
+    pub service_time: Duration,
     /// It has to end its burst.
     pub touched: bool,
     /// When it last looked for packets.
@@ -160,6 +162,7 @@ impl<W: Workload> Node<W> {
             hangs_until: None,
             slow_reads: None,
             application_due: None,
+            service_time: Duration::ZERO,
             application_delay: knobs.application_delays[usize::from(id.number() - 1)],
             touched: true,
             looked: now,

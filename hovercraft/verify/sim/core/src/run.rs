@@ -130,6 +130,9 @@ impl<W: Workload> Run<W> {
     fn inject(&mut self, plan: &Plan) -> Found {
         let leader = self.cluster.settle()?;
         self.tell(&format!("n{leader} leads"));
+        if self.cluster.hints.is_on {
+            self.cluster.watch_leaders();
+        }
         for habits in self.cluster.knobs.clients.clone() {
             self.cluster.add_drawn_client(habits);
         }

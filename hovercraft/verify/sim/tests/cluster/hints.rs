@@ -37,6 +37,37 @@ fn hc19_true_hints_elect_a_successor_in_one_term_and_before_any_timeout() {
 }
 
 #[test]
+fn hc19c_the_watch_finds_a_dead_process_at_once_and_a_dead_host_before_any_timeout() {
+    let mut dead_hosts = 0;
+    for (mut cluster, leader, _) in clusters() {
+        let (seed, term) = (cluster.knobs.seed, cluster.status(leader).term);
+        cluster.watch_leaders();
+        cluster.run_for(ms(100)).unwrap();
+        cluster.crash(leader);
+        let is_host_down = cluster.is_host_down(leader);
+        dead_hosts += u8::from(is_host_down);
+        let limit = ms(if is_host_down { 149 } else { 30 });
+        assert!(cluster.run_while(limit, |now| now.leader().is_none()).unwrap(), "seed {seed}");
+        assert_eq!(Some(cluster.status(cluster.leader().unwrap()).term), term.next());
+    }
+    assert!((1..12).contains(&dead_hosts), "{dead_hosts}");
+}
+
+#[test]
+fn hc19c_the_watch_does_not_depose_a_leader_that_pauses_for_less_than_a_timeout() {
+    for (mut cluster, leader, _) in clusters() {
+        let term = cluster.status(leader).term;
+        cluster.watch_leaders();
+        for _ in 0..10 {
+            cluster.run_for(ms(60)).unwrap();
+            cluster.pause(leader, cluster.now + ms(105));
+            cluster.run_for(ms(105)).unwrap();
+        }
+        assert_eq!((cluster.leader(), cluster.status(leader).term), (Some(leader), term));
+    }
+}
+
+#[test]
 fn hc19_false_hints_to_a_minority_cause_no_election() {
     for (mut cluster, leader, followers) in clusters() {
         let term = cluster.status(leader).term;

@@ -17,6 +17,8 @@ mod repairs;
 mod replays;
 mod returns;
 mod rolling;
+mod slow;
+mod successors;
 mod switch;
 mod upgrade;
 mod without_multicast;

@@ -115,6 +115,22 @@ fn hc27c_a_retried_read_is_not_given_to_a_dead_voter() {
 }
 
 #[test]
+fn hc20f_a_client_with_one_request_is_served_beside_one_that_fills_the_queue() {
+    let mut knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    knobs.room.in_system_max = 10;
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    (1..=3).for_each(|node| cluster.node_mut(node).service_time = ms(2));
+    cluster.add_client(Habits { open_max: 100, reads: 0, ..Habits::USUAL });
+    pass(&mut cluster, 500);
+    let put = |client: &mut SimClient, now| client.put(now, b"key", b"value");
+    let times = Vec::from_iter((0..30).map(|_| time(&mut cluster, put)));
+    assert!(cluster.clients[0].counters().backed_off > 0, "the queue was never full");
+    assert!(times.iter().all(|&time| time < ELECTION_TIMEOUT.1), "{times:?}");
+}
+
+#[test]
 fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
     for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
         let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);

@@ -20,6 +20,16 @@ use crate::workload::Workload;
 /// Longer than any run.
 const FOREVER: Duration = Duration::from_secs(3_600);
 
+/// The longest pause between two requests of a light load.
+const LIGHT_PAUSE: Duration = ms(200);
+
+/// The share of the runs in which the faults come with an overload.
+const OVERLOADED_PERCENT: u64 = 10;
+
+/// The service time and the requests in flight of an overload. They make ten times the leader's target delay.
+const SLOW_SERVICE: Duration = ms(2);
+const OVERLOAD_IN_FLIGHT: usize = 100;
+
 /// The UDP payload that every path must carry (design HC27d).
 const PATH_MIN: usize = 1_200;
 
@@ -50,6 +60,7 @@ impl<W: Workload> Cluster<W> {
             core: core.clone(),
             clients: clients.clone(),
             without_tcp: Vec::new(),
+            without_udp: Vec::new(),
             has_minimum_mtu: true,
             late_until: self.nodes.iter().map(|it| self.network.last_due(it.endpoint)).collect(),
             truth: super::verdict::Truth::new(self.nodes.len()),
@@ -94,12 +105,13 @@ impl<W: Workload> Cluster<W> {
         core
     }
 
-    /// Some of the clients that retry for long enough, and a new one. The others send a light load.
+    /// Some of the clients that retry for long enough, and a new one. The others send a light load, or an overload.
     fn choose_clients(&mut self, random: &mut Random) -> Vec<usize> {
+        let is_overloaded = Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
         let mut chosen = Vec::new();
         for (place, client) in self.clients.iter_mut().enumerate() {
             let Habits { mode, give_up_after, .. } = client.habits;
-            client.habits.pause = ms(200);
+            client.habits.pause = LIGHT_PAUSE;
             client.hurry(self.now, 0);
             if mode == ClientMode::Session && give_up_after >= 3 * TIMEOUT && random.chance(50) {
                 chosen.push(place);
@@ -107,10 +119,33 @@ impl<W: Workload> Cluster<W> {
         }
         let short_answers = self.knobs.clients.iter().any(|it| it.short_answers);
         let habits = Habits { short_answers, open_max: 1, ..Habits::USUAL };
+        if is_overloaded {
+            self.add_overload(habits);
+        }
         chosen.push(self.clients.len());
-        self.add_client_with(habits, true);
+        self.add_client(habits);
         self.knobs.clients.push(habits);
         chosen
+    }
+
+    /// Slows all services down, and adds a client that offers several times what they can execute.
+    fn add_overload(&mut self, light: Habits) {
+        self.checks.coverage.note("lasting_overloads");
+        for node in &mut self.nodes {
+            node.service_time = SLOW_SERVICE;
+        }
+        let open_max = OVERLOAD_IN_FLIGHT.min(self.knobs.limits.session_window as usize);
+        let habits = Habits { open_max, pause: SLOW_SERVICE / 2, ..light };
+        self.add_client(habits);
+        self.knobs.clients.push(habits);
+    }
+
+    /// Listeners can catch up with the newest event only when events are rare.
+    pub(super) fn end_overload(&mut self) {
+        self.nodes.iter_mut().for_each(|node| node.service_time = Duration::ZERO);
+        for client in self.clients.iter_mut().filter(|client| !client.stopping) {
+            client.habits.pause = LIGHT_PAUSE;
+        }
     }
 
     fn repair_core(&mut self) {
@@ -204,14 +239,11 @@ impl<W: Workload> Cluster<W> {
             }
             8 => {
                 network.isolate(own);
+                lasting.without_udp.push(node);
                 "has TCP but no UDP".to_owned()
             }
             9 => {
                 lasting.without_tcp.push(node);
-                // Followers watch their leader's admin port.
-                if self.leader() == Some(node) {
-                    all.iter().for_each(|&other| self.hint(other, ms(1)));
-                }
                 "has UDP but no TCP".to_owned()
             }
             10 => {
@@ -249,11 +281,6 @@ impl<W: Workload> Cluster<W> {
         for node in deaf {
             self.network.set_deaf(self.endpoint(node), true);
             self.tell_lasting(format!("for good, n{node} hears no multicast"));
-        }
-        if ends.iter().any(|&end| self.network.is_deaf(end)) {
-            // Only the new client falls back to unicast, so no other one reaches the whole core.
-            let clients = &mut self.lasting().clients;
-            clients.drain(..clients.len() - 1);
         }
         let aggregator = self.switch.as_ref().filter(|_| self.knobs.middlebox.is_none());
         if let Some(switch) = aggregator.filter(|_| loses_aggregator).map(|it| it.endpoint) {
