@@ -9,7 +9,7 @@ use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
 
 /// An application has stalled if it applies none of its pending entries for this many maximum election timeouts.
-const STALL_MAX: u64 = 10;
+const STALL_MAX: u32 = 10;
 
 /// How long the application has made no progress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,14 +32,13 @@ impl Stall {
         }
         let timeout = nanoseconds(*timeout);
         self.lasts += now_ns.saturating_sub(looked).min(timeout / 4);
-        self.lasts >= timeout.saturating_mul(STALL_MAX)
+        self.lasts >= timeout.saturating_mul(STALL_MAX.into())
     }
 }
 
 impl Replica {
     /// Delays this node's candidacy if its log is full of unapplied entries, or if its application has stalled (HC12).
-    /// A leader in that state transfers leadership to a voter that has applied more, once it has led for an election
-    /// timeout.
+    /// A leader in that state transfers leadership to a voter that has applied more, once it has led for a while.
     #[inline(always)]
     pub(in crate::replica) fn check_stall(&mut self, now: Instant) {
         let diverged = self.has_diverged();
@@ -75,7 +74,9 @@ impl Replica {
     fn transfer_from_full(&mut self, now: Instant) {
         // A new leader first has to answer the members that want to stop (HC11e). Otherwise it could return leadership
         // to such a member forever.
-        if now < self.ordering.elected_at() + self.settings.election_timeout_max {
+        // An overload fills the queue of every leader, so one whose service keeps up stays for longer.
+        let timeouts = if self.own_peer().executes { STALL_MAX } else { 1 };
+        if now < self.ordering.elected_at() + self.settings.election_timeout_max * timeouts {
             return;
         }
         let (applied, last) = (Some(self.dispatch.applied), self.core.last_index());

@@ -101,7 +101,12 @@ impl Replica {
         if !self.leads() {
             return self.counters.unexpected_packets += 1;
         }
-        if forward.body.chunk == 0 && self.is_overloaded() {
+        let fits_reserve = || {
+            Flags::from_wire(forward.flags).is_ok_and(|flags| {
+                self.fits_reserve(forward.body.id.session, flags, forward.above_floor)
+            })
+        };
+        if forward.body.chunk == 0 && self.is_overloaded() && !fits_reserve() {
             self.counters.refused_overload += 1;
             let Chunk { id, client, plain, .. } = forward.body;
             let (session, number) = (id.session, id.number);

@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 use r2p2::Instant;
 use r2p2::answer::{self, AnswerForm};
 use r2p2::drops::DropReason;
-use r2p2::extension::Extension;
+use r2p2::extension::{Extension, Flags};
 use r2p2::header::{MessageKind, Place};
 use r2p2::packet::Packet;
 use r2p2::reassembly::{Arrived, Progress, Request as Incoming};
@@ -114,7 +114,8 @@ impl Replica {
             }
             return;
         }
-        if first && leads && self.is_overloaded() && !self.fits_reserve(packet) {
+        let fits_reserve = |it: Extension| self.fits_reserve(it.session, it.flags, it.above_floor);
+        if first && leads && self.is_overloaded() && !packet.extension.is_some_and(fits_reserve) {
             self.counters.refused_overload += 1;
             return self.refuse(form_of(packet), arrival.from, Reason::Overload);
         }
@@ -184,10 +185,8 @@ impl Replica {
     /// Whether a request may exceed `in_system_max`, because its client has no other one admitted (HC20f). A client with
     /// many requests in flight would otherwise take every free place.
     #[cold]
-    fn fits_reserve(&self, packet: &Packet<'_>) -> bool {
-        let is_starved = packet.extension.is_some_and(|it| {
-            it.flags.opens || (it.session != 0 && it.flags.repeats && it.above_floor == 0)
-        });
+    pub(super) fn fits_reserve(&self, session: u64, flags: Flags, above_floor: u16) -> bool {
+        let is_starved = flags.opens || (session != 0 && flags.repeats && above_floor == 0);
         let most = u64::from(self.settings.in_system_max);
         is_starved
             && self.membership.stage() == Stage::Member

@@ -131,6 +131,20 @@ fn hc20f_a_client_with_one_request_is_served_beside_one_that_fills_the_queue() {
 }
 
 #[test]
+fn hc12_an_overload_moves_the_leadership_at_most_once_in_ten_timeouts() {
+    let mut knobs = Knobs::usual(1, 3, Mode::Raft);
+    knobs.room.in_system_max = 10;
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    let leader = cluster.settle().unwrap();
+    let before = cluster.status(leader).term.to_wire();
+    (1..=3).for_each(|node| cluster.node_mut(node).service_time = ms(2));
+    cluster.add_client(Habits { open_max: 100, ..Habits::USUAL });
+    cluster.run_for(20 * ELECTION_TIMEOUT.1).unwrap();
+    assert!(cluster.clients[0].counters().backed_off > 0, "the queue was never full");
+    assert!(cluster.status(leader).term.to_wire() <= before + 2);
+}
+
+#[test]
 fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
     for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
         let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);

@@ -107,7 +107,11 @@ impl<W: Workload> Cluster<W> {
 
     /// Some of the clients that retry for long enough, and a new one. The others send a light load, or an overload.
     fn choose_clients(&mut self, random: &mut Random) -> Vec<usize> {
-        let is_overloaded = Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
+        // A middlebox that is full refuses all clients alike, so it promises no client any progress.
+        let reaches_leader =
+            self.knobs.middlebox.is_none_or(|limit| limit as usize > OVERLOAD_IN_FLIGHT);
+        let is_overloaded =
+            reaches_leader && Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
         let mut chosen = Vec::new();
         for (place, client) in self.clients.iter_mut().enumerate() {
             let Habits { mode, give_up_after, .. } = client.habits;
