@@ -19,7 +19,7 @@ FEATURES=$(available_back_ends)
 # The simulator and the model have their own build, which is optimized and can plant bugs.
 PROOFS=(-p hovercraft-sim -p hovercraft-model --features 'hovercraft-sim/planted,hovercraft-model/planted')
 OTHERS=(--workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$FEATURES")
-PURE=(--package={r2p2,r2p2-mac,raft-core,hovercraft,hovercraft-types,hovercraft-config,hovercraft-integrity,hovercraft-storage,history-checker,kv,synthetic})
+PURE=(--package={r2p2,r2p2-mac,raft-core,hovercraft,hovercraft-types,hovercraft-config,hovercraft-health,hovercraft-integrity,hovercraft-storage,history-checker,kv,synthetic})
 # The tests that neither start a cluster nor read the clock.
 CPU_BOUND='package(/^(api-check|r2p2(-mac)?|raft-core(-peers)?|kv|hovercraft(-(types|machine|streams|fuzz|loom))?)$/)'
 # Incremental compilation pays off only in the steps of --quick.

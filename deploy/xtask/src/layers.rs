@@ -8,9 +8,11 @@ use std::{fs, io};
 const TOP: &str = "apps/ deploy/ lancet-rs/ p4/ hovercraft/node/";
 
 /// A crate with its Cargo options, and what it must not build: crates, and directories, which end with a slash.
-const RULES: [(&str, &[&str]); 9] = [
+const RULES: [(&str, &[&str]); 11] = [
     ("hovercraft --all-features", &[TOP, "dataplane hovercraft-config"]),
     ("hovercraft-config --all-features", &[TOP, "dataplane hovercraft"]),
+    ("hovercraft-health", &[TOP, "dataplane hovercraft-config hovercraft-http hovercraft-storage"]),
+    ("hovercraft-sim-core", &[TOP, "hovercraft-engine"]),
     ("hovercraft-client", &[TOP, "hovercraft"]),
     ("hovercraft-engine --all-features", &[TOP, "hovercraft-client hovercraft-machine"]),
     ("hovercraft-sdk --all-features", &[TOP]),

@@ -11,7 +11,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | `admin_client` | the admin endpoint's types and client, and the evaluation of a cluster's health |
+//! | `admin_client` | the admin endpoint's types and client, which gathers the facts about a cluster's health |
 //! | `os` | core pinning, signals, standard error, the allocator and the service manager |
 //! | `access` | the client access list in force |
 //! | `credentials` | the keys and the certificate of the admin port |

@@ -47,10 +47,6 @@ mod compat;
 pub mod ctl;
 #[cfg(feature = "tools")]
 mod doctor;
-#[cfg(test)]
-#[cfg(feature = "ctl")]
-#[path = "../../engine/src/admin_client/fixtures.rs"]
-mod fixtures;
 mod profiles;
 #[cfg(feature = "tools")]
 pub mod switch;
@@ -78,5 +74,6 @@ pub use hovercraft_engine::bench;
 pub use hovercraft_engine::use_jemalloc;
 pub use hovercraft_engine::{
     AskError, DpdkOptions, Handle, Plan, PlanError, ReloadError, StartError, Started, StateReport,
-    Wire, report, stepped,
+    Wire, stepped,
 };
+pub use hovercraft_health::report;

@@ -67,14 +67,14 @@ impl Routes {
 pub(super) fn slow_entry(handle: &Handle) -> Option<SlowEntry> {
     let step = handle.plan().execution.steps.state().slow?;
     let milliseconds = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
-    Some(SlowEntry {
-        index: step.id.0,
-        elapsed_ms: milliseconds(step.elapsed),
-        cpu_ms: milliseconds(step.cpu_time),
-        limit_ms: step.limit.map(milliseconds),
-        has_ended: step.has_ended,
-        obstacle: step.obstacle.map(str::to_owned),
-    })
+    let mut slow = SlowEntry::default();
+    slow.index = step.id.0;
+    slow.elapsed_ms = milliseconds(step.elapsed);
+    slow.cpu_ms = milliseconds(step.cpu_time);
+    slow.limit_ms = step.limit.map(milliseconds);
+    slow.has_ended = step.has_ended;
+    slow.obstacle = step.obstacle.map(str::to_owned);
+    Some(slow)
 }
 
 /// The service cannot export this metric itself, because its thread is busy.

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use hovercraft::members::MemberState;
 use hovercraft_config::Mode;
+use hovercraft_health::readiness::Concern;
 
 use crate::access::Access;
 use crate::control_plane::handle::Handle;
@@ -14,23 +15,6 @@ use crate::gateway::{Host, HostStatus, Question};
 
 /// The interval at which the network thread is asked for the members, if entries were applied meanwhile.
 const MEMBERS_EVERY: Duration = Duration::from_millis(200);
-
-/// The readiness checks whose failure means that the state is wrong.
-const DEFECTS: [&str; 2] = ["service", "diverged"];
-
-/// The readiness checks whose failure means that the node may not apply new entries.
-const STALLS: [&str; 10] = [
-    "network-thread",
-    "application-thread",
-    "inline-thread",
-    "leader",
-    "caught-up",
-    "bodies",
-    "hash-key",
-    "history",
-    "progress",
-    "disk-room",
-];
 
 #[derive(Debug)]
 pub(crate) struct MemberHost {
@@ -71,10 +55,8 @@ impl MemberHost {
 
 impl Host for MemberHost {
     fn status(&self, has_listeners: bool) -> HostStatus {
-        let (handle, checks) = (&self.handle, self.handle.reader_checks());
-        let trouble = |names: &[&str]| {
-            checks.iter().filter(|it| names.contains(&it.name)).find_map(|it| it.trouble.clone())
-        };
+        let (handle, vitals) = (&self.handle, self.handle.vitals());
+        let trouble = |concern| vitals.fault_for(concern).map(|fault| fault.to_string());
         let known = &mut *self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let applied = handle.boards().network.get("applied");
         let is_current =
@@ -87,8 +69,8 @@ impl Host for MemberHost {
             applied,
             members: known.members.iter().map(|member| member.admin).collect(),
             votes: Some(known.members.iter().map(|member| member.voter).collect()),
-            defect: trouble(&DEFECTS),
-            stall: trouble(&STALLS),
+            defect: trouble(Concern::WrongEvents),
+            stall: trouble(Concern::LateEvents),
             patience: handle.plan().group.timing.election_max,
             access: self.access(),
             cluster_keys: handle.keys_in_force(),

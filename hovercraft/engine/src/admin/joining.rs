@@ -9,10 +9,10 @@ use raft_core::ids::NodeId;
 use tracing::{info, warn};
 
 use crate::admin_client::keys::{KeyedNode, with_wrong_key};
+use crate::admin_client::responses::Namesake;
 use crate::admin_client::survey::survey;
 use crate::admin_client::{ask_status, names};
 use crate::control_plane::handle::Handle;
-use crate::report::Namesake;
 
 /// The delay before the first check, and between checks.
 const EVERY: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ fn reasons(group: &Group, me: NodeId) -> Vec<Reason> {
     let namesake = lives.filter(|one| seen.own_report(one).is_some());
     let mut namesake = namesake.filter(|one| own.is_some_and(|own| own.data != one.data));
     if let (Some(other), Some(own)) = (namesake.next(), own) {
-        let namesake = Namesake { node: me.number(), member: other.data, other: own.data };
+        let namesake = Namesake::new(me.number(), other.data, own.data);
         let text = format!("{namesake}; {}", Namesake::REMEDY);
         reasons.push(Reason { text, stays: true });
     }
@@ -71,7 +71,7 @@ fn reasons(group: &Group, me: NodeId) -> Vec<Reason> {
     let mut silent = Vec::new();
     for member in &group.members {
         match ask_status(member, TIMEOUT) {
-            Ok(status) => nodes.push(KeyedNode { id: status.id, keys: status.keys }),
+            Ok(status) => nodes.push(KeyedNode::new(status.id, status.keys)),
             Err(error) if error.is_denial() => {
                 let text = format!("node {} refuses this node: {error}", member.id.number());
                 reasons.push(Reason { text, stays: true });

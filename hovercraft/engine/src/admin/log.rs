@@ -64,18 +64,19 @@ fn reported_keys(request: &Request<'_>) -> Option<ObserverKeys> {
     let check =
         |digits| Some(KeyCheck::from_wire(u32::from_str_radix(digits, 16).ok()?).to_string());
     let mut keys = request.field("keys")?.split(',').map_while(check);
-    Some(ObserverKeys {
-        address: Some(address),
-        sends: keys.next()?,
-        accepts: keys.next(),
-        silent_ms: 0,
-    })
+    let mut reported = ObserverKeys::default();
+    reported.address = Some(address);
+    reported.sends = keys.next()?;
+    reported.accepts = keys.next();
+    Some(reported)
 }
 
 /// What the MAC of its request shows about an observer of an earlier release.
 fn used_key(own: &ClusterKeys, used: &MacKey) -> ObserverKeys {
     let key = own.second().filter(|_| *used != own.first_mac()).unwrap_or(own.first());
-    ObserverKeys { sends: KeyCheck::of(key).to_string(), ..ObserverKeys::default() }
+    let mut keys = ObserverKeys::default();
+    keys.sends = KeyCheck::of(key).to_string();
+    keys
 }
 
 fn text_of(bytes: Vec<u8>) -> Option<String> {

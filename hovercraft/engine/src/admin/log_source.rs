@@ -7,27 +7,13 @@ use hovercraft::replica::Role;
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::Mode;
+use hovercraft_health::readiness::Concern;
 
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::NetworkQuestion;
 use crate::shipping::Source;
 use crate::shipping::frames::{CUT_OFF, Position};
 use crate::shipping::tap::Tap;
-
-/// The readiness checks whose failure means that the state must not be copied.
-const UNTRUSTED: [&str; 3] = ["born", "diverged", "history"];
-
-/// The readiness checks whose failure means that new entries may not arrive.
-const STALE: [&str; 8] = [
-    "network-thread",
-    "member",
-    "leader",
-    "caught-up",
-    "service",
-    "bodies",
-    "progress",
-    "disk-room",
-];
 
 pub(crate) struct MemberSource {
     handle: Handle,
@@ -56,18 +42,16 @@ impl Source for MemberSource {
         if self.handle.plan().group.mode == Mode::Unreplicated {
             return Err("mode unreplicated has no log, so it has no observers".to_owned());
         }
-        let checks = self.handle.reader_checks();
-        let trouble = |names: &[&str]| {
-            let mut named = checks.iter().filter(|check| names.contains(&check.name));
-            named.find_map(|check| check.trouble.clone())
-        };
-        trouble(&UNTRUSTED).map_or(Ok(()), Err)?;
+        let vitals = self.handle.vitals();
+        if let Some(fault) = vitals.fault_for(Concern::WrongLog) {
+            return Err(fault.to_string());
+        }
         let board = self.handle.boards().network.read();
         Ok(Position {
             cluster_id: self.cluster_id()?,
             applied: board.get("applied"),
             oldest: 0,
-            hops: if trouble(&STALE).is_some() { CUT_OFF } else { 0 },
+            hops: if vitals.fault_for(Concern::LateLog).is_some() { CUT_OFF } else { 0 },
             leads: board.get("role") == Role::Leader as u64,
         })
     }

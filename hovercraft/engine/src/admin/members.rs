@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 
 use hovercraft::members::MemberChange;
 use hovercraft::wire::MemberAddress;
+use hovercraft_health::of_replica::change_report;
 use raft_core::ids::NodeId;
 
 use super::routes::Routes;
 use crate::control_plane::handle::unavailable;
-use crate::control_plane::members::{change_report, may_pass, remedy};
+use crate::control_plane::members::{may_pass, remedy};
 use crate::http::{Answer, Request, Status, json};
 use crate::report::Members;
 

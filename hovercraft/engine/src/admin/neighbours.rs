@@ -7,6 +7,7 @@ use std::fs;
 use std::time::Instant;
 
 use dataplane::net::MacAddress;
+use hovercraft_health::check::Check;
 use tracing::warn;
 
 use super::unresolved::UnresolvedHops;
@@ -78,34 +79,25 @@ impl Neighbours {
         self.conflicts.0.get_or_insert(0);
         self.own_full.0.get_or_insert(0);
         let is_recent = self.conflicts.has_grown(conflicts, now);
-        let conflict = other.filter(|_| is_recent).map(|(own, other)| Problem {
-            check: "duplicate-address".to_owned(),
-            trouble: format!("the host with the MAC address {other} also claims {own}"),
-            remedy:
-                "Give that host another address, or stop an earlier node that still runs there."
-                    .to_owned(),
+        let conflict = other.filter(|_| is_recent).map(|(own, other)| {
+            Problem::new(
+                Check::DuplicateAddress,
+                format!("the host with the MAC address {other} also claims {own}"),
+                "Give that host another address, or stop an earlier node that still runs there.",
+            )
         });
-        let full = self.own_full.has_grown(full, now).then(|| Problem {
-            check: "neighbours".to_owned(),
-            trouble: "the neighbour table is full, so clients displace each other and may have to retry"
-                .to_owned(),
-            remedy: "Put some clients behind a router or a proxy, or find the host that sends from changing addresses.".to_owned(),
-        });
+        let full = self.own_full.has_grown(full, now).then(|| Problem::new(Check::Neighbours, "the neighbour table is full, so clients displace each other and may have to retry"
+                .to_owned(), "Put some clients behind a router or a proxy, or find the host that sends from changing addresses."));
         conflict.into_iter().chain(full).collect()
     }
 
     fn of_kernel(&mut self, statistics: [String; 2], now: Instant) -> Vec<Problem> {
         let tables = self.kernel_full.iter_mut().zip(statistics).zip(["ipv4", "ipv6"]);
         let problems = tables.filter_map(|((recent, text), family)| {
-            recent.has_grown(table_fulls(&text)?, now).then(|| Problem {
-                check: "neighbours".to_owned(),
-                trouble:
-                    "the kernel's neighbour table is full, so new clients cannot reach the node"
-                        .to_owned(),
-                remedy: format!(
+            recent.has_grown(table_fulls(&text)?, now).then(|| Problem::new(Check::Neighbours, "the kernel's neighbour table is full, so new clients cannot reach the node"
+                        .to_owned(), &format!(
                     "Run `sysctl -w net.{family}.neigh.default.gc_thresh3=131072` on its machine."
-                ),
-            })
+                )))
         });
         problems.collect()
     }
@@ -128,7 +120,7 @@ mod tests {
         let other = Some(([10, 0, 0, 1].into(), MacAddress([2, 0, 0, 0, 0, 9])));
         let mut look = |second, totals, other| {
             let found = watch.of_stack(totals, other, start + Duration::from_secs(second));
-            found.into_iter().map(|problem| problem.check).collect::<Vec<_>>().join(" ")
+            found.into_iter().map(|problem| problem.check().name()).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(look(0, [1, 0], None), "", "the other host left while the node started");
         assert_eq!(look(1, [2, 0], other), "duplicate-address");

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
+use hovercraft_health::of_replica;
 use tracing::info;
 
 use super::checker;
@@ -21,9 +22,7 @@ use super::neighbours::Neighbours;
 use super::schedule::Schedule;
 use super::upkeep::Upkeep;
 use crate::admin_client::compare::{Comparison, HASHING_SHARE, compare};
-use crate::admin_client::responses::{
-    Bootstrap, Compared, LogEnd, Noticed, Problem, encryption_word,
-};
+use crate::admin_client::responses::{Bootstrap, Compared, Noticed, Problem, encryption_word};
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
 use crate::shipping::Shipping;
@@ -78,14 +77,13 @@ impl Notices {
     pub(super) fn read(&self, handle: &Handle, shipping: &Shipping) -> Noticed {
         let (view, open) = (handle.view().ok(), handle.boards().divergence.open());
         let service = handle.service_view();
-        let suspicions = view.as_ref().map(|view| view.suspicions).unwrap_or_default();
         let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
-        let born = notes.born.as_ref();
-        let born = born
-            .map(|(at, born)| Bootstrap { seconds_ago: at.elapsed().as_secs(), ..born.clone() });
-        let aged = |(at, comparison): (Instant, Comparison)| Compared {
-            seconds_ago: at.elapsed().as_secs(),
-            comparison,
+        let born = notes.born.clone().map(|(at, mut born)| {
+            born.seconds_ago = at.elapsed().as_secs();
+            born
+        });
+        let aged = |(at, comparison): (Instant, Comparison)| {
+            Compared::new(at.elapsed().as_secs(), comparison)
         };
         let differed =
             handle.boards().divergence.reported().map(|(at, open)| (at, open.comparison));
@@ -93,40 +91,35 @@ impl Notices {
             differed.or(notes.states.clone().filter(|(_, last)| !last.is_finding())).map(aged);
         let completed = last_complete(handle).map(|(at, _)| at);
         let failure = notes.failure.clone().filter(|(at, _)| Some(*at) > completed);
-        let mut noticed = Noticed {
-            born: born.or_else(|| bootstrap_on_disk(handle, view.as_ref()?)),
-            states,
-            last_comparison: handle.boards().divergence.last_comparison().map(aged),
-            comparison_failure: failure.map(|(_, why)| why),
-            divergence: open.map(|(_, open)| open),
-            output_divergence: handle.boards().divergence.of_output(),
-            limits: view.as_ref().map(|view| view.limits.into()),
-            log_end: view.as_ref().map(|view| LogEnd {
-                term: view.log_end.0.to_wire(),
-                index: view.log_end.1.to_wire(),
-            }),
-            rolled_back: suspicions.rolled_back.iter().map(|id| id.number()).collect(),
-            wrong_address: suspicions.wrong_address.map(|(id, from)| (id.number(), from)),
-            namesake: view.and_then(|view| view.namesake),
-            disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
-            // A wrong route can be the reason why a queue receives nothing, so it comes first.
-            nic: notes.neighbours.iter().chain(handle.boards().nic.all().iter()).cloned().collect(),
-            service_versions: handle.boards().service_versions,
-            machine: service.as_ref().and_then(|service| service.machine.clone()),
-            slow_entry: super::abort::slow_entry(handle),
-            repairs: handle.boards().divergence.repairs(),
-            rerouted_hosts: handle.boards().network.read().get("rerouted_hosts"),
-            stale_observers: shipping.stale_observers.list(),
-            observer_keys: shipping.observer_keys.list(),
-            encryption: Some(encryption_word(handle.plan().credentials.encryption()).to_owned()),
-            is_encryption_overruled: handle.plan().credentials.is_overruled(),
-            snapshot_fault: handle.plan().execution.snapshots.open(),
-            reordered_restore: handle.plan().has_reordered_restore(),
-            changed_backup: handle.plan().execution.changed_backup.get().cloned(),
-            reordered_replay: handle.plan().execution.reordered_replay.get().copied(),
-            trial_obstacle: handle.plan().execution.trials.obstacle(),
-            ..Noticed::default()
-        };
+        let of_replica =
+            |view: &View| of_replica::noticed(view.limits, view.log_end, &view.suspicions);
+        let mut noticed = view.as_ref().map(of_replica).unwrap_or_default();
+        noticed.born = born.or_else(|| bootstrap_on_disk(handle, view.as_ref()?));
+        noticed.states = states;
+        noticed.last_comparison = handle.boards().divergence.last_comparison().map(aged);
+        noticed.comparison_failure = failure.map(|(_, why)| why);
+        noticed.divergence = open.map(|(_, open)| open);
+        noticed.output_divergence = handle.boards().divergence.of_output();
+        noticed.namesake = view.and_then(|view| view.namesake);
+        noticed.disk = handle.boards().disk.as_ref().map(|disk| disk.report());
+        // A wrong route can be the reason why a queue receives nothing, so it comes first.
+        noticed.nic =
+            notes.neighbours.iter().chain(handle.boards().nic.all().iter()).cloned().collect();
+        noticed.service_versions = handle.boards().service_versions;
+        noticed.machine = service.as_ref().and_then(|service| service.machine.clone());
+        noticed.slow_entry = super::abort::slow_entry(handle);
+        noticed.repairs = handle.boards().divergence.repairs();
+        noticed.rerouted_hosts = handle.boards().network.read().get("rerouted_hosts");
+        noticed.stale_observers = shipping.stale_observers.list();
+        noticed.observer_keys = shipping.observer_keys.list();
+        noticed.encryption =
+            Some(encryption_word(handle.plan().credentials.encryption()).to_owned());
+        noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();
+        noticed.snapshot_fault = handle.plan().execution.snapshots.open();
+        noticed.reordered_restore = handle.plan().has_reordered_restore();
+        noticed.changed_backup = handle.plan().execution.changed_backup.get().cloned();
+        noticed.reordered_replay = handle.plan().execution.reordered_replay.get().copied();
+        noticed.trial_obstacle = handle.plan().execution.trials.obstacle();
         if let Some(service) = service {
             (handle.plan().profile.report)(&|name| service.count(name), &mut noticed);
         }
@@ -139,11 +132,7 @@ impl Notices {
 fn bootstrap_on_disk(handle: &Handle, view: &View) -> Option<Bootstrap> {
     handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
     let age = crate::plan::settings::age_of(view.status.incarnation)?;
-    Some(Bootstrap {
-        cluster_id: format!("{:016x}", view.status.cluster_id),
-        empty: view.origin == 0,
-        seconds_ago: age.as_secs(),
-    })
+    Some(Bootstrap::new(view.status.cluster_id, view.origin == 0, age.as_secs()))
 }
 
 /// The state of the background thread.
@@ -194,8 +183,7 @@ impl Monitor {
     fn record_bootstrap(&mut self, births: u64) {
         let Ok(view) = self.handle.view() else { return };
         self.births = births;
-        let cluster_id = format!("{:016x}", view.status.cluster_id);
-        let born = Bootstrap { cluster_id, empty: view.origin == 0, seconds_ago: 0 };
+        let born = Bootstrap::new(view.status.cluster_id, view.origin == 0, 0);
         self.note().born = Some((Instant::now(), born));
     }
 

@@ -129,8 +129,8 @@ impl Overview {
             _ => {}
         }
         let (group, profile) = (&handle.plan().group, handle.plan().profile);
-        let mut seen = survey(group, HEALTH_TIMEOUT);
-        let response = json(&health::check(group, profile.health, HEALTH_TIMEOUT, &mut seen));
+        let facts = health::gather(group, HEALTH_TIMEOUT, &mut survey(group, HEALTH_TIMEOUT));
+        let response = json(&health::report(group, &facts, profile.health));
         *last() = Some((Instant::now(), response.body.clone()));
         response
     }

@@ -3,11 +3,12 @@
 use core::fmt;
 
 use hovercraft::replica::Role;
+use hovercraft_health::progress::STALLS;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
 use crate::data_path::board::Numbers;
-use crate::data_path::progress::{STALLS, published};
+use crate::data_path::progress::published;
 use crate::http::metrics::{describe, seconds};
 
 pub(super) fn encode(board: &Numbers, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use evidence::audit::AuditRecord;
 use evidence::lines::Line as _;
 use evidence::state::{NodeState, Scan};
+use hovercraft_health::of_replica::ProgressQuery;
 use r2p2::request_id::RequestId;
 use raft_core::ids::{LogIndex, NodeId};
 
@@ -25,10 +26,9 @@ use crate::control_plane::handle::{Handle, unavailable};
 use crate::control_plane::keys::ReloadError;
 use crate::control_plane::traces::{self, Wanted};
 use crate::credentials::Credentials;
-use crate::data_path::progress::ProgressQuery;
 use crate::data_path::questions::NetworkQuestion;
 use crate::gateway::Gateway;
-use crate::http::probes::health;
+use crate::http::probes::member_health;
 use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, write, write_head};
 use crate::shipping::Shipping;
 
@@ -138,8 +138,22 @@ impl Respond for Routes {
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
             "/service/abort" => self.abort(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
-            "/livez" => health("livez", &self.handle.live_checks(), request),
-            "/readyz" => health("readyz", &self.handle.ready_checks(), request),
+            "/livez" => {
+                let vitals = self.handle.vitals();
+                member_health(
+                    "livez",
+                    vitals.live_checks().map(|it| (it, vitals.fault(it))),
+                    request,
+                )
+            }
+            "/readyz" => {
+                let vitals = self.handle.vitals();
+                member_health(
+                    "readyz",
+                    vitals.ready_checks().map(|it| (it, vitals.fault(it))),
+                    request,
+                )
+            }
             "/metrics" => metrics::answer(&self.handle),
             "/trace" => self.trace(request).unwrap_or_else(|refused| refused),
             "/challenge" => {
@@ -223,7 +237,7 @@ impl Routes {
                 return Err(Answer::text(Status::BadRequest, "probe must be 1, true, 0 or false"));
             }
         };
-        let query = ProgressQuery { through: through.map(LogIndex::from_wire), sends_probe };
+        let query = ProgressQuery::new(through, sends_probe);
         let report = self.handle.ask_network(|to| NetworkQuestion::Progress(query, to));
         Ok(json(&report.map_err(unavailable)?))
     }

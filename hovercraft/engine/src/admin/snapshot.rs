@@ -7,7 +7,7 @@ use std::time::Instant;
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
 
 use super::routes::Routes;
-use crate::admin_client::health::snapshots::RESTORE_ORDER;
+use crate::admin_client::remedies::RESTORE_ORDER;
 use crate::control_plane::handle::Handle;
 use crate::control_plane::snapshots::Saved;
 use crate::data_path::questions::NetworkQuestion;

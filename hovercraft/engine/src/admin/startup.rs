@@ -6,10 +6,13 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
 
+use hovercraft_health::check::Check;
+use hovercraft_health::readiness::Fault;
+
 use super::routes::Routes;
 use crate::control_plane::handle::Handle;
 use crate::credentials::Credentials;
-use crate::http::probes::{Check, health};
+use crate::http::probes::member_health;
 use crate::http::{Answer, Request, Respond, Status, Upgrade, write};
 use crate::plan::Plan;
 use crate::service::execution::Execution;
@@ -38,15 +41,10 @@ impl Stage {
         Ok(())
     }
 
-    fn progress(&self) -> String {
-        let time = format!("starting for {:.1} s", self.began.elapsed().as_secs_f64());
-        match (self.execution.replay_end(), self.execution.entry()) {
-            (Some(last), Some(index)) => {
-                format!("{time}, replaying its log up to {last}: executing entry {index}")
-            }
-            (Some(last), None) => format!("{time}, replaying its log up to {last}"),
-            (None, _) => time,
-        }
+    fn progress(&self) -> Fault {
+        let elapsed_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let replay_end = self.execution.replay_end();
+        Fault::Starting { elapsed_ms, replay_end, entry: replay_end.and(self.execution.entry()) }
     }
 }
 
@@ -64,22 +62,22 @@ impl Respond for Stage {
         let answer = loop {
             // The gateway would have taken this request if the node had started before it came.
             if request.path == "/streams" && request.header("upgrade").is_some() {
-                break Answer::text(Status::ServiceUnavailable, &self.progress());
+                break Answer::text(Status::ServiceUnavailable, &self.progress().to_string());
             }
             if let Some(routes) = self.routes.get() {
                 return routes.answer(request, out);
             }
             match request.path {
-                "/livez" => break health("livez", &[], request),
+                "/livez" => break member_health("livez", [], request),
                 "/readyz" => {
-                    break health(
+                    break member_health(
                         "readyz",
-                        &[Check::new("replay", false, || self.progress())],
+                        [(Check::Replay, Some(self.progress()))],
                         request,
                     );
                 }
                 _ if Instant::now() >= end => {
-                    break Answer::text(Status::ServiceUnavailable, &self.progress());
+                    break Answer::text(Status::ServiceUnavailable, &self.progress().to_string());
                 }
                 _ => thread::sleep(Duration::from_millis(5)),
             }

@@ -11,6 +11,7 @@ use dataplane::net::NextHops;
 use dataplane::nic::Routing;
 use hovercraft::replica::Role;
 use hovercraft_config::Mode;
+use hovercraft_health::check::Check;
 
 use super::unrouted::current_group;
 use crate::admin_client::ask_status;
@@ -35,7 +36,7 @@ impl UnresolvedHops {
     pub(super) fn poll(&mut self, handle: &Handle, now: Instant) -> Vec<Problem> {
         let Some(port) = &handle.plan().routes else { return Vec::new() };
         // Without a link, the settings are not the cause.
-        if handle.boards().nic.all().iter().any(|it| it.check == "link") {
+        if handle.boards().nic.all().iter().any(|it| it.check() == Check::Link) {
             return self.lasting(Vec::new(), now);
         }
         let mut found = Vec::from_iter(port.routing.iter().filter_map(|routing| {
@@ -94,9 +95,9 @@ fn of_gateway(gateway: IpAddr, routing: &Routing) -> Problem {
 
 fn problem(subject: &str, advice: &str, routing: &Routing) -> Problem {
     let protocol = if routing.own().is_ipv4() { "ARP" } else { "neighbour discovery" };
-    Problem {
-        check: "route".to_owned(),
-        trouble: format!("{subject} does not answer {protocol}: this node has {routing}"),
-        remedy: format!("{advice} {}, and restart this node.", settings(routing)),
-    }
+    Problem::new(
+        Check::Route,
+        format!("{subject} does not answer {protocol}: this node has {routing}"),
+        &format!("{advice} {}, and restart this node.", settings(routing)),
+    )
 }

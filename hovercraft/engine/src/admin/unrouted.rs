@@ -10,6 +10,7 @@ use std::time::Instant;
 use dataplane::net::Unrouted;
 use dataplane::nic::Routing;
 use hovercraft_config::{Group, Member};
+use hovercraft_health::check::Check;
 use raft_core::ids::NodeId;
 
 use super::neighbours::REPORTED_FOR;
@@ -64,7 +65,7 @@ impl MissingRoutes {
 
 fn problem(trouble: String, routing: &Routing) -> Problem {
     let remedy = format!("Set {}, and restart the node.", settings(routing));
-    Problem { check: "route".to_owned(), trouble, remedy }
+    Problem::new(Check::Route, trouble, &remedy)
 }
 
 /// The group with the members in the log, and one that is being added. Before the node joins, it has those of the file.

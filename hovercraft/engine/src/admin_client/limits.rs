@@ -1,58 +1,19 @@
-//! Limits as the admin endpoint sends them and as tools print them.
-
-use core::time::Duration;
+//! Limits as tools print them.
 
 use hovercraft::limits::Limits;
 use hovercraft_config::{LimitSettings, Size, Span};
-use serde::{Deserialize, Serialize};
+pub use hovercraft_health::limits::Values;
+use hovercraft_health::limits::{Value, list};
 
-/// Defines [`Values`], and its conversions, from one list of the limits.
-macro_rules! values {
-    (times: $($time:ident = $time_us:ident),*; counts: $($count:ident),*; sizes: $($size:ident: $type:ty),*) => {
-        /// All limits. Times are in microseconds, sizes in bytes.
-        #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-        pub struct Values {
-            $($time_us: u64,)*
-            $(pub(crate) $count: u32,)*
-            $($size: $type,)*
-        }
-
-        impl From<Limits> for Values {
-            fn from(limits: Limits) -> Self {
-                Self {
-                    $($time_us: u64::try_from(limits.$time.as_micros()).unwrap_or(u64::MAX),)*
-                    $($count: limits.$count,)*
-                    $($size: limits.$size,)*
-                }
-            }
-        }
-
-        impl From<Values> for Limits {
-            fn from(values: Values) -> Self {
-                Self {
-                    $($time: Duration::from_micros(values.$time_us),)*
-                    $($count: values.$count,)*
-                    $($size: values.$size,)*
-                }
-            }
-        }
-
-        /// Each limit's name, and its value as cluster.ron writes it.
-        pub fn named(limits: &Limits) -> Vec<(&'static str, String)> {
-            vec![
-                $((stringify!($time), Span(limits.$time).to_string()),)*
-                $((stringify!($count), limits.$count.to_string()),)*
-                $((stringify!($size), Size(limits.$size.into()).to_string()),)*
-            ]
-        }
+/// Each limit's name, and its value as cluster.ron writes it.
+pub fn named(limits: &Limits) -> Vec<(&'static str, String)> {
+    let text = |(name, value)| match value {
+        Value::Time(time) => (name, Span(time).to_string()),
+        Value::Size(bytes) => (name, Size(bytes).to_string()),
+        Value::Count(count) => (name, count.to_string()),
+        _ => (name, format!("{value:?}")),
     };
-}
-
-values! {
-    times: unordered_expiry = unordered_expiry_us, packet_life = packet_life_us, answer_ttl = answer_ttl_us,
-        plain_window = plain_window_us, copies_within = copies_within_us, session_expiry = session_expiry_us;
-    counts: plain_ids_max, sessions_max, session_window;
-    sizes: reply_keep_max: u32, replies_bytes_max: u64, request_max: u32, reply_max: u32
+    list(limits).into_iter().map(text).collect()
 }
 
 /// The limits that `hovercraft-ctl limits apply` would change: name, value in force, value in the file.

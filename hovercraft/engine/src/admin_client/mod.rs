@@ -5,18 +5,11 @@
 
 pub mod auth;
 pub mod compare;
-#[cfg(test)]
-pub(crate) mod fixtures;
 pub mod health;
-pub(crate) mod keys;
 pub mod limits;
-pub mod progress;
-pub(crate) mod remedies;
-pub mod report;
 pub mod responses;
 pub mod sample;
 pub mod survey;
-pub mod switch_failures;
 pub mod timeline;
 pub mod trace;
 pub mod transport;
@@ -27,6 +20,8 @@ use std::thread;
 
 pub use evidence::hex;
 use hovercraft_config::{Group, Member};
+pub(crate) use hovercraft_health::{advice as remedies, keys};
+pub use hovercraft_health::{progress, report, size, switch_failures};
 pub use hovercraft_integrity::comparison::names;
 
 pub(crate) use self::auth::get;
@@ -69,13 +64,4 @@ pub fn ask_each<I: Sync, T: Send>(
 /// Fetches a member's `/status`.
 pub fn ask_status(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
     get_json(member.admin, "/status", timeout)
-}
-
-/// Formats a size with a binary unit.
-pub fn size(bytes: u64) -> String {
-    let unit =
-        [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
-    let Some((bits, name)) = unit else { return format!("{bytes} bytes") };
-    let tenths = (u128::from(bytes) * 10) >> bits;
-    format!("{}.{} {name}", tenths / 10, tenths % 10)
 }

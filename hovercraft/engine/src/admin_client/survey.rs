@@ -3,6 +3,7 @@
 //! The members in the file are queried first. Then every new address in their responses is queried, until no new one
 //! appears.
 
+use core::ops::Deref;
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,19 +11,26 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_config::{Group, Member};
+use hovercraft_health::facts::Failure;
+use hovercraft_health::survey::Views;
 use raft_core::ids::NodeId;
 
 use super::{AdminError, ask_each, get};
-use crate::report::{MemberReport, Members};
+use crate::report::Members;
 
 /// Discovery stops after this many addresses, because the responses are not trusted.
 const ASKED_MAX: usize = 64;
 
-/// The responses to `GET /members`, by the address that was queried.
+/// The responses to `GET /members`, with the errors of the transport.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct Survey {
-    pub answers: Vec<(SocketAddr, Result<Members, AdminError>)>,
+pub struct Survey(Views<AdminError>);
+
+impl Deref for Survey {
+    type Target = Views<AdminError>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
 /// `timeout` applies to each request.
@@ -41,7 +49,7 @@ pub fn survey(group: &Group, timeout: Duration) -> Survey {
         }
     }
     follow_answers(&mut answers);
-    let mut seen = Survey { answers };
+    let mut seen = Survey(Views::new(answers));
     if seen.unreachable_leader().is_some() {
         // Followers name a failed leader for up to an election timeout.
         thread::sleep(group.timing.election_max.min(timeout).saturating_sub(began.elapsed()));
@@ -86,64 +94,23 @@ impl Survey {
             true => Err(AdminError::timed_out()),
             false => ask(*at, timeout),
         });
-        let answered = self.answers.iter_mut().filter(|(_, said)| said.is_ok());
+        let answered = self.0.answers.iter_mut().filter(|(_, said)| said.is_ok());
         answered.zip(round).for_each(|((_, old), new)| *old = new);
-        follow_answers(&mut self.answers);
+        follow_answers(&mut self.0.answers);
     }
 
-    pub fn said(&self) -> impl Iterator<Item = (SocketAddr, &Members)> {
-        self.answers.iter().filter_map(|(at, said)| Some((*at, said.as_ref().ok()?)))
-    }
-
-    /// The leader with the highest term, and its admin address.
-    pub fn leader(&self) -> Option<(SocketAddr, &Members)> {
-        self.said().filter(|(_, said)| said.leads()).max_by_key(|(_, said)| said.term)
-    }
-
-    /// The ID and admin address of a leader that does not respond, if it has a majority with the voters that follow it.
-    pub fn unreachable_leader(&self) -> Option<(u8, SocketAddr)> {
-        let best = self.best().filter(|_| self.leader().is_none())?;
-        let followed = |member: &MemberReport| {
-            let said = self.own_report(member)?;
-            said.leader.filter(|_| said.role == "follower" && said.term == best.term)
+    /// The responses as plain facts.
+    pub fn facts(&self) -> Views<Failure> {
+        let plain = |(at, said): &(SocketAddr, Result<Members, AdminError>)| {
+            (*at, said.as_ref().cloned().map_err(AdminError::failure))
         };
-        let voters = Vec::from_iter(best.members.iter().filter(|member| member.votes()));
-        let is_leader = |leader: &&&MemberReport| {
-            let followers = voters.iter().filter(|member| followed(member) == Some(leader.id));
-            matches!(self.error_at(leader.admin), Some(AdminError::Silent(_)))
-                && 2 * (followers.count() + 1) > voters.len()
-        };
-        voters.iter().find(is_leader).map(|leader| (leader.id, leader.admin))
-    }
-
-    /// The most authoritative response: the leader's, or else the one with the highest term.
-    pub fn best(&self) -> Option<&Members> {
-        let leader = self.leader().map(|(_, said)| said);
-        let in_cluster = || self.said().filter(|(_, said)| !said.members.is_empty());
-        leader.or_else(|| in_cluster().map(|(_, said)| said).max_by_key(|said| said.term))
-    }
-
-    /// Whether any node responded.
-    pub fn is_answered(&self) -> bool {
-        self.said().next().is_some()
+        Views::new(self.answers.iter().map(plain).collect())
     }
 
     /// The error, if no node responded and one has refused this program's key or its clear text.
     pub fn denial(&self) -> Option<&AdminError> {
         let mut errors = self.answers.iter().filter_map(|(_, said)| said.as_ref().err());
         errors.find(|error| !self.is_answered() && error.is_denial())
-    }
-
-    /// The response of this incarnation of a member. `None` if another incarnation now responds at its address.
-    pub fn own_report(&self, member: &MemberReport) -> Option<&Members> {
-        let at = self.said().filter(|(at, _)| *at == member.admin).map(|(_, said)| said);
-        let mut own = at.filter(|said| said.node == member.id);
-        own.find(|said| said.incarnation == member.incarnation)
-    }
-
-    /// The error of the request to this address.
-    pub fn error_at(&self, at: SocketAddr) -> Option<&AdminError> {
-        self.answers.iter().find(|(asked, _)| *asked == at)?.1.as_ref().err()
     }
 
     /// The current group: the members of the best response, plus responding nodes that are only in the file. Without a
@@ -169,17 +136,6 @@ impl Survey {
 
     /// The ID and admin address of every node in the file or in the best response.
     pub fn all_nodes(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
-        let named = self.best().map(|said| said.members.as_slice()).unwrap_or_default();
-        let mut all: Vec<(u8, SocketAddr)> = named.iter().map(|one| (one.id, one.admin)).collect();
-        for member in &group.members {
-            let id = member.id.number();
-            // The cluster's address for an ID is newer than the file's.
-            if all.iter().all(|&(known, _)| known != id) {
-                all.push((id, member.admin));
-            }
-        }
-        all.sort_unstable();
-        all.dedup();
-        all
+        self.nodes_with(group.members.iter().map(|member| (member.id.number(), member.admin)))
     }
 }

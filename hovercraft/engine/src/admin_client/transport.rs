@@ -6,6 +6,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use hovercraft::wire::MacKey;
+use hovercraft_health::compat;
+use hovercraft_health::facts::{Denial, Failure, FailureKind};
+use hovercraft_health::survey::RequestError;
 use hovercraft_http::Request;
 use hovercraft_tls::Refusal;
 use thiserror::Error;
@@ -70,9 +73,32 @@ impl AdminError {
         matches!(self, Self::Refused { status: UNAUTHORIZED, text } if *text == refusal.to_string())
     }
 
+    /// This error as a fact for `hovercraft-health`.
+    pub(super) fn failure(&self) -> Failure {
+        let kind = match self {
+            Self::Silent(_) => FailureKind::Silent,
+            _ if self.is(Refusal::NoIdentity) => FailureKind::Denied(Denial::NoKey),
+            _ if self.is_unknown_key() => FailureKind::Denied(Denial::OtherKey),
+            _ if self.is_denial() => FailureKind::Denied(Denial::Request),
+            Self::Refused { status: 503, text } if compat::is_starting(text) => {
+                FailureKind::Starting
+            }
+            Self::Refused { status: 503, .. } => FailureKind::Unavailable,
+            Self::Refused { status: 404, .. } => FailureKind::UnknownRoute,
+            _ => FailureKind::Other,
+        };
+        Failure::new(kind, &self.to_string())
+    }
+
     /// Stands for a request that was not sent, because an earlier one got no response.
     pub(super) fn timed_out() -> Self {
         Self::Silent(io::ErrorKind::TimedOut.into())
+    }
+}
+
+impl RequestError for AdminError {
+    fn is_silent(&self) -> bool {
+        matches!(self, Self::Silent(_))
     }
 }
 

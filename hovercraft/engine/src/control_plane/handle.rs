@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, Sender};
-use hovercraft::replica::{FanOut, Leaving, NotNewer, Rules, Status};
+use hovercraft::replica::{FanOut, Leaving, NotNewer};
 use hovercraft::spans::SpansReader;
 use hovercraft::trace::TraceReader;
-use hovercraft::wire::{MemberAddress, PROTOCOL};
+use hovercraft::wire::MemberAddress;
 use hovercraft_config::Mode;
+use hovercraft_health::of_replica;
 use r2p2::service::snapshot_hash;
 use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
@@ -28,7 +29,7 @@ use crate::data_path::questions::{
 };
 use crate::http::{Answer, Status as HttpStatus};
 use crate::plan::{Plan, words};
-use crate::report::{NodeStatus, QueueStatus, RulesStatus, Totals};
+use crate::report::{NodeStatus, Totals};
 use crate::service::machine::{LastView, ServiceView};
 use crate::storage::disk::Meter;
 use crate::storage::recovery::running::Extender;
@@ -182,54 +183,23 @@ impl Handle {
         let network = self.view()?;
         let plan = self.plan();
         let node = &plan.group.node;
-        let Status { last, .. } = network.status;
-        let queue = network.status.queues.iter().map(|queue| QueueStatus {
-            id: queue.id.number(),
-            depth: queue.depth,
-            applied: queue.applied.to_wire(),
-            matched: queue.matched.to_wire(),
-            lag: last.since(queue.matched),
-        });
-        let status = &network.status;
+        let of_replica = of_replica::status(&network.status, network.rules);
         Ok(NodeStatus {
-            id: status.id.number(),
-            incarnation: format!("{:016x}", status.incarnation),
-            cluster_id: format!("{:016x}", status.cluster_id),
             group: plan.group.name.clone(),
             mode: plan.group.mode_name().0,
-            role: status.role.name().to_owned(),
-            standing: status.standing.name().to_owned(),
-            leaving: status.leaving != Leaving::Stays,
-            leaves_after: match status.leaving {
-                Leaving::Waits(missing) => missing.map(NodeId::number),
-                _ => None,
-            },
-            term: status.term.to_wire(),
-            leader: status.leader.map(NodeId::number),
-            aggregator: status.aggregator.map(|place| place + 1),
-            commit: status.commit.to_wire(),
-            applied: status.applied.to_wire(),
-            last: last.to_wire(),
-            unordered: status.unordered,
-            sessions: status.sessions as u64,
             multicast: plan.group.multicast.filter(|_| plan.group.mode == Mode::Hovercraft),
             deaf: self.is_deaf(),
             narrow: self.is_narrow(),
             fan_out: self.fan_out().map(str::to_owned),
-            missing_bodies: status.missing_bodies as u64,
-            parked: status.parked as u64,
-            queue: queue.collect(),
-            keys: status.keys.map(Into::into),
             service: plan.group.service.clone(),
-            serving: self.is_serving() && status.lost_body.is_none(),
+            serving: self.is_serving() && of_replica.serving,
             threads: if self.is_inline() { "inline" } else { "split" }.to_owned(),
             idle: words::idle(node.idle).to_owned(),
             card: self.plan().card.clone(),
             uptime_s: self.uptime().as_secs(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            protocol: PROTOCOL,
-            rules: network.rules.map(|Rules { in_force, wanted }| RulesStatus { in_force, wanted }),
             counters: self.totals()?,
+            ..of_replica
         })
     }
 

@@ -11,7 +11,6 @@
 use core::time::Duration;
 use std::sync::PoisonError;
 
-use hovercraft::replica::KeysStatus;
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{ConfigError, Problem, StepError};
 use thiserror::Error;
@@ -114,7 +113,7 @@ impl Handle {
             ask_each(&peers, |peer| get_json::<NodeStatus>(peer.admin, "/status", PEER_TIMEOUT));
         let mut lacking = Vec::new();
         for (&report::MemberReport { id, .. }, answer) in peers.iter().zip(answers) {
-            match answer.map(|status| KeyedNode { id, keys: status.keys }) {
+            match answer.map(|status| KeyedNode::new(id, status.keys)) {
                 Ok(peer) if peer.accepts(&new) => {}
                 Ok(peer) if peer.accepts(&old) => lacking.push(id),
                 Ok(_) => warn!("node {id} accepts neither the key {old} nor {new}"),
@@ -146,17 +145,5 @@ impl Handle {
     /// The current keys, with the setting `encryption` that is in force.
     pub(crate) fn keys_in_force(&self) -> Option<ClusterKeys> {
         self.plan().credentials.keys()
-    }
-}
-
-impl From<KeysStatus> for report::KeysStatus {
-    fn from(keys: KeysStatus) -> Self {
-        let text = |check: Option<KeyCheck>| check.map(|check| check.to_string());
-        Self {
-            sends: keys.sends.to_string(),
-            accepts: text(keys.accepts),
-            wraps: text(keys.wraps),
-            lacks: text(keys.lacks),
-        }
     }
 }

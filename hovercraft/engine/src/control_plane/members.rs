@@ -1,14 +1,11 @@
 //! Membership as the admin endpoint reports it, and remedies for rejected membership changes.
 
-use std::collections::BTreeSet;
-
-use hovercraft::members::{ChangeError, MemberChange, MemberState};
-use hovercraft::wire::MemberAddress;
-use raft_core::ids::NodeId;
+use hovercraft::members::{ChangeError, MemberChange};
+use hovercraft_health::of_replica;
 
 use super::handle::{AskError, Handle};
 use crate::data_path::questions::{MembersView, NetworkQuestion};
-use crate::report::{ChangeReport, MemberReport, Members};
+use crate::report::Members;
 
 impl Handle {
     /// The cluster's members, as this node knows them.
@@ -17,7 +14,9 @@ impl Handle {
     ///
     /// [`AskError`] if the network thread does not respond.
     pub fn members(&self) -> Result<Members, AskError> {
-        Ok(report(&self.ask_network(NetworkQuestion::Members)?))
+        let MembersView { status, members, wish, committed } =
+            self.ask_network(NetworkQuestion::Members)?;
+        Ok(of_replica::members(&status, &members, wish.as_ref(), committed))
     }
 
     /// Requests a membership change on the leader. The change runs in the background, and [`Self::members`] shows its
@@ -29,69 +28,6 @@ impl Handle {
     /// change.
     pub fn wish(&self, wish: MemberChange) -> Result<Result<(), ChangeError>, AskError> {
         self.ask_network(|answer| NetworkQuestion::MemberChange(wish, answer))
-    }
-}
-
-fn report(view: &MembersView) -> Members {
-    let MembersView { status, members, wish, committed } = view;
-    let joint = members.iter().any(|member| member.outgoing);
-    let all: Vec<MemberReport> = members
-        .iter()
-        .map(|state| {
-            // Queues are tracked by member ID, and the leader sends to the newest incarnation.
-            let younger = |other: &MemberState| {
-                let (a, b) = (other.member, state.member);
-                a.id == b.id && a.incarnation.to_wire() > b.incarnation.to_wire()
-            };
-            let replaced = members.iter().any(younger);
-            let queue = status.queues.iter().find(|queue| queue.id == state.member.id);
-            MemberReport {
-                id: state.member.id.number(),
-                incarnation: format!("{:016x}", state.member.incarnation.to_wire()),
-                standing: standing(state, members, joint).to_owned(),
-                data: state.data,
-                admin: state.admin,
-                lag: queue.filter(|_| !replaced).map(|queue| status.last.since(queue.matched)),
-            }
-        })
-        .collect();
-    Members {
-        node: status.id.number(),
-        incarnation: format!("{:016x}", status.incarnation),
-        role: status.role.name().to_owned(),
-        term: status.term.to_wire(),
-        leader: status.leader.map(NodeId::number),
-        committed: *committed,
-        members: all,
-        wish: wish.as_ref().map(change_report),
-    }
-}
-
-fn standing(state: &MemberState, members: &[MemberState], joint: bool) -> &'static str {
-    let voting = members.iter().filter(|other| other.voter || other.outgoing);
-    let numbers: BTreeSet<u8> = voting.map(|voter| voter.member.id.number()).collect();
-    match (state.voter, state.outgoing) {
-        (true, false) if joint => "entering",
-        (true, _) => "voter",
-        (false, true) => "leaving",
-        (false, false) if numbers.contains(&state.member.id.number()) => "fresh",
-        (false, false) => "learner",
-    }
-}
-
-pub(crate) fn change_report(wish: &MemberChange) -> ChangeReport {
-    let (what, id, address) = match wish {
-        MemberChange::Add(address) => ("add", address.id, Some(address)),
-        MemberChange::Replace(address) => ("replace", address.id, Some(address)),
-        MemberChange::Promote(id) => ("promote", *id, None),
-        MemberChange::Remove(id) => ("remove", *id, None),
-    };
-    let address: Option<&MemberAddress> = address;
-    ChangeReport {
-        what: what.to_owned(),
-        id: id.number(),
-        data: address.map(|address| address.data),
-        admin: address.map(|address| address.admin),
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Instant;
 #[cfg(feature = "dpdk")]
 use dataplane::dpdk::port::{PortWatch, Stall};
 use dataplane::udp::{interface_of, link_is_up};
+use hovercraft_health::check::Check;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tracing::{info, warn};
@@ -21,22 +22,12 @@ use crate::admin_client::responses::Problem;
 use crate::data_path::network::{PEER, UNKNOWN};
 use crate::http::metrics::describe;
 
-/// The names of the checks in `health`.
-const LINK: &str = "link";
-const QUEUE: &str = "nic-queue";
-
 /// Number of checks in which an AF_XDP ring dropped packets and sent none, before that is reported.
 const DROPPING_LOOKS: u32 = 3;
 
-impl Problem {
-    fn new(check: &str, trouble: String, remedy: &str) -> Self {
-        Self { check: check.to_owned(), trouble, remedy: remedy.to_owned() }
-    }
-
-    fn link_down(name: &str) -> Self {
-        let remedy = "Check the cable, the transceiver and the switch port.";
-        Self::new(LINK, format!("the link of {name} is down"), remedy)
-    }
+fn link_down(name: &str) -> Problem {
+    let remedy = "Check the cable, the transceiver and the switch port.";
+    Problem::new(Check::Link, format!("the link of {name} is down"), remedy)
 }
 
 /// The current problems, readable from any thread.
@@ -54,13 +45,13 @@ impl Problems {
 
     /// For `/metrics`.
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let count = |check| self.all().iter().filter(|it| it.check == check).count() as u64;
+        let count = |check| self.all().iter().filter(|it| it.check() == check).count() as u64;
         let help = "1 while the NIC is present and its link is up";
         describe(encoder, "link_up", help, MetricType::Gauge)?
-            .encode_gauge(&u64::from(count(LINK) == 0))?;
+            .encode_gauge(&u64::from(count(Check::Link) == 0))?;
         let help = "Queues of the NIC that send or receive nothing although they should";
         describe(encoder, "nic_queues_stalled", help, MetricType::Gauge)?
-            .encode_gauge(&count(QUEUE))?;
+            .encode_gauge(&count(Check::NicQueue))?;
         let help = "Members of the DPDK bond that have no link";
         describe(encoder, "bond_members_down", help, MetricType::Gauge)?
             .encode_gauge(&self.members_down.load(Relaxed))
@@ -100,11 +91,11 @@ impl Watcher {
         let found =
             self.of_dpdk(&handle.boards().nic).unwrap_or_else(|| self.of_kernel(handle, now));
         let before = core::mem::replace(&mut *handle.boards().nic.all(), found.clone());
-        for Problem { check, trouble, .. } in before.iter().filter(|old| !found.contains(old)) {
-            match check.as_str() {
-                LINK if found.iter().any(|new| new.check == LINK) => {}
-                LINK => info!("the link is up"),
-                _ => info!("no longer the case: {trouble}"),
+        for ended in before.iter().filter(|old| !found.contains(old)) {
+            match ended.check() {
+                Check::Link if found.iter().any(|new| new.check() == Check::Link) => {}
+                Check::Link => info!("the link is up"),
+                _ => info!("no longer the case: {}", ended.trouble),
             }
         }
         for Problem { trouble, remedy, .. } in found.iter().filter(|new| !before.contains(new)) {
@@ -133,9 +124,9 @@ impl Watcher {
         }
         Some(if !port.is_present() {
             let remedy = "The node uses it again when it returns with the same kernel driver.";
-            vec![Problem::new(LINK, format!("the NIC {name} was removed or reset"), remedy)]
+            vec![Problem::new(Check::Link, format!("the NIC {name} was removed or reset"), remedy)]
         } else if !port.is_up() {
-            vec![Problem::link_down(name)]
+            vec![link_down(name)]
         } else {
             port.stalls().into_iter().map(|stall| stalled(name, stall)).collect()
         })
@@ -162,7 +153,7 @@ impl Watcher {
         }
         let name = interface_of(plan.member.data.ip());
         if let Some(name) = name.filter(|name| link_is_up(name) == Some(false)) {
-            return vec![Problem::link_down(&name)];
+            return vec![link_down(&name)];
         }
         let Some(card) = &plan.card else { return Vec::new() };
         let boards = [handle.boards().network.read(), handle.boards().application.read()];
@@ -194,13 +185,13 @@ impl Watcher {
             );
             let remedy = "The packets arrive on another interface, on a queue above the first 16, or from this machine. \
                           Name the right interface, reduce the queues with `ethtool -L`, or start the node with --udp.";
-            found.push(Problem::new(QUEUE, trouble, remedy));
+            found.push(Problem::new(Check::NicQueue, trouble, remedy));
         }
         if self.dropping_looks >= DROPPING_LOOKS {
             let trouble = format!("the AF_XDP transmit ring of {card} sends nothing");
             let remedy = "The driver's zero-copy mode is the likely cause. Set `xdp: (zero_copy: false)` in cluster.ron, \
                           or start the node with --udp.";
-            found.push(Problem::new(QUEUE, trouble, remedy));
+            found.push(Problem::new(Check::NicQueue, trouble, remedy));
         }
         found
     }
@@ -229,7 +220,7 @@ fn stalled(name: &str, stall: Stall) -> Problem {
              offloads: false)` in cluster.ron, and look for IOMMU faults in `dmesg`.",
         ),
     };
-    Problem::new(QUEUE, trouble, remedy)
+    Problem::new(Check::NicQueue, trouble, remedy)
 }
 
 #[cfg(test)]

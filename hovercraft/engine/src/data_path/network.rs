@@ -19,6 +19,7 @@ use dataplane::udp::Waker;
 use hovercraft::outbox::Output;
 use hovercraft::replica::{AddressesVersion, Arrival, Replica};
 use hovercraft::ring::Command;
+use hovercraft_health::of_replica::answer_progress;
 use raft_core::ids::{LogIndex, NodeId};
 use rtrb::Producer;
 
@@ -314,7 +315,7 @@ fn numbers(replica: &Replica, now: Instant) -> impl Iterator<Item = u64> + '_ {
 fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: NetworkQuestion) {
     match question {
         NetworkQuestion::View(to) => _ = to.try_send(View::of(replica, now)),
-        NetworkQuestion::Progress(it, to) => _ = to.try_send(progress::report(replica, now, it)),
+        NetworkQuestion::Progress(it, to) => _ = to.try_send(answer_progress(replica, now, it)),
         NetworkQuestion::Totals(to) => {
             let totals = replica.totals().collect();
             let _ = to.try_send(HalfTotals::new(totals, queue));

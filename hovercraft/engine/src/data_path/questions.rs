@@ -17,14 +17,14 @@ use hovercraft::replica::{
 use hovercraft::snapshot::Taken;
 use hovercraft::verdict::{Position, Verdicts};
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
+use hovercraft_health::of_replica::ProgressQuery;
 use r2p2::service::Snapshot;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use super::board::queue_totals;
 use super::link::Asks;
-use super::progress::ProgressQuery;
 use crate::admin_client::progress::ProgressReport;
-use crate::report::Namesake;
+use crate::admin_client::responses::Namesake;
 use crate::service::machine::ServiceView;
 use crate::service::steps::{Log, PATIENCE};
 use crate::shipping::tap::Tap;
@@ -142,11 +142,9 @@ impl View {
             counters: *replica.counters(),
             other_version: replica.other_version(),
             stranger: replica.stranger(),
-            namesake: replica.namesake(now).map(|(id, member, other)| Namesake {
-                node: id.number(),
-                member,
-                other,
-            }),
+            namesake: replica
+                .namesake(now)
+                .map(|(id, member, other)| Namesake::new(id.number(), member, other)),
             applicant: replica.applicant(),
             other_mode: replica.other_mode(),
             other_durability: replica.other_durability(),

@@ -1,6 +1,10 @@
 //! The responses to `GET /livez` and `GET /readyz`.
 
-use super::{Answer, Request, Status};
+use hovercraft_health::check;
+use hovercraft_health::readiness::Fault;
+
+use super::{Answer, Request, Status, json};
+use crate::admin_client::health::FailedChecks;
 
 /// The result of one check.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -38,6 +42,25 @@ fn report(name: &str, checks: &[Check], verbose: bool) -> (bool, String) {
 pub fn health(name: &str, checks: &[Check], request: &Request<'_>) -> Answer {
     let (good, text) = report(name, checks, request.has("verbose"));
     Answer::text(if good { Status::Ok } else { Status::ServiceUnavailable }, &text)
+}
+
+/// Like [`health`], for the checks of a member. With `?json`, the response lists the failed ones as typed facts.
+pub(crate) fn member_health(
+    name: &str,
+    results: impl IntoIterator<Item = (check::Check, Option<Fault>)>,
+    request: &Request<'_>,
+) -> Answer {
+    let results = Vec::from_iter(results);
+    let in_words = results.iter().map(|(check, fault)| Check {
+        name: check.name(),
+        trouble: fault.as_ref().map(Fault::to_string),
+    });
+    let answer = health(name, &Vec::from_iter(in_words), request);
+    if !request.has("json") {
+        return answer;
+    }
+    let faults = results.iter().filter_map(|(_, fault)| fault.as_ref());
+    Answer { status: answer.status, ..json(&FailedChecks::new(faults)) }
 }
 
 #[cfg(test)]

@@ -21,12 +21,12 @@ use self::ending::Waited;
 use self::groups::Groups;
 use self::losses::Losses;
 use crate::admin_client::progress::ProgressReport;
+use crate::admin_client::responses::Namesake;
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
 use crate::node::Node;
 use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
-use crate::report::Namesake;
 
 mod aborted_read;
 mod ending;

@@ -112,7 +112,7 @@ fn compare(admin: SocketAddr, keys: Option<&ClusterKeys>) -> Result<Peer, AdminE
     let get = |path| get_under(keys.cloned().as_slice(), admin, path, TIMEOUT);
     let unknown_format = |_| AdminError::Strange("the response has an unknown format");
     let status: NodeStatus = serde_json::from_slice(&get("/status")?).map_err(unknown_format)?;
-    let peer = KeyedNode { id: status.id, keys: status.keys };
+    let peer = KeyedNode::new(status.id, status.keys);
     let own = keys.unwrap_or(&ClusterKeys::NONE);
     let name = |key| KeyCheck::of(key).to_string();
     let (first, theirs) = (name(own.first()), peer.sends());

@@ -71,14 +71,16 @@ impl ServiceView {
             catch_unwind(AssertUnwindSafe(|| service.export_metrics(&mut |it| metrics.push(it))));
         let view = Self { applied, machine: None, metrics };
         let count = |name| view.count(name).unwrap_or(0);
-        let machine = service.machine_info().map(|machine| MachineReport {
-            supports: machine.support().versions.into_inner(),
-            version: machine.status().version,
-            settings: machine.settings().to_owned(),
-            configure_panicked: count("configure_panicked") > 0,
-            applied,
-            change_index: count("configure_last_index"),
-            undone_index: count("configure_undone_index"),
+        let machine = service.machine_info().map(|machine| {
+            let mut report = MachineReport::default();
+            report.supports = machine.support().versions.into_inner();
+            report.version = machine.status().version;
+            report.settings = machine.settings().to_owned();
+            report.configure_panicked = count("configure_panicked") > 0;
+            report.applied = applied;
+            report.change_index = count("configure_last_index");
+            report.undone_index = count("configure_undone_index");
+            report
         });
         Self { machine, ..view }
     }

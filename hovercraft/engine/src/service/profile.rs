@@ -1,6 +1,7 @@
 //! What a program tells the engine about a service, apart from how to create it.
 
-use crate::admin_client::health::{ServiceCheck, ServiceHealth};
+use hovercraft_health::diagnosis::{ServiceCheck, ServiceHealth};
+
 use crate::admin_client::responses::Noticed;
 
 /// Looks up one of the service's metrics by its name.
@@ -52,7 +53,7 @@ impl Default for Profile {
             has_complete_snapshot: false,
             wrong_state_metric: None,
             report: |_, _| {},
-            health: |_, _, _| ServiceHealth::default(),
+            health: |_, _| ServiceHealth::default(),
         }
     }
 }

@@ -10,7 +10,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tracing::{error, info};
 
-use crate::admin_client::health::snapshots::{FAULT, REMEDY};
+use crate::admin_client::remedies::{SNAPSHOT as REMEDY, SNAPSHOT_FAULT};
 use crate::http::metrics::{count, describe};
 
 /// Shared by all instances of a node's service.
@@ -41,7 +41,7 @@ impl Deref for SnapshotFaults {
 impl SnapshotFaults {
     /// Describes the open fault, if there is one.
     pub(crate) fn open(&self) -> Option<String> {
-        self.inability().map(|what| format!("{FAULT} {what}"))
+        self.inability().map(|what| format!("{SNAPSHOT_FAULT} {what}"))
     }
 
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

@@ -35,7 +35,9 @@ impl KeyReports {
         let listed = |Report { at, keys }: &Report| {
             let silent_ms = u64::try_from(at.elapsed().as_millis()).ok()?;
             let limit = if keys.address.is_some() { LISTED_MS } else { ObserverKeys::SILENT_MS };
-            (silent_ms < limit).then(|| ObserverKeys { silent_ms, ..keys.clone() })
+            let mut keys = keys.clone();
+            keys.silent_ms = silent_ms;
+            (silent_ms < limit).then_some(keys)
         };
         self.reports().iter().filter_map(listed).collect()
     }

@@ -18,7 +18,7 @@ use raft_core::ids::LogIndex;
 use tracing::{error, info, warn};
 
 use super::replay::Replay;
-use crate::admin_client::health::snapshots::{REORDERED, REORDERED_REMEDY};
+use crate::admin_client::remedies::{REORDERED, REORDERED_REMEDY};
 use crate::plan::Plan;
 use crate::service::execution::Execution;
 

@@ -1,20 +1,23 @@
-//! `hovercraft-ctl health`: prints the findings of [`hovercraft_engine::admin_client::health`].
+//! `hovercraft-ctl health`: prints the findings of [`hovercraft_health::diagnosis`].
 
 use hovercraft_config::Cluster;
-use hovercraft_engine::admin_client::health::{self, Finding, Health, encryption};
-use hovercraft_engine::admin_client::names;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
+use hovercraft_engine::admin_client::{health, names};
+use hovercraft_health::cause::Cause;
+use hovercraft_health::check::Check;
+use hovercraft_health::diagnosis::{Finding, Health, encryption};
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, clients, say};
 use crate::profiles;
 
 /// Checks the cluster, and compares its list of clients and its encryption with those of the file.
-pub(super) fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
+fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
     let profile = profiles::of(&cli.group.service);
-    let mut health = health::check(cli.group, profile.health, cli.timeout, seen);
+    let facts = health::gather(cli.group, cli.timeout, seen);
+    let mut health = health::report(cli.group, &facts, profile.health);
     health.notes.extend(clients::difference(cli, seen));
     if let Ok(file) = Cluster::load(cli.file) {
-        health.notes.extend(encryption::awaits_restart(file.encryption, &health.members));
+        health.notes.extend(encryption::awaits_restart(file.encryption, &facts));
     }
     health
 }
@@ -37,9 +40,9 @@ pub(super) fn as_text(cli: &Context<'_>, seen: &mut Survey) -> String {
 }
 
 pub(super) fn exit_code(health: &Health) -> u8 {
-    if health.is_refused {
+    if health.cluster.iter().any(|finding| matches!(finding.cause, Cause::LeaderHidden { .. })) {
         REFUSED
-    } else if health.cluster.iter().any(|finding| finding.check == "leader") {
+    } else if health.cluster.iter().any(|finding| finding.check() == Check::ClusterLeader) {
         NO_LEADER
     } else if health.members.iter().any(|member| !member.answers) {
         SOME_SILENT
@@ -66,8 +69,8 @@ fn text_of(health: &Health) -> String {
         if findings.is_empty() {
             text.push_str(&format!("{who}: {good}\n"));
         }
-        for Finding { check, trouble, remedy, .. } in findings {
-            text.push_str(&format!("{who}: {check}: {trouble}\n    {remedy}\n"));
+        for Finding { cause, remedy, .. } in findings {
+            text.push_str(&format!("{who}: {}: {cause}\n    {remedy}\n", cause.name()));
         }
     };
     let unwell = health.members.iter().filter(|it| !it.findings.is_empty());

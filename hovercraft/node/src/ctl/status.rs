@@ -5,10 +5,10 @@ use std::io::IsTerminal as _;
 use std::thread;
 
 use hovercraft_config::Member;
-use hovercraft_engine::admin_client::health::encryption;
 use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, ObserverKeys, PATH};
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
+use hovercraft_health::diagnosis::encryption;
 
 use super::{AdminError, Context, NO_LEADER, REFUSED, SOME_SILENT, aligned, keys, no_leader, say};
 use crate::report::NodeStatus;

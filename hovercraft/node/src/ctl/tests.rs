@@ -2,9 +2,9 @@ use std::io;
 
 use super::status::{Row, exit_code, json_of, table};
 use super::*;
-use crate::fixtures::status;
 use crate::report::{NodeStatus, QueueStatus};
 use crate::testing::cluster;
+use hovercraft_health::fixtures::status;
 
 fn refused() -> AdminError {
     AdminError::Silent(io::Error::other("connection refused"))

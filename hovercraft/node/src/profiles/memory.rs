@@ -1,8 +1,10 @@
 //! The finding that a replicated Redis is close to its `maxmemory`.
 
-use hovercraft_engine::admin_client::health::{Finding, Verdict};
 use hovercraft_engine::admin_client::responses::MemoryReport;
 use hovercraft_engine::service::profile::Counts;
+use hovercraft_health::check::Check;
+use hovercraft_health::facts::Facts;
+use hovercraft_health::noticed::Problem;
 
 /// The share of the limit at which the finding appears, in percent.
 const WARNING: u64 = 80;
@@ -15,20 +17,18 @@ pub(super) fn report(count: Counts<'_>) -> Option<MemoryReport> {
     Some(report)
 }
 
-pub(super) fn finding(members: &[Verdict]) -> Option<Finding> {
-    let report = |it: &Verdict| Some((it.status.as_ref()?.applied, it.noticed.as_ref()?.memory?));
-    let (_, newest) = members.iter().filter_map(report).max_by_key(|&(applied, _)| applied)?;
-    judge(newest)
+pub(super) fn finding(facts: &Facts) -> Option<Problem> {
+    judge(facts.newest(|member| member.noticed.as_ref()?.memory)?)
 }
 
 /// A cache is meant to be full, so only the data that the policy cannot evict counts.
-fn judge(MemoryReport { limit, used, evictable, .. }: MemoryReport) -> Option<Finding> {
+fn judge(MemoryReport { limit, used, evictable, .. }: MemoryReport) -> Option<Problem> {
     let kept = used.saturating_sub(evictable);
     let percent = kept.saturating_mul(100).checked_div(limit).filter(|&it| it >= WARNING)?;
     let when = if kept > limit { "now" } else { "above 100 %" };
-    Some(Finding::new(
-        "memory",
-        &format!(
+    Some(Problem::new(
+        Check::Memory,
+        format!(
             "data that cannot be evicted uses {percent} % of maxmemory ({kept} of {limit} bytes). Commands that add \
              data get OOM {when}"
         ),

@@ -1,11 +1,11 @@
 //! Findings about the real memory of Redis servers, an import from another Redis, and the proxies.
 
-use core::time::Duration;
-
-use hovercraft_engine::admin_client::auth::get;
-use hovercraft_engine::admin_client::health::{Finding, ServiceHealth, Verdict};
 use hovercraft_engine::admin_client::responses::{MemoryReport, RedisReport};
 use hovercraft_engine::service::profile::Counts;
+use hovercraft_health::check::Check;
+use hovercraft_health::diagnosis::ServiceHealth;
+use hovercraft_health::facts::Facts;
+use hovercraft_health::noticed::Problem;
 
 use super::memory;
 
@@ -23,19 +23,19 @@ pub(super) fn report(count: Counts<'_>) -> Option<RedisReport> {
     Some(report)
 }
 
-pub(super) fn health(members: &[Verdict], serves: bool, timeout: Duration) -> ServiceHealth {
-    let metrics = if serves { metrics(members, timeout) } else { String::new() };
-    let of_servers = memory::finding(members).into_iter().chain(findings(members, serves));
+pub(super) fn health(facts: &Facts, serves: bool) -> ServiceHealth {
+    let metrics = if serves { facts.metrics.as_str() } else { "" };
+    let of_servers = memory::finding(facts).into_iter().chain(findings(facts, serves));
     let mut health = ServiceHealth::default();
-    health.findings = of_servers.chain(refusing_proxies(&metrics)).collect();
-    health.notes = Vec::from_iter(old_limit(&metrics));
+    health.problems = of_servers.chain(refusing_proxies(metrics)).collect();
+    health.notes = Vec::from_iter(old_limit(metrics));
     health
 }
 
-fn findings(members: &[Verdict], serves: bool) -> Vec<Finding> {
-    let reports = members.iter().filter_map(|member| {
+fn findings(facts: &Facts, serves: bool) -> Vec<Problem> {
+    let reports = facts.members.iter().filter_map(|member| {
         let noticed = member.noticed.as_ref()?;
-        Some((member.status.as_ref()?.applied, member.id, noticed.memory?, noticed.redis?))
+        Some((member.status()?.applied, member.id, noticed.memory?, noticed.redis?))
     });
     // Without a majority no import makes progress, and other findings say why.
     let newest = reports.clone().max_by_key(|&(applied, ..)| applied).filter(|_| serves);
@@ -44,12 +44,10 @@ fn findings(members: &[Verdict], serves: bool) -> Vec<Finding> {
     large.chain(newest.and_then(|(.., redis)| import(redis))).collect()
 }
 
-fn resident(id: u8, MemoryReport { limit, used, .. }: MemoryReport, bytes: u64) -> Option<Finding> {
+fn resident(id: u8, MemoryReport { limit, used, .. }: MemoryReport, bytes: u64) -> Option<Problem> {
     let is_large = limit > 0 && bytes.saturating_sub(OVERHEAD_BYTES) / 3 * 2 > limit.max(used);
     is_large.then(|| {
-        Finding::new(
-            "resident",
-            &format!(
+        Problem::new(Check::Resident, format!(
                 "the Redis server of node {id} occupies {bytes} bytes, although maxmemory is {limit} and the data \
                  counts as {used}"
             ),
@@ -60,7 +58,7 @@ fn resident(id: u8, MemoryReport { limit, used, .. }: MemoryReport, bytes: u64) 
     })
 }
 
-fn import(report: RedisReport) -> Option<Finding> {
+fn import(report: RedisReport) -> Option<Problem> {
     let idle = report.import_idle_seconds;
     let trouble = if report.has_import_failed {
         "has failed, so clients can neither read nor write".to_owned()
@@ -69,23 +67,13 @@ fn import(report: RedisReport) -> Option<Finding> {
     } else {
         return None;
     };
-    Some(Finding::new(
-        "import",
-        &format!("the import from another Redis server {trouble}"),
+    Some(Problem::new(
+        Check::Import,
+        format!("the import from another Redis server {trouble}"),
         "See `hovercraft-redis --follow-status` and the follower's output. Remove the cause, and run `--follow` again. \
          To end the import with the data copied so far, run `hovercraft-redis --stop-following`. If the copy is \
          incomplete, that needs `--allow-incomplete`",
     ))
-}
-
-/// The text of `/metrics` of the member that has applied the most.
-fn metrics(members: &[Verdict], timeout: Duration) -> String {
-    let reporting = members
-        .iter()
-        .filter(|member| member.noticed.as_ref().is_some_and(|it| it.redis.is_some()));
-    let newest = reporting.max_by_key(|member| member.status.as_ref().map(|it| it.applied));
-    let text = newest.and_then(|member| get(member.admin, "/metrics", timeout).ok());
-    String::from_utf8_lossy(&text.unwrap_or_default()).into()
 }
 
 /// A gauge of the service, unless it is 0.
@@ -95,11 +83,11 @@ fn gauge(metrics: &str, name: &str) -> Option<u64> {
     line.rsplit(' ').next()?.trim_end_matches(".0").parse().ok().filter(|&value| value > 0)
 }
 
-fn refusing_proxies(metrics: &str) -> Option<Finding> {
+fn refusing_proxies(metrics: &str) -> Option<Problem> {
     let count = gauge(metrics, "refusing_proxies")?;
-    Some(Finding::new(
-        "proxy",
-        &format!(
+    Some(Problem::new(
+        Check::Proxy,
+        format!(
             "the cluster has lost its access rules, so clients get DENIED at {count} of the Redis proxies"
         ),
         "Write an ACL file that protects the user default. Run `hovercraft-redis --acl-file FILE --replace-users \

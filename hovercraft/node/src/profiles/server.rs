@@ -1,10 +1,11 @@
 //! Findings and notes about the service `server`.
 
-use core::time::Duration;
-
-use hovercraft_engine::admin_client::health::{Finding, ServiceHealth, Verdict};
 use hovercraft_engine::admin_client::responses::ServerReport;
 use hovercraft_engine::service::profile::Counts;
+use hovercraft_health::check::Check;
+use hovercraft_health::diagnosis::ServiceHealth;
+use hovercraft_health::facts::Facts;
+use hovercraft_health::noticed::Problem;
 
 pub(super) fn report(count: Counts<'_>) -> Option<ServerReport> {
     let mut report = ServerReport::default();
@@ -15,34 +16,32 @@ pub(super) fn report(count: Counts<'_>) -> Option<ServerReport> {
     Some(report)
 }
 
-pub(super) fn health(members: &[Verdict], serves: bool, _timeout: Duration) -> ServiceHealth {
+pub(super) fn health(facts: &Facts, serves: bool) -> ServiceHealth {
     let mut health = ServiceHealth::default();
     // Without a majority the server cannot make progress, and other findings say why.
-    health.outage = finding(members).filter(|_| serves);
-    health.notes = Vec::from_iter(note(members));
+    health.problems = Vec::from_iter(finding(facts).filter(|_| serves));
+    health.notes = Vec::from_iter(note(facts));
     health
 }
 
 /// The report of the member that has applied the most.
-fn newest(members: &[Verdict]) -> Option<ServerReport> {
-    let report = |it: &Verdict| Some((it.status.as_ref()?.applied, it.noticed.as_ref()?.server?));
-    let (_, report) = members.iter().filter_map(report).max_by_key(|&(applied, _)| applied)?;
-    Some(report)
+fn newest(facts: &Facts) -> Option<ServerReport> {
+    facts.newest(|member| member.noticed.as_ref()?.server)
 }
 
 /// A server that was started and does not listen. One that keeps crashing spends most of its time in that state.
-fn finding(members: &[Verdict]) -> Option<Finding> {
-    let report = newest(members).filter(|it| it.starts > 0 && !it.is_listening)?;
-    Some(Finding::new(
-        "server",
-        &format!("the server does not listen on all its ports. Crashes so far: {}", report.crashes),
+fn finding(facts: &Facts) -> Option<Problem> {
+    let report = newest(facts).filter(|it| it.starts > 0 && !it.is_listening)?;
+    Some(Problem::new(
+        Check::Server,
+        format!("the server does not listen on all its ports. Crashes so far: {}", report.crashes),
         "Wait if it is starting. Otherwise read its log in `hovercraft-ctl server status`, correct the cause, and \
          run `hovercraft-ctl server restart`",
     ))
 }
 
-fn note(members: &[Verdict]) -> Option<String> {
-    match newest(members)? {
+fn note(facts: &Facts) -> Option<String> {
+    match newest(facts)? {
         ServerReport { starts: 0, .. } => {
             Some("the server has not started. The first hovercraft-proxy starts it".to_owned())
         }

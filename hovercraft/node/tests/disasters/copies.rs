@@ -85,13 +85,11 @@ fn one_node_moves_and_then_all() {
     site.edit(".3:8200", ".3:8400");
     site.start(3);
     // The others still run with the old file.
-    site.advises(
-        0,
-        "address",
-        "put the address into cluster.ron and restart the nodes that ignore it",
-    );
-    site.restart(1);
-    site.restart(2);
+    let replace =
+        format!("members replace --id 3 --data {} --admin {}", site.data(3), site.admin(3));
+    site.advises(0, "address", &replace);
+    site.advises(3, "counted", "See the cluster's finding `address`");
+    site.ctl_until(&replace, Output::is_success);
     site.assert_whole();
     site.kill_all();
     for (from, to) in [(":8200", ":8500"), (":8400", ":8500"), (":9200", ":9500")] {

@@ -5,6 +5,7 @@ use std::time::Instant as Wall;
 
 use dataplane::udp::Udp;
 use hovercraft_client::{Client, Kind, Options};
+use hovercraft_health::readiness::STUCK_AFTER;
 use hovercraft_testkit::os::wait_within;
 use kv::Kv;
 
@@ -19,9 +20,10 @@ use crate::testing::{PATIENT_LIMITS, delayed_kv, read, text};
 /// How long a stuck thread may go unnoticed on a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(10);
 
-fn failing(checks: &[Check]) -> Vec<&'static str> {
-    let failing = checks.iter().filter(|check| check.trouble.is_some());
-    failing.map(|check| check.name).collect()
+fn failing_live_checks(handle: &Handle) -> Vec<&'static str> {
+    let vitals = handle.vitals();
+    let failing = vitals.live_checks().filter(|&check| vitals.fault(check).is_some());
+    failing.map(|check| check.name()).collect()
 }
 
 /// A node whose service blocks in each write until the sender releases it.
@@ -115,13 +117,13 @@ fn a_stuck_network_thread_is_named_too() {
     let ends = Ends { network, application, wake_network: None, wake_application: None };
     let Halves { network, mut application, handle } =
         halves(plan, Arc::new(Kv::default), ends).unwrap();
-    assert_eq!(failing(&handle.live_checks()), [""; 0]);
+    assert_eq!(failing_live_checks(&handle), [""; 0]);
     let begin = Wall::now();
     while begin.elapsed() <= STUCK_AFTER + Duration::from_millis(100) {
         application.turn();
         thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(failing(&handle.live_checks()), ["network-thread"]);
+    assert_eq!(failing_live_checks(&handle), ["network-thread"]);
     drop(network);
 }
 
@@ -152,4 +154,8 @@ fn who_is_in_no_cluster_is_not_ready_and_says_why() {
     let short = ask(&node, "/readyz").unwrap_err();
     assert!(!short.contains("ok") && short.contains("[-]born failed"), "{short}");
     assert!(!node.handle().is_ready());
+    let json = ask(&node, "/readyz?json").unwrap_err();
+    let leader = r#"{"check":"leader","trouble":"no leader is known","fault":"no-leader"}"#;
+    assert!(json.starts_with(r#"{"failed":[{"check":"born","#) && json.contains(leader), "{json}");
+    assert_eq!(ask(&node, "/livez?json"), Ok("{\"failed\":[]}\n".to_owned()));
 }

@@ -1,13 +1,15 @@
 //! Logs the beginning and the end of stalls and fallbacks, and a stop that ends the service.
 
 use hovercraft::replica::Progress;
+use hovercraft_health::of_replica::ProgressQuery;
+use hovercraft_health::readiness::describe;
 use raft_core::ids::{NodeId, NodeSet};
 use tracing::{info, warn};
 
 use crate::admin_client::progress::ProgressReport;
 use crate::control_plane::handle::Handle;
 use crate::data_path::board::Numbers;
-use crate::data_path::progress::{ProgressQuery, describe, published};
+use crate::data_path::progress::published;
 use crate::data_path::questions::NetworkQuestion;
 
 /// Logs what has changed since `last`, and updates it.

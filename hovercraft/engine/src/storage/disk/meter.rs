@@ -174,15 +174,15 @@ impl Meter {
         let longest = of_late.clone().chain(running).max();
         let slow = longest
             .filter(|&longest| longest >= self.timing.election_max || of_late.count() == SLOW);
-        DiskReport {
-            folder: self.path.display().to_string(),
-            volatile: self.is_volatile,
-            snapshot_index: self.ledger.usage().covered.to_wire(),
-            full: self.ledger.room() as u8,
-            free_bytes: numbers.free,
-            wanted_bytes: self.ledger.usage().wanted,
-            slow_ms: slow.and_then(|slow| slow.as_millis().try_into().ok()),
-        }
+        let mut report = DiskReport::default();
+        report.folder = self.path.display().to_string();
+        report.volatile = self.is_volatile;
+        report.snapshot_index = self.ledger.usage().covered.to_wire();
+        report.full = self.ledger.room() as u8;
+        report.free_bytes = numbers.free;
+        report.wanted_bytes = self.ledger.usage().wanted;
+        report.slow_ms = slow.and_then(|slow| slow.as_millis().try_into().ok());
+        report
     }
 
     /// Encodes the disk's part of `/metrics`.

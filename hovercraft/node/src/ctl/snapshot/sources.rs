@@ -5,11 +5,11 @@ use core::net::SocketAddr;
 
 use hovercraft::snapshot::SnapshotHead;
 use hovercraft_engine::admin_client::compare::{Comparison, Verdict, voters};
-use hovercraft_engine::admin_client::health::LAG_MAX;
 use hovercraft_engine::admin_client::responses::{Divergence, LogEnd, Noticed};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use hovercraft_engine::admin_client::{ask_each, get_json, names};
 use hovercraft_engine::storage::recovery::completeness;
+use hovercraft_health::diagnosis::LAG_MAX;
 use raft_core::ids::{Incarnation, Member, NodeId};
 
 use super::Failure;

@@ -4,8 +4,8 @@ use hovercraft_engine::admin_client::sample::{NodeSample, cluster_quantile_us};
 
 use super::screen::frame;
 use super::*;
-use crate::fixtures::status;
 use crate::report::QueueStatus;
+use hovercraft_health::fixtures::status;
 
 fn sample(at: Instant, applied: [u64; 2], answered: [u64; 3]) -> Sample {
     let bounds = [1e-4, 1e-3, f64::INFINITY];

@@ -1,38 +1,43 @@
 //! Finds nodes that have the wrong cluster key.
 
+use crate::cause::Cause;
 use crate::report::KeysStatus;
 
 /// A node and the cluster keys that it reports.
-pub(crate) struct KeyedNode {
-    pub(crate) id: u8,
-    pub(crate) keys: Option<KeysStatus>,
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct KeyedNode {
+    pub id: u8,
+    pub keys: Option<KeysStatus>,
 }
 
 impl KeyedNode {
+    pub fn new(id: u8, keys: Option<KeysStatus>) -> Self {
+        Self { id, keys }
+    }
+
     /// The check value of its first key.
-    pub(crate) fn sends(&self) -> &str {
+    pub fn sends(&self) -> &str {
         self.keys.as_ref().map_or("none", |keys| &keys.sends)
     }
 
     /// Whether it accepts the key with this check value.
-    pub(crate) fn accepts(&self, key: &str) -> bool {
+    pub fn accepts(&self, key: &str) -> bool {
         self.sends() == key || self.keys.as_ref().and_then(|it| it.accepts.as_deref()) == Some(key)
     }
 }
 
-/// The nodes whose sending key no other node accepts, each with a description.
-pub(crate) fn with_wrong_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
+/// The nodes whose sending key no other node accepts.
+pub fn with_wrong_key(nodes: &[KeyedNode]) -> Vec<(u8, Cause)> {
     let is_lone = |one: &&KeyedNode| {
         let mut others = nodes.iter().filter(|other| other.id != one.id).peekable();
         others.peek().is_some() && !others.any(|other| other.accepts(one.sends()))
     };
-    let trouble = |one: &KeyedNode| match &one.keys {
-        Some(keys) => {
-            format!("wrong key: it sends with key {}, which no other node accepts", keys.sends)
-        }
-        None => "wrong key: it has no cluster key, but the other nodes have one".to_owned(),
+    let cause = |one: &KeyedNode| Cause::LoneKey {
+        sends: one.keys.as_ref().map(|keys| keys.sends.clone()),
+        is_first: nodes.iter().all(|other| other.id == one.id || other.keys.is_none()),
     };
-    nodes.iter().filter(is_lone).map(|one| (one.id, trouble(one))).collect()
+    nodes.iter().filter(is_lone).map(|one| (one.id, cause(one))).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The JSON types that describe the cluster's membership.
 
-use core::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -90,30 +89,5 @@ impl MemberReport {
     #[must_use]
     pub fn votes(&self) -> bool {
         matches!(self.standing.as_str(), "voter" | "entering")
-    }
-}
-
-/// Two nodes with the same ID.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Namesake {
-    pub(crate) node: u8,
-    /// The member's address.
-    pub(crate) member: SocketAddr,
-    /// The other node's address.
-    pub(crate) other: SocketAddr,
-}
-
-impl Namesake {
-    pub(crate) const REMEDY: &str =
-        "stop the second node, or give it its own ID (in --id and cluster.ron)";
-}
-
-impl fmt::Display for Namesake {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { node, member, other } = self;
-        write!(
-            f,
-            "two nodes have the ID {node}: the running member at {member}, and a node at {other} that is waiting to replace it"
-        )
     }
 }

@@ -1,23 +1,23 @@
 //! Reports an aggregator or a middlebox that does not work. The cluster then serves without it, so clients get no error.
 
+use crate::check::Check;
 use crate::report::NodeStatus;
 
 /// A role of the switch that the cluster does without.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SwitchFailure {
-    /// The name of the check in `health`.
-    pub(crate) check: &'static str,
+    pub(crate) check: Check,
     /// The name of the replica's number.
-    pub(crate) number: &'static str,
+    pub number: &'static str,
     pub trouble: &'static str,
-    pub(crate) remedy: &'static str,
+    pub remedy: &'static str,
     /// The log line at its end.
-    pub(crate) recovery: &'static str,
+    pub recovery: &'static str,
 }
 
 pub const ALL: [SwitchFailure; 2] = [
     SwitchFailure {
-        check: "aggregator",
+        check: Check::Aggregator,
         number: "aggregator_failing",
         trouble: "the aggregator does not work, so the leader sends its appends to every follower directly",
         remedy: "Check that the switch runs at an address in `switches`, and that all members reach it. \
@@ -26,7 +26,7 @@ pub const ALL: [SwitchFailure; 2] = [
         recovery: "the aggregator answers again, or this node is no longer the leader",
     },
     SwitchFailure {
-        check: "middlebox",
+        check: Check::Middlebox,
         number: "middlebox_bypassed",
         trouble: "the middlebox does not work for some clients, so they bypass it and its admission control",
         remedy: "Check that the switch runs at an address in `switches`, and that the network passes its packets, \

@@ -2,7 +2,7 @@
 
 use crate::report::{NodeStatus, RulesStatus, Totals};
 
-pub(crate) fn status(id: u8, role: &str, applied: u64) -> NodeStatus {
+pub fn status(id: u8, role: &str, applied: u64) -> NodeStatus {
     NodeStatus {
         id,
         incarnation: "01".to_owned(),

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 /// The name of [`ChangeReport`] in the first release.
 pub use self::members::ChangeReport as WishReport;
-pub(crate) use self::members::Namesake;
 pub use self::members::{ChangeReport, MemberReport, Members};
 
 /// The response to `GET /status`.
