@@ -50,6 +50,9 @@ pub(crate) const HEAD_MAX: usize = 16 << 10;
 /// The timeout for receiving a request, and for each write of the response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The routes of liveness and readiness. They also take the method HEAD, which some load balancers use.
+const PROBES: [&str; 2] = ["/livez", "/readyz"];
+
 /// A request.
 #[derive(Debug, Eq, PartialEq)]
 pub struct Request<'a> {
@@ -194,7 +197,7 @@ pub(crate) fn refuse(mut stream: Stream, answer: &Answer) {
 /// Whether the request is for `/livez` or `/readyz`, whose responses are short and never block.
 pub(super) fn is_probe(head: &[u8]) -> bool {
     let request = str::from_utf8(head).map(Request::parse);
-    matches!(request, Ok(Ok(Request { path: "/livez" | "/readyz", .. })))
+    matches!(request, Ok(Ok(request)) if PROBES.contains(&request.path))
 }
 
 /// Whether the request is `GET /watch`, whose connection stays open.
@@ -215,6 +218,13 @@ pub(super) fn is_for_gateway(head: &[u8]) -> bool {
 fn exchange(stream: &mut Stream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
     stream.socket().set_write_timeout(Some(TIMEOUT))?;
     let refused = match str::from_utf8(head).map(Request::parse) {
+        Ok(Ok(request)) if request.method == "HEAD" && PROBES.contains(&request.path) => {
+            let mut response = Vec::new();
+            routes.answer(&Request { method: "GET", ..request }, &mut response)?;
+            let blank_line = response.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+            response.truncate(blank_line.map_or(0, |at| at + 4));
+            return stream.write_all(&response);
+        }
         Ok(Ok(request)) => {
             stream.socket().set_write_timeout(Some(write_timeout_of(request.path)))?;
             if request.path == "/log" {

@@ -94,3 +94,20 @@ fn a_log_that_nobody_reads_blocks_nothing() {
     wait_until("the report of the dropped lines", || reading.is_finished());
     assert!(reading.join().unwrap());
 }
+
+#[test]
+fn probes_take_the_method_head() {
+    let cluster = &nodes(3).create();
+    cluster.start(1);
+    wait_for("the node", || cluster.report(1));
+    for (path, status) in [("/livez", "200"), ("/readyz", "503")] {
+        let mut stream = std::net::TcpStream::connect(cluster.admin(1)).unwrap();
+        write!(stream, "HEAD {path} HTTP/1.1\r\n\r\n").unwrap();
+        let response = io::read_to_string(stream).unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
+        assert!(
+            response.contains("Content-Length: ") && response.ends_with("\r\n\r\n"),
+            "{response}"
+        );
+    }
+}
