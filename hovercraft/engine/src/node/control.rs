@@ -85,7 +85,10 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     watch.groups = Groups::of(node.take_memberships(), node.take_nic());
     loop {
         let pause = if watch.looks > CALM_AFTER { LOOK_EVERY_CALM } else { LOOK_EVERY };
-        match signals.wait(pause) {
+        let began = Instant::now();
+        let signal = signals.wait(pause);
+        handle.boards().disk.iter().for_each(|disk| disk.note_wait(began, pause));
+        match signal {
             Some(Signal::End) => break,
             Some(Signal::Reload) => reload(&handle),
             None => {}

@@ -109,3 +109,21 @@ fn a_probe_needs_no_session_and_changes_no_state() {
         assert_eq!(!report.contains(r#""through":0,"#), is_probe, "{query}: {report}");
     }
 }
+
+#[test]
+fn a_pause_during_a_sync_is_not_blamed_on_the_disk() {
+    let Some(builder) = on_simulated_disks(nodes(3).steady()) else { return };
+    let cluster = &builder.start();
+    let (mut client, id) = (cluster.client(), cluster.followers()[0]);
+    let _disk = HungDisk::new(cluster, id);
+    put(&mut client, b"key", b"value");
+    thread::sleep(Duration::from_millis(100));
+    cluster.signal(id, Signal::STOP);
+    thread::sleep(cluster.group().timing.election_max);
+    cluster.signal(id, Signal::CONT);
+    thread::sleep(Duration::from_millis(100));
+    let is_slow = cluster.metric(id, "disk_slow");
+    testing::timely!(is_slow == Some(0.0), "the pause counts as a slow sync");
+    // The sync still hangs, and the time after the pause counts.
+    cluster.wait_for_metric(id, "disk_slow", |it| it == 1.0);
+}

@@ -67,6 +67,23 @@ struct Numbers {
 }
 
 impl Numbers {
+    /// Takes the time from `from` to `to` out of the syncs. Those that are then shorter than `slow_from` are forgotten.
+    fn deduct(&mut self, from: Instant, to: Instant, slow_from: Duration) {
+        let overlap = |began: Instant, ended: Instant| {
+            ended.min(to).saturating_duration_since(began.max(from))
+        };
+        for began in self.syncing.iter_mut().flatten() {
+            *began += overlap(*began, to);
+        }
+        for sync in &mut self.slow {
+            *sync = sync.and_then(|(ended, took)| {
+                let rest = took.saturating_sub(overlap(ended.checked_sub(took)?, ended));
+                (rest >= slow_from).then_some((ended, rest))
+            });
+        }
+        self.slow.sort_unstable();
+    }
+
     fn has_long_replay(&self, work: Duration) -> bool {
         work.saturating_sub(self.saved_work) >= WORK_MAX.max(self.save_took * WORK_SHARE)
     }
@@ -117,13 +134,15 @@ impl Meter {
 
     /// Measures a write and its sync on the log thread with this number.
     pub(super) fn time(&self, thread: usize, perform: impl FnOnce() -> Performed) -> Performed {
-        let began = *self.numbers().syncing[thread].insert(Instant::now());
+        let called = *self.numbers().syncing[thread].insert(Instant::now());
         let performed = perform();
-        let (took, mut numbers) = (began.elapsed(), self.numbers());
-        numbers.syncing[thread] = None;
+        let mut numbers = self.numbers();
+        // A pause of the process has moved the start.
+        let began = numbers.syncing[thread].take().unwrap_or(called);
+        let took = began.elapsed();
         // Overlapping writes that wait for the same stall count once.
         let is_new = numbers.slow[SLOW - 1].is_none_or(|(ended, _)| ended <= began);
-        if took >= self.timing.election_min / 3 && is_new {
+        if took >= self.slow_from() && is_new {
             numbers.slow.rotate_left(1);
             numbers.slow[SLOW - 1] = Some((began + took, took));
         }
@@ -131,6 +150,20 @@ impl Meter {
             self.seconds.observe(took.as_secs_f64());
         }
         performed
+    }
+
+    /// The shortest sync that counts as slow.
+    fn slow_from(&self) -> Duration {
+        self.timing.election_min / 3
+    }
+
+    /// Notes that a wait of the control thread, which began at `began` and should take `planned`, has just ended. If it is
+    /// very late, the whole process was paused, and the disk is not to blame for the syncs of that time.
+    pub(crate) fn note_wait(&self, began: Instant, planned: Duration) {
+        let now = Instant::now();
+        if now >= began + planned + self.slow_from() {
+            self.numbers().deduct(began, now, self.slow_from());
+        }
     }
 
     /// Counts a durable batch, and notes how many writes may be in flight.
@@ -252,6 +285,18 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_of_the_process_is_not_charged_to_the_disk() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let sync = |ended, took| Some((start + ms(ended), ms(took)));
+        let slow = [None, None, sync(500, 400), sync(3_010, 2_020), sync(3_400, 2_000)];
+        let mut numbers = Numbers { slow, ..Numbers::default() };
+        numbers.syncing[0] = Some(start + ms(900));
+        numbers.deduct(start + ms(1_000), start + ms(3_000), ms(50));
+        assert_eq!(numbers.slow, [None, None, None, sync(500, 400), sync(3_400, 400)]);
+        assert_eq!(numbers.syncing[0], Some(start + ms(2_900)));
+    }
 
     #[test]
     fn work_asks_for_a_snapshot_unless_snapshots_would_take_much_of_the_time() {
