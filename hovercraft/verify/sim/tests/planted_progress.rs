@@ -13,8 +13,8 @@ fn hc27_planted_bugs_are_found() {
         (Bug::NoRelay, 74, "liveness", "is not served"),
         (Bug::NoHalves, 22, "liveness", "is not served"),
         (Bug::StuckLeaderStays, 555, "liveness", "is not served"),
-        (Bug::StallUnnoticed, 18, "verdict", "has lagged"),
-        (Bug::EveryVoterCounts, 5, "verdict", "a stop that drain approved"),
+        (Bug::StallUnnoticed, 19, "verdict", "has lagged"),
+        (Bug::EveryVoterCounts, 10, "verdict", "a stop that drain approved"),
         (Bug::IdleIsStall, 0, "verdict", "in a sound cluster"),
     ] {
         let is_found = |&seed: &u64| {

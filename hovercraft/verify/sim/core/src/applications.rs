@@ -45,6 +45,7 @@ impl<W: Workload> Cluster<W> {
             if !node.alive || self.now < node.application_paused_until.max(node.paused_until) {
                 continue;
             }
+            node.application_ran_at = self.now;
             let now = node.clock.own(self.now);
             node.signer.follow(node.replica.access());
             let heard = node.replica.heard_us();

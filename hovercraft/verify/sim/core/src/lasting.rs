@@ -145,7 +145,8 @@ impl<W: Workload> Cluster<W> {
             return Err(Violation::new(LIVENESS, text));
         }
         self.end_overload();
-        self.try_drain()
+        self.try_drain()?;
+        self.try_remedies()
     }
 
     /// Lets these clients send requests one by one, until each is served. Returns since when all are.

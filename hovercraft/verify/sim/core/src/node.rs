@@ -60,6 +60,8 @@ pub struct Node<W: Workload> {
     pub paused_until: Duration,
     /// Its application half does.
     pub application_paused_until: Duration,
+    /// When its application half last had a turn.
+    pub(crate) application_ran_at: Duration,
     /// Its application half stands still until then, from the next write on that it is given. A hang in a read
     /// costs that read (HC5a), and is the subject of `slow_reads`.
     pub hangs_until: Option<Duration>,
@@ -159,6 +161,7 @@ impl<W: Workload> Node<W> {
             mac,
             paused_until: Duration::ZERO,
             application_paused_until: Duration::ZERO,
+            application_ran_at: now,
             hangs_until: None,
             slow_reads: None,
             application_due: None,

@@ -13,6 +13,7 @@ mod majority;
 mod ordered;
 mod partial;
 mod power;
+mod remedies;
 mod repairs;
 mod replays;
 mod returns;

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use hovercraft::disk::Room;
 use hovercraft_storage::BLOCK;
 
 use super::{Disk, Work};
@@ -34,6 +35,11 @@ impl Disk {
     /// Whether its file system has no free space. The node may still have preallocated files.
     pub(crate) fn is_full(&self) -> bool {
         self.files.is_full()
+    }
+
+    /// What its running node still has space for.
+    pub(crate) fn room(&self) -> Room {
+        self.work.as_ref().map_or(Room::Writes, |work| work.room)
     }
 }
 

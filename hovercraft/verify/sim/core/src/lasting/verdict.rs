@@ -1,21 +1,31 @@
-//! Checks the reports on which `health`, `/readyz` and `drain` rest (design HC27a, HC27b).
+//! Checks what `health`, `/readyz` and `drain` say (design HC27a, HC27b). They run the rules of `hovercraft-health`.
 //!
 //! - V1. No node looks well during a lasting stall.
-//! - V2. No node complains about a sound cluster.
-//! - V3. A stop that the leader approves does not end the service.
+//! - V2. A sound cluster has no finding, and its voters are ready.
+//! - V3. A stop that `drain` approves does not end the service.
+//! - V4. `drain` approves a stop if a sound majority with the leader remains.
+//! - V5. No remedy destroys state that the cluster cannot restore.
+
+mod drain;
+mod facts;
+mod remedies;
 
 use core::time::Duration;
 
 use hovercraft::replica::{Progress, Stall};
-use raft_core::ids::{LogIndex, NodeSet};
+use hovercraft_health::cause::Cause;
+use hovercraft_health::facts::Facts;
+use hovercraft_health::of_replica;
+use hovercraft_health::probe::Measurement;
+use hovercraft_health::readiness::Concern;
+use raft_core::ids::LogIndex;
 
+use self::facts::health_of;
 use super::TIMEOUT;
 use crate::checks::{Found, Violation, holds};
 use crate::cluster::Cluster;
-use crate::node::{LOOKS_EVERY, Node};
-use crate::run::LIVENESS;
+use crate::node::LOOKS_EVERY;
 use crate::steps::ms;
-use crate::stops::has_quorum;
 use crate::workload::Workload;
 
 /// The rule that a wrong report breaks.
@@ -61,15 +71,17 @@ impl<W: Workload> Cluster<W> {
         self.node(node).replica.progress(self.own_time(node), LogIndex::ZERO)
     }
 
-    /// Whether a node reports that its state may be out of date.
+    /// Whether a node sends its listeners away, because its state may be out of date.
     pub(super) fn admits_staleness(&self, node: u8) -> bool {
-        let gauges = self.node(node).replica.gauges();
-        let is_stale = self.progress_of(node).stall.is_some_and(|(stall, _)| stall.is_stale());
-        is_stale || gauges.leader == 0 || gauges.caught_up == 0
+        self.vitals(node).fault_for(Concern::LateEvents).is_some()
     }
 
     fn is_running(&self, node: u8) -> bool {
         self.node(node).alive && self.node(node).paused_until <= self.now
+    }
+
+    fn running_nodes(&self) -> Vec<u8> {
+        (1..=self.knobs.nodes).filter(|&node| self.is_running(node)).collect()
     }
 
     /// Whether a heartbeat that the earlier faults delayed may have reached this node within the last timeout. The node
@@ -130,91 +142,75 @@ impl<W: Workload> Cluster<W> {
         Ok(())
     }
 
-    /// V3: does what `hovercraft-ctl drain` does, for some node, and then stops that node if it may.
-    pub(super) fn try_drain(&mut self) -> Found {
-        let running: Vec<_> = (1..=self.knobs.nodes).filter(|&it| self.is_running(it)).collect();
-        let lasting = self.lasting();
-        let (victim, client) =
-            (lasting.random.one_of(&running), Vec::from_iter(lasting.clients.last().copied()));
-        if !lasting.has_minimum_mtu {
-            return Ok(());
-        }
-        let mut approver = self.approver_of_stop(victim, &client)?;
-        if approver == Some(victim) {
-            let own = self.own_time(victim);
-            self.node_mut(victim).replica.hand_leadership_over(own, None);
-            self.node_mut(victim).touched = true;
-            self.run_watched(TIMEOUT)?;
-            approver = self.approver_of_stop(victim, &client)?.filter(|&it| it != victim);
-        }
-        let Some(leader) = approver else {
-            self.checks.coverage.note("drains_refused");
-            return Ok(());
-        };
-        self.checks.coverage.note("drains_approved");
-        self.tell_lasting(format!("n{leader} approves the stop of n{victim}, which stops"));
-        self.crash(victim);
-        self.wait_for_service(&client, "a stop that drain approved").map(drop).map_err(|found| {
-            if found.rule == LIVENESS { Violation { rule: VERDICT, ..found } } else { found }
-        })
-    }
-
-    /// Sends a probe through the log. Returns the leader if it can then do without the victim.
-    fn approver_of_stop(&mut self, victim: u8, client: &[usize]) -> Result<Option<u8>, Violation> {
-        self.wait_for_service(client, "lasting faults")?;
-        let Some(leader) = self.leader().filter(|&it| self.is_running(it)) else { return Ok(None) };
-        let (through, own) = (self.status(leader).last.next(), self.own_time(leader));
-        self.node_mut(leader).replica.probe_log(own, through);
-        self.node_mut(leader).touched = true;
-        self.step_nodes()?;
-        self.run_watched(TIMEOUT / 4)?;
-        Ok(self.leader().filter(|&leader| {
-            let progress = self.node(leader).replica.progress(self.own_time(leader), through);
-            self.is_running(leader)
-                && progress.dispensable.contains(self.node(victim).id)
-                && !self.is_needed_for_space(victim, progress.counted.unwrap_or(NodeSet::EMPTY))
-        }))
-    }
-
-    /// Whether the voters that count and have free disk space are a majority only with the victim.
-    fn is_needed_for_space(&self, victim: u8, counted: NodeSet) -> bool {
-        let has_space = |node: &Node<W>| {
-            counted.contains(node.id) && node.disk.as_ref().is_none_or(|disk| !disk.is_full())
-        };
-        has_quorum(self, has_space)
-            && !has_quorum(self, |node| has_space(node) && node.id.number() != victim)
-    }
-
     /// V2, after all faults have ended and the members agree. Earlier complaints get some time to end.
     pub(crate) fn check_sound_verdict(&mut self) -> Found {
         let (quiet_from, mut since) = (self.now + 3 * TIMEOUT, self.now);
         while self.now < since + 2 * TIMEOUT {
             self.run_for(COMPARE_EVERY)?;
-            match self.complaint() {
-                Some(text) if self.now > quiet_from => return Err(Violation::new(VERDICT, text)),
+            match self.complaint(&self.facts_of_idle_cluster()) {
+                Some(text) if self.now > quiet_from => {
+                    return Err(Violation::new(VERDICT, format!("in a sound cluster, {text}")));
+                }
                 Some(_) => since = self.now,
                 None => {}
             }
         }
-        Ok(())
+        self.check_sound_drains(&self.facts_of_idle_cluster())
     }
 
-    /// What a living voter reports about itself or about another one.
-    fn complaint(&self) -> Option<String> {
+    /// The leader reports on its last entry instead of a probe, so that the members' logs stay equal.
+    fn facts_of_idle_cluster(&self) -> Facts {
+        let mut facts = self.facts();
+        facts.probe = self.leader().map(|id| {
+            let report =
+                of_replica::progress(&self.node(id).replica, self.own_time(id), LogIndex::ZERO);
+            Measurement::new(Ok(report), Duration::ZERO)
+        });
+        facts
+    }
+
+    /// What `health` or `/readyz` wrongly reports about the cluster or its living voters.
+    fn complaint(&self, facts: &Facts) -> Option<String> {
         let Some(leader) = self.leader() else { return Some("there is no leader".to_owned()) };
         let configuration = self.node(leader).replica.core()?.configuration();
         let voters = self.nodes.iter().filter(|it| it.alive && configuration.is_voter(it.life()));
-        let living = voters.clone().fold(NodeSet::EMPTY, |set, it| set.or(NodeSet::only(it.id)));
-        let spare = (living.len() as usize).checked_sub(configuration.voters.len() / 2 + 1);
-        voters.map(|node| node.id.number()).find_map(|node| {
-            let report = self.progress_of(node);
-            let is_right = report.counted == Some(living)
-                && report.tolerated_failures.map(usize::from) == spare;
-            let is_sound = report.stall.is_none()
-                && report.narrow_paths.and(living).is_empty()
-                && (is_right || node != leader);
-            (!is_sound)
-                .then(|| format!("in a sound cluster of {living:?}, n{node} reports {report:?}"))
+        let voters = Vec::from_iter(voters.map(|node| node.id.number()));
+        let health = health_of(facts);
+        let members = health.members.iter().filter(|member| voters.contains(&member.id));
+        let mut findings = health.cluster.iter().chain(members.flat_map(|it| &it.findings));
+        if let Some(finding) = findings.find(|finding| !self.is_justified(&finding.cause, leader)) {
+            return Some(format!("health reports {}: {}", finding.cause.name(), finding.cause));
+        }
+        for member in facts.members.iter().filter(|member| voters.contains(&member.id)) {
+            let narrow_paths = self.progress_of(member.id).narrow_paths;
+            let is_narrow = narrow_paths.iter().any(|to| voters.contains(&to.number()));
+            if is_narrow || !member.faults.is_empty() {
+                return Some(format!(
+                    "n{} reports {:?}, and narrow paths to {narrow_paths:?}",
+                    member.id, member.faults
+                ));
+            }
+        }
+        let counted = health.members.iter().filter(|member| member.counts == Some(true));
+        let counted = Vec::from_iter(counted.map(|member| member.id));
+        let spare = voters.len().checked_sub(configuration.voters.len() / 2 + 1);
+        let tolerated = health.tolerated_failures.map(usize::from);
+        (counted != voters || tolerated != spare).then(|| {
+            format!("health counts {counted:?} of {voters:?}, and tolerates {tolerated:?} failures")
         })
+    }
+
+    /// Whether a finding can be true of an idle cluster whose faults have ended.
+    fn is_justified(&self, cause: &Cause, leader: u8) -> bool {
+        match cause {
+            Cause::SessionsFull { .. } => {
+                self.status(leader).sessions >= self.knobs.limits.sessions_max as usize
+            }
+            // The random operator also asks for changes that cannot complete.
+            Cause::ChangePending(_) => true,
+            // A node remembers these faults until new traffic or its next attempt shows that they have ended.
+            Cause::NarrowPath | Cause::NoMulticast { .. } | Cause::Switch(_) => true,
+            _ => false,
+        }
     }
 }
