@@ -118,7 +118,9 @@ fn a_pause_during_a_sync_is_not_blamed_on_the_disk() {
     let _disk = HungDisk::new(cluster, id);
     put(&mut client, b"key", b"value");
     thread::sleep(Duration::from_millis(100));
-    cluster.signal(id, Signal::STOP);
+    // `signal` would wait for all threads to stop, and one is in the sync.
+    let pid = rustix::process::Pid::from_raw(cluster.pid(id).try_into().unwrap()).unwrap();
+    rustix::process::kill_process(pid, Signal::STOP).unwrap();
     thread::sleep(cluster.group().timing.election_max);
     cluster.signal(id, Signal::CONT);
     thread::sleep(Duration::from_millis(100));
