@@ -85,6 +85,8 @@ struct Retried {
     replier: Option<(NodeId, LogIndex)>,
     /// Whether `first_at` is when the request was ordered (D8).
     is_timed: bool,
+    /// Whether the request opens a session. Even its first attempt here may be a retry (D5).
+    is_opening: bool,
     /// The nodes whose replies were lost.
     failed: NodeSet,
     /// In the record of a session: the last request that this follower has answered (D6). In that of an opening: its
@@ -203,8 +205,8 @@ impl Detours {
         let first = self.first_place(key);
         let places = &mut self.requests[first..first + WAYS];
         // A single retry is usually the last one, so its record is replaced first.
-        let kept_until =
-            |it: &Retried| it.last_at + interval * if it.count > 1 { KEPT } else { it.count };
+        let kept = |it: &Retried| if it.count > 1 || it.is_opening { KEPT } else { it.count };
+        let kept_until = |it: &Retried| it.last_at + interval * kept(it);
         let retried = places.iter_mut().min_by_key(|it| (it.key != key, kept_until(it)))?;
         if retried.key != key && retried.count > 0 && now < retried.last_at + interval {
             return None;
@@ -230,7 +232,9 @@ impl Detours {
         }
         self.requests.resize(self.requests_max, Retried::default());
         let first = self.first_place(key);
-        let is_free = |it: &&mut Retried| it.count == 0 || now >= it.last_at + interval * KEPT;
+        let is_free = |it: &&mut Retried| {
+            (it.count == 0 && !it.is_opening) || now >= it.last_at + interval * KEPT
+        };
         let free = self.requests[first..first + WAYS].iter_mut().filter(is_free);
         if let Some(place) = free.min_by_key(|it| it.last_at) {
             let (first_at, last_at, replier) = (now, now, Some(replier));
@@ -260,7 +264,7 @@ impl Detours {
         }
         let (retried, is_known) = self.record(now, request_key(id), interval)?;
         if flags.opens {
-            retried.number = id.number;
+            (retried.number, retried.is_opening) = (id.number, true);
         }
         retried.count = retried.count.saturating_add((is_known || flags.repeats).into());
         (retried.count > 0).then_some(retried)
