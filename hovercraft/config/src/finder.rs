@@ -12,7 +12,8 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Instant;
+
+use raft_core::Instant;
 
 use crate::cluster::Cluster;
 use crate::names::Host;
@@ -31,7 +32,7 @@ pub struct MemberFinder {
     reported: Vec<SocketAddr>,
     lookup: Option<Lookup>,
     /// No lookup starts before this time.
-    due: Option<Instant>,
+    due: Instant,
     pause: Duration,
 }
 
@@ -57,7 +58,13 @@ impl MemberFinder {
     #[must_use]
     pub fn new(cluster: &Cluster, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
         let configured = addresses.into_iter().map(|it| Host::of(cluster, it)).collect();
-        Self { configured, reported: Vec::new(), lookup: None, due: None, pause: PAUSE_MIN }
+        Self {
+            configured,
+            reported: Vec::new(),
+            lookup: None,
+            due: Instant::ZERO,
+            pause: PAUSE_MIN,
+        }
     }
 
     /// Whether any address comes from a host name.
@@ -85,19 +92,20 @@ impl MemberFinder {
     }
 
     /// Call this after each attempt to reach the members. While none answers, it resolves their names again (F2).
-    /// Returns the changes that it has just learned of. [`Self::addresses`] includes them.
+    /// Returns the changes that it has just learned of. [`Self::addresses`] includes them. `now` may be of any
+    /// monotonic clock.
     pub fn poll(&mut self, now: Instant, is_answered: bool) -> Vec<Move> {
         let moves = self.finish_lookup(now);
         if is_answered {
             self.pause = PAUSE_MIN;
-        } else if self.lookup.is_none() && self.has_names() && self.due <= Some(now) {
+        } else if self.lookup.is_none() && self.has_names() && now >= self.due {
             self.start_lookup(now);
         }
         moves
     }
 
     fn start_lookup(&mut self, now: Instant) {
-        self.due = Some(now + self.pause);
+        self.due = now + self.pause;
         self.pause = (2 * self.pause).min(PAUSE_MAX);
         let (hosts, found) = (self.configured.clone(), Arc::new(OnceLock::new()));
         let result = Arc::clone(&found);
@@ -153,7 +161,7 @@ mod tests {
 
     #[test]
     fn names_are_resolved_again_only_while_no_member_answers() {
-        let (mut finder, now) = (finder(), Instant::now());
+        let (mut finder, now) = (finder(), Instant::ZERO);
         finder.set_reported(vec![at("127.0.0.8:8000"), at("127.0.0.9:8000")]);
         assert!(finder.poll(now, true).is_empty() && finder.lookup.is_none());
         assert!(finder.poll(now, false).is_empty());
@@ -167,10 +175,10 @@ mod tests {
 
     #[test]
     fn lookups_back_off() {
-        let (mut finder, began) = (finder(), Instant::now());
+        let mut finder = finder();
         let mut starts = Vec::new();
         for millis in (0..12_000).step_by(250) {
-            let now = began + Duration::from_millis(millis);
+            let now = Instant::from_millis(millis);
             finder.poll(now, false);
             if finder.lookup.is_some() {
                 starts.push(millis);

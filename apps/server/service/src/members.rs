@@ -13,6 +13,7 @@ use crate::wire::STATUS;
 pub struct Members {
     builder: ClientBuilder,
     finder: MemberFinder,
+    created_at: Instant,
     /// They are sorted.
     addresses: Vec<SocketAddr>,
     /// The addresses without those of learners.
@@ -29,7 +30,14 @@ impl Members {
         let addresses = sorted(group.flat_map(|it| &it.members).map(|it| it.admin).collect());
         let voters = addresses.clone();
         let finder = MemberFinder::new(builder.get_cluster(), addresses.clone());
-        Self { builder: builder.clone(), finder, addresses, voters, index: 0 }
+        Self {
+            builder: builder.clone(),
+            finder,
+            created_at: Instant::now(),
+            addresses,
+            voters,
+            index: 0,
+        }
     }
 
     /// The addresses, in ascending order.
@@ -65,7 +73,7 @@ impl Members {
             return false;
         };
         let answer = reader.read_at_least(index.max(self.index), STATUS);
-        self.finder.poll(Instant::now(), answer.is_ok());
+        self.finder.poll(self.created_at.elapsed(), answer.is_ok());
         let Ok(answer) = answer else { return false };
         self.index = answer.index;
         let addresses = sorted(reader.members().to_vec());

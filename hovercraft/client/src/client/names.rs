@@ -42,7 +42,7 @@ impl Names {
         let is_waiting = unanswered > self.unanswered || endpoint.has_lost_contact();
         let is_answered = answered > self.answered || !is_waiting;
         (self.answered, self.unanswered) = (answered, unanswered);
-        let moves = self.finder.poll(std::time::Instant::now(), is_answered);
+        let moves = self.finder.poll(now, is_answered);
         if !moves.is_empty() {
             let moved = |from| moves.iter().find(|it| it.from == from).map_or(from, |it| it.to);
             endpoint.move_servers(now, moved);

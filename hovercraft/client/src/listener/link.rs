@@ -8,6 +8,7 @@ use core::time::Duration;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
+use dataplane::clock::Clock;
 use hovercraft_config::MemberFinder;
 use hovercraft_streams::wire::{End, Operation, Record, Request};
 use hovercraft_types::keys::MacKey;
@@ -37,6 +38,7 @@ pub(super) struct Link {
     nodes: Vec<SocketAddr>,
     /// The source of `nodes`, unless the caller has chosen them.
     finder: Option<MemberFinder>,
+    clock: Clock,
     /// The position in `nodes` of the current or next connection.
     place: usize,
     key: Option<MacKey>,
@@ -90,6 +92,7 @@ impl Link {
         let has_one_network = group.members.iter().all(|it| it.admin.ip() == it.data.ip());
         Ok(Self {
             finder: sources.is_none().then(|| MemberFinder::new(&builder.cluster, nodes.clone())),
+            clock: builder.clock,
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
             key: builder
@@ -182,7 +185,7 @@ impl Link {
             self.outage = None;
             if let Some(finder) = &mut self.finder {
                 finder.set_reported(members);
-                finder.poll(Instant::now(), true);
+                finder.poll(self.clock.now(), true);
                 self.nodes = finder.addresses();
                 self.place = self.nodes.iter().position(|&it| it == node).unwrap_or(0);
             }
@@ -261,7 +264,7 @@ impl Link {
     /// Every node has failed, so the members may have moved. The next round starts at a new address, if there is one.
     fn resolve_names(&mut self) {
         let Some(finder) = &mut self.finder else { return };
-        if let Some(moved) = finder.poll(Instant::now(), false).first() {
+        if let Some(moved) = finder.poll(self.clock.now(), false).first() {
             self.nodes = finder.addresses();
             self.place = self.nodes.iter().position(|&it| it == moved.to).unwrap_or(0);
             self.failures.retain(|(node, _)| self.nodes.contains(node));

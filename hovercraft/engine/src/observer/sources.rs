@@ -63,7 +63,8 @@ impl Prober {
                 Err(why) => reasons.push(format!("{address}: {why}")),
             }
         }
-        for Move { from, to, .. } in observer.finder().poll(Instant::now(), !useful.is_empty()) {
+        let moves = observer.finder().poll(observer.plan.udp.clock.now(), !useful.is_empty());
+        for Move { from, to, .. } in moves {
             info!(%from, %to, "a member's host name resolves to a new address");
         }
         useful.sort_by_key(|candidate| rank(&candidate.position, received));
