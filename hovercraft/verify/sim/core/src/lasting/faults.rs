@@ -107,11 +107,8 @@ impl<W: Workload> Cluster<W> {
 
     /// Some of the clients that retry for long enough, and a new one. The others send a light load, or an overload.
     fn choose_clients(&mut self, random: &mut Random) -> Vec<usize> {
-        // A middlebox that is full refuses all clients alike, so it promises no client any progress.
-        let reaches_leader =
-            self.knobs.middlebox.is_none_or(|limit| limit as usize > OVERLOAD_IN_FLIGHT);
-        let is_overloaded =
-            reaches_leader && Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
+        let is_overloaded = self.has_admission_control()
+            && Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
         let mut chosen = Vec::new();
         for (place, client) in self.clients.iter_mut().enumerate() {
             let Habits { mode, give_up_after, .. } = client.habits;
@@ -130,6 +127,15 @@ impl<W: Workload> Cluster<W> {
         self.add_client(habits);
         self.knobs.clients.push(habits);
         chosen
+    }
+
+    /// Whether an overload meets the leader's admission control, which promises each client progress (HC20f). A full
+    /// middlebox and a full unordered set turn all clients away alike.
+    fn has_admission_control(&self) -> bool {
+        let room = self.knobs.room;
+        let admitted = OVERLOAD_IN_FLIGHT.min(room.in_system_max as usize);
+        self.knobs.middlebox.is_none_or(|limit| limit as usize > OVERLOAD_IN_FLIGHT)
+            && room.unordered_max as usize > admitted
     }
 
     /// Slows all services down, and adds a client that offers several times what they can execute.
