@@ -177,10 +177,16 @@ impl<'a> Situation<'a> {
                 // A member that counts has not moved, so the sender is a copy.
                 let moved =
                     analysis.members.iter().find(|it| it.id == sender && it.counts == Some(false));
-                moved.map_or(Remedy::Standard(Check::Address), |member| Remedy::Readdress {
+                // Its admin port may have moved too. Only the file or an answer shows where that is.
+                let mut listed = analysis.facts.file.members.iter();
+                let listed = listed.find(|it| it.id.number() == sender && it.data == from);
+                let admin = moved.and_then(|member| {
+                    listed.map(|it| it.admin).or(member.answers.then_some(member.admin))
+                });
+                admin.map_or(Remedy::Standard(Check::Address), |admin| Remedy::Readdress {
                     id: sender,
                     data: from,
-                    admin: member.admin,
+                    admin,
                 })
             }
             _ => Remedy::Standard(cause.check()),

@@ -137,6 +137,19 @@ fn a_moved_member_has_one_remedy() {
 }
 
 #[test]
+fn a_member_on_another_host_gets_the_admin_address_of_the_file() {
+    let mut facts = probed(cluster(), &[1, 2]);
+    noticed(&mut facts, 1).wrong_address = Some((3, data(33)));
+    stop(&mut facts, 3);
+    assert_eq!(remedies(&facts, 0), [Remedy::Standard(Check::Address)]);
+    (facts.file.members[2].data, facts.file.members[2].admin) = (data(33), admin(33));
+    assert_eq!(
+        remedies(&facts, 0),
+        [Remedy::Readdress { id: 3, data: data(33), admin: admin(33) }]
+    );
+}
+
+#[test]
 fn slow_disks_explain_a_missing_leader_only_if_a_majority_runs() {
     let mut facts = led_by(None);
     let check_network = Remedy::Standard(Check::ClusterLeader);
