@@ -38,7 +38,7 @@ const TERMS_BEFORE_BACKOFF: u32 = 2;
 
 /// I6, I7: the greatest factor by which a measurement or the backoff may exceed the configured timeout. It bounds the
 /// time to recover from a fault that has ended.
-const STRETCH_MAX: u32 = 16;
+pub(crate) const STRETCH_MAX: u32 = 16;
 
 /// A node's role in its current term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]

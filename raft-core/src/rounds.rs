@@ -4,7 +4,7 @@
 //! - T1. A leader steps down if, within its timeout, no majority replied to rounds opened in that period.
 //! - T2. A leader accepts no commands during a transfer, until the transfer has failed for that timeout (faults.md R27).
 //! - T3. That timeout is the maximum election timeout, or twice the time that the leader waited for its votes if that
-//!   is longer. The wait is a round trip and a sync of a majority.
+//!   is longer. The wait is a round trip and a sync of a majority. It may also include a pause, so it has a cap.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ use planted::Plant;
 
 use crate::Instant;
 use crate::config::Config;
-use crate::election::Role;
+use crate::election::{Role, STRETCH_MAX};
 use crate::entry::Command;
 use crate::ids::{LogIndex, Member, NodeId, NodeSet, Round, Seq};
 use crate::late_news::LateNews;
@@ -89,7 +89,8 @@ impl Leading {
         self.round = Round::ZERO.next();
         self.check_from = self.round;
         self.heartbeat_at = now + config.heartbeat_interval;
-        self.timeout = config.election_timeout_max.max(2 * votes_took);
+        let least = config.election_timeout_max;
+        self.timeout = (2 * votes_took).clamp(least, least * STRETCH_MAX);
         self.check_at = now + self.timeout;
         self.transfer = None;
         self.late = None;
