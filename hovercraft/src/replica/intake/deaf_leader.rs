@@ -86,8 +86,8 @@ struct LongPlain {
 /// Evidence that this leader has missed requests that a follower received.
 #[derive(Clone, Copy, Debug)]
 struct Missed {
-    /// The follower that reported it.
-    by: Member,
+    /// The followers that have reported it.
+    by: NodeSet,
     /// When the leader last received a multicast request.
     heard: Instant,
     /// Whether the leader has since read every packet that arrived before the report.
@@ -191,7 +191,9 @@ impl Replica {
         let has_log = core.match_index(from.id) == Some(core.last_index());
         if silent && missed && has_log && now >= self.intake.deaf_leader.next_transfer {
             let heard = self.intake.deaf_leader.group_heard;
-            self.intake.deaf_leader.missed = Some(Missed { by: from, heard, read_on: false });
+            let earlier = self.intake.deaf_leader.missed.filter(|it| it.heard == heard);
+            let by = earlier.map_or(NodeSet::EMPTY, |it| it.by).or(NodeSet::only(from.id));
+            self.intake.deaf_leader.missed = Some(Missed { by, heard, read_on: false });
         }
     }
 
@@ -205,7 +207,7 @@ impl Replica {
         if !missed.read_on {
             self.intake.deaf_leader.missed = Some(Missed { read_on: true, ..missed });
         } else if self.intake.deaf_leader.group_heard == missed.heard {
-            let started = self.step_aside(now, |peer| peer.member == missed.by);
+            let started = self.step_aside(now, |peer| missed.by.contains(peer.member.id));
             if started {
                 self.counters.handed_over_deaf += 1;
                 self.intake.deaf_leader.next_transfer = self.detour_end(now);
