@@ -13,8 +13,8 @@
 //! Invariants:
 //! - L1. A refusal is evidence only right after a connection has ended. The admin port may never have been reachable.
 //! - L2. Each gap between two heartbeats gets at most one probe.
-//! - L3. A hint is repeated, because a pre-vote can be lost, and the leader's last appends can arrive after it. Nothing
-//!   else happens meanwhile, so no attempt to connect can delay it.
+//! - L3. A hint is repeated, because a pre-vote can be lost, and the leader's last appends can arrive after it. No
+//!   attempt to connect delays it. Only the end of the connection ends the repetitions early.
 
 use core::time::Duration;
 
@@ -251,6 +251,8 @@ impl LeaderWatch {
     /// If there was none.
     pub fn closed(&mut self, now: Instant) {
         assert!(matches!(self.link, Link::Up(_) | Link::Closing { .. }), "there is no connection");
+        // Hints for a silent host must not delay the new connection, whose refusal is better evidence.
+        self.hints = None;
         // A peer that closes every connection at once must not keep the driver busy.
         let is_repeated = self.closed_at.replace(now).is_some_and(|at| now < at + RECONNECT_PAUSE);
         self.link =
@@ -320,6 +322,15 @@ mod tests {
             let found = actions(&mut watch, 10, silent_at + 1, facts);
             assert_eq!(found, [(110, Action::Probe), (silent_at.into(), hint)]);
         }
+    }
+
+    #[test]
+    fn the_end_of_the_connection_ends_the_hints_for_a_silent_host() {
+        let mut watch = connected();
+        let facts = Facts { heard: Some(ms(10)), is_unacknowledged: true, ..Facts::default() };
+        assert_eq!(actions(&mut watch, 10, 181, facts).len(), 2, "a probe and a hint");
+        watch.closed(ms(181));
+        assert_eq!(watch.poll(ms(181), facts), Action::Connect);
     }
 
     #[test]
