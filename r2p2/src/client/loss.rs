@@ -85,6 +85,7 @@ pub(super) struct Loss {
 struct Answer {
     sent: Sent,
     tries: u32,
+    refusals: u32,
     is_long: bool,
 }
 
@@ -120,7 +121,7 @@ impl Loss {
     #[inline(always)]
     pub(super) fn answered(&mut self, now: Instant, open: &Open) {
         let (sent, is_long) = ((open.sent_at, open.number), open.heard_at.is_some());
-        self.answer = Some(Answer { sent, tries: open.tries, is_long });
+        self.answer = Some(Answer { sent, tries: open.tries, refusals: open.refusals, is_long });
         self.answered_at = now;
     }
 
@@ -258,7 +259,9 @@ impl Client {
         Ok(())
     }
 
-    fn measure(&mut self, Answer { sent, tries, is_long }: Answer) {
+    fn measure(&mut self, Answer { sent, tries, refusals, is_long }: Answer) {
+        // A refused attempt gets no reply, so it neither makes the sample ambiguous nor shows a timer that is too short.
+        let tries = tries.saturating_sub(refusals).max(1);
         let answered = self.ordered_answers();
         let pauses = is_long && !self.recent_pause().is_zero();
         let loss = &mut self.loss;
