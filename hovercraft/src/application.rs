@@ -43,6 +43,7 @@ mod flushing;
 pub(crate) mod kept;
 mod last_reply;
 mod leaving;
+mod link;
 mod long_replies;
 mod snapshots;
 mod timing;
@@ -100,6 +101,9 @@ pub struct Application<S> {
     short_from: LogIndex,
     /// Its length.
     long_reply_bytes: u32,
+    /// The bytes of long replies that were sent, and the total at which this half waits (HC20e).
+    link_bytes: u64,
+    link_limit: u64,
     log_time_us: u64,
     heard_us: u64,
     commands: u32,
@@ -139,6 +143,8 @@ impl<S: Service + 'static> Application<S> {
             started: LogIndex::ZERO,
             short_from: LogIndex::ZERO,
             long_reply_bytes: 0,
+            link_bytes: 0,
+            link_limit: u64::MAX,
             log_time_us: 0,
             heard_us: 0,
             commands: 0,
@@ -249,7 +255,10 @@ impl<S: Service + 'static> Application<S> {
 
     fn send_long(&mut self, now: Instant, transmit: &mut Transmit<'_>) {
         self.counters.too_late += self.leaving.stop_late(now, self.heard_us, &mut self.long);
-        while let Some(paced) = self.long.poll(now) {
+        while !self.waits_for_link()
+            && let Some(paced) = self.long.poll(now)
+        {
+            self.link_bytes += (paced.head.len() + paced.payload.len()) as u64;
             transmit(paced.to, &paced.head, paced.payload);
         }
         self.long.expire(now);
@@ -259,7 +268,7 @@ impl<S: Service + 'static> Application<S> {
     #[inline]
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.long.is_empty() {
+        if self.long.is_empty() || self.waits_for_link() {
             return self.finished.deadline();
         }
         self.long.deadline().into_iter().chain(self.finished.deadline()).min()

@@ -254,6 +254,12 @@ impl Repliers {
         self.writes.wrapping_sub(self.emptied_at[node.place()])
     }
 
+    /// The replies that a node owes.
+    #[inline(always)]
+    fn owed(&self, node: NodeId) -> u64 {
+        self.queue(node).saturating_sub(self.of_others(node))
+    }
+
     /// The writes in a node's queue that other nodes answer.
     fn of_others(&self, node: NodeId) -> u64 {
         self.assigned.count().wrapping_sub(self.none_of_others_at[node.place()])

@@ -311,6 +311,14 @@ impl Store {
         }
     }
 
+    /// Makes a waiting body as young as its client's retry.
+    pub(crate) fn renew(&mut self, at: BodyRef, origin: Origin) {
+        assert!(self.is_waiting(at), "S2: only a waiting body has an age");
+        assert!(self.key(at).id.session != 0, "HC8: only a session catches a late copy");
+        self.slots[at.place()].origin = origin;
+        self.move_to_end(at);
+    }
+
     /// Drops waiting bodies whose age has reached `expiry`, oldest arrivals first.
     #[inline]
     pub fn expire(&mut self, now: Instant, passed_us: u64, expiry: Duration, pool: &mut Pool) {
@@ -323,7 +331,7 @@ impl Store {
     }
 
     /// Removes a body that has waited for too long, and counts it.
-    pub(crate) fn drop_expired(&mut self, at: BodyRef, pool: &mut Pool) {
+    fn drop_expired(&mut self, at: BodyRef, pool: &mut Pool) {
         if self.slots[at.place()].burst == UNCHECKED {
             self.retries_expired += 1;
         } else {

@@ -1,4 +1,4 @@
-//! Many clients that ask for long replies over a slow link (HC20d).
+//! Many clients that ask for long replies over a slow link (HC20d, HC20e).
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -73,4 +73,9 @@ fn many_clients_with_one_request_each_do_not_fill_the_link_with_duplicates() {
         });
         testing::timely!(rate >= 120, "{rate} replies/s");
     });
+    let throttled = ALL.map(|node| counter(&cluster, node, "throttled_for_links"));
+    assert!(
+        throttled.iter().any(|&times| times > 0),
+        "the output scheduler has found no full link"
+    );
 }

@@ -231,6 +231,7 @@ impl<S: Service + 'static> Application<S> {
         let form = self.count_reply(to, outcome, executed);
         let address = to.client.socket();
         if fits_one_packet(&form, address, len) {
+            self.link_bytes += len as u64;
             return transmit(address, &form.single(), self.reply.bytes());
         }
         let body = self.reply.share(&mut self.pool, &mut self.counters.reply_bytes_copied);

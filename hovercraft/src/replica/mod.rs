@@ -26,6 +26,7 @@
 //! | `catch_up` | snapshot transfer and installation |
 //! | `storage` | the log on disk |
 //! | `progress` | measures progress, and detects paths that drop long packets |
+//! | `scheduler` | holds long replies back, so that messages between nodes do not wait behind them |
 //! | `peers` | one record of each member, which decides who counts, replies and leads next |
 //! | `status` | read-only reports |
 //!
@@ -69,6 +70,7 @@ mod planted_bugs;
 mod progress;
 mod reads;
 mod replication;
+mod scheduler;
 mod settings;
 mod status;
 mod storage;
@@ -96,6 +98,7 @@ use progress::Monitor;
 pub use progress::{Progress, Stall};
 use reads::Reads;
 use replication::Replication;
+use scheduler::Scheduler;
 pub use settings::{Mode, Settings};
 pub use status::{Counters, Gauges, ProtocolState, Queue, Role, Standing, Status};
 use storage::Storage;
@@ -120,6 +123,7 @@ pub struct Replica {
     catch_up: CatchUp,
     storage: Storage,
     monitor: Monitor,
+    scheduler: Scheduler,
     keys: Keys,
 
     // Shared by all modules.
@@ -163,6 +167,7 @@ impl Replica {
             catch_up: CatchUp::new(settings.seed, now),
             storage: Storage::default(),
             monitor: Monitor::new(&settings, now),
+            scheduler: Scheduler::new(&settings, now),
             keys: Keys::new(&settings),
             inlining: Inlining::of(settings.mode),
             core: membership::no_member(&settings, now),

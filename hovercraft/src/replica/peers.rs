@@ -92,6 +92,11 @@ impl Peer {
         self.is_voter && !self.is_outgoing && !self.has_namesake && !self.is_leaving
     }
 
+    /// Whether it is at work on the entries up to `index`.
+    pub(super) fn will_apply(&self, index: LogIndex) -> bool {
+        self.answers && self.stores && self.applied < Some(index)
+    }
+
     pub(super) fn fitness(&self) -> Fitness {
         Fitness {
             is_present: self.answers && !self.is_leaving,

@@ -104,9 +104,7 @@ impl Replica {
             self.check_members(now);
         }
         let is_new_round = self.core.newest_round().0 != round;
-        if is_new_round {
-            self.sample_window();
-        }
+        self.tick_scheduler(now);
         self.probe_tail(now, is_new_round);
         self.check_leave(now);
         if self.monitor.deadline().is_some() {
@@ -129,12 +127,7 @@ impl Replica {
         self.send_packets_wanted(now);
         self.send_in_system(now);
         self.intake.expire(now, &mut self.pool);
-        self.store.expire(
-            now,
-            self.heard.passed_us(),
-            self.unordered_for(self.leads()),
-            &mut self.pool,
-        );
+        self.store.expire(now, self.heard.passed_us(), self.unordered_for(), &mut self.pool);
     }
 
     /// The next output: all packets first, then all commands, each oldest first.
@@ -170,7 +163,7 @@ impl Replica {
         if self.store.has_waiting()
             && let Some(at) = self.store.next_waiting(None)
         {
-            let expiry = saturating_ns(self.unordered_for(self.leads()));
+            let expiry = saturating_ns(self.unordered_for());
             first = first.min(nanoseconds(self.store.origin(at).age_from).saturating_add(expiry));
         }
         // The other timers are mostly off. As a cold branch, each of them costs one comparison.
@@ -183,6 +176,7 @@ impl Replica {
         or(Some(self.keys.rewrap_at()).filter(|at| at.as_secs() < u64::MAX));
         or(self.machine.exists().then(|| self.machine.deadline()));
         or(self.monitor.deadline());
+        self.scheduler.deadlines(&mut or);
         or(self.reads_deadline());
         or(self.reads.retry_deadline());
         self.membership_deadlines(&mut or);

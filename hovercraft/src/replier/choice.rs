@@ -170,11 +170,10 @@ impl Repliers {
     pub(super) fn has_room(&self, node: NodeId) -> bool {
         let reported = self.applied[node.place()].is_some();
         let queue = self.queue(node);
-        let owed = || queue.saturating_sub(self.of_others(node));
         // The window is at least the bound.
         let has_room = || {
             queue < self.bound
-                || (queue < self.window && owed() < self.bound)
+                || (queue < self.window && self.owed(node) < self.bound)
                 || planted::is(Plant::Hc4Bound)
         };
         (reported && has_room()) || planted::is(Plant::H10)

@@ -1,7 +1,8 @@
 //! With long replies, the links are the bottleneck and not the execution queues (design HC4d).
 //!
 //! Every node executes every write, so for a write the choice of its replier moves only bytes. The leader counts the
-//! bytes that it has given each link, its own appends included, and picks the link with the fewest.
+//! bytes that it has given each link, its own appends included, and picks the link with the fewest. It leaves out a node
+//! that lags. While replies wait for full links, that is one which owes far more replies than another.
 
 use raft_core::ids::{NodeId, NodeSet};
 
@@ -19,7 +20,8 @@ const CREDIT_MAX: u64 = 8;
 pub(super) struct Links {
     /// The length of recent replies; zero while they are short.
     reply_bytes: u32,
-    are_replies_long: bool,
+    /// Whether replies wait in the nodes for their links (HC20e).
+    are_full: bool,
     bytes: [u64; NODES],
 }
 
@@ -34,13 +36,12 @@ impl Repliers {
     #[inline]
     pub(crate) fn set_reply_bytes(&mut self, bytes: u32) {
         let is_jbsq = matches!(self.policy, ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating);
-        self.links.are_replies_long = bytes > LONG;
         self.links.reply_bytes = if bytes > LONG && is_jbsq { bytes } else { 0 };
     }
 
     #[inline]
-    pub(crate) fn are_replies_long(&self) -> bool {
-        self.links.are_replies_long
+    pub(crate) fn set_links_full(&mut self, are_full: bool) {
+        self.links.are_full = are_full;
     }
 
     /// The leader has sent a message of `len` bytes to each of these.
@@ -54,8 +55,13 @@ impl Repliers {
     #[inline(never)]
     pub(super) fn choose_by_link(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let open = among(self.candidates(eligible, leader), |node| self.has_room(node));
-        let shortest = open.iter().map(|node| self.queue(node)).min()?;
-        let able = among(open, |node| self.queue(node) <= 2 * shortest + SLACK + self.slack);
+        let able = if self.links.are_full {
+            let fewest = open.iter().map(|node| self.owed(node)).min()?;
+            among(open, |node| self.owed(node) <= fewest + SLACK)
+        } else {
+            let shortest = open.iter().map(|node| self.queue(node)).min()?;
+            among(open, |node| self.queue(node) <= 2 * shortest + SLACK + self.slack)
+        };
         let Links { reply_bytes, bytes, .. } = &mut self.links;
         let busiest = able.iter().map(|node| bytes[node.place()]).max()?;
         let floor = busiest.saturating_sub(CREDIT_MAX * u64::from(*reply_bytes));

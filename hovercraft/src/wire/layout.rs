@@ -238,7 +238,7 @@ impl Kind {
             }
             Self::Counted => (ONE_WAY, TROUBLE, COUNT | TERM),
             Self::Probe => (REQUEST, TROUBLE, ROUND),
-            Self::Echo => (REPLY, LONG, ROUND),
+            Self::Echo => (REPLY, LONG, ROUND | COMMIT),
             Self::Relay => (ONE_WAY, 0, TERM | ROUND),
             Self::RolledBack => {
                 (ONE_WAY, 0, COUNT | TERM | PREVIOUS_INDEX | PREVIOUS_TERM | COMMIT | ROUND)

@@ -21,6 +21,12 @@ pub(crate) const READS: u16 = 6;
 /// The level that introduced the message of design HC18b.
 const ROLLBACKS: u16 = 7;
 
+/// A probe with this number or a higher one asks for a [`Notice::TimedEcho`]. Earlier releases use lower numbers.
+pub(crate) const TIMED_PROBES: u64 = 3 << 62;
+
+/// A probe with this number tells the leader that replies wait for its sender's link. It needs no echo.
+pub(crate) const FULL_LINK: u64 = u64::MAX;
+
 /// What such a message says.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -67,6 +73,13 @@ pub enum Notice {
     RetryReply(RetryQuery, Occupancy),
     /// The leader suspects that the receiver has lost entries.
     RolledBack(Rollback),
+    /// The answer to a probe of the output scheduler.
+    TimedEcho {
+        /// The probe's number.
+        number: u64,
+        /// When the probe arrived, in microseconds of the sender's monotonic clock. It is not zero.
+        arrival_us: u64,
+    },
 }
 
 /// What a leader knows about the log of a follower that rejects entries which it has acknowledged.
@@ -117,9 +130,11 @@ impl Notice {
             Self::ReadQuery(_) | Self::ReadReply(_) => READS,
             Self::RetryQuery(_) | Self::RetryReply(..) => RETRY_CHECKS,
             Self::RolledBack(_) => ROLLBACKS,
-            Self::Counted { .. } | Self::Probe { .. } | Self::Echo { .. } | Self::Relay(..) => {
-                PROGRESS
-            }
+            Self::Counted { .. }
+            | Self::Probe { .. }
+            | Self::Echo { .. }
+            | Self::TimedEcho { .. }
+            | Self::Relay(..) => PROGRESS,
         }
     }
 }
@@ -142,6 +157,9 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
             // An opened message has lost its MAC.
             let is_long = [PACKET_MAX, PACKET_MAX - MAC_LEN].contains(&packet.len());
             Notice::Probe { number, is_long, is_narrow: has(TROUBLE) }
+        }
+        Kind::Echo if raw.commit.get() != 0 => {
+            Notice::TimedEcho { number, arrival_us: raw.commit.get() }
         }
         Kind::Echo => Notice::Echo { number, is_long: has(LONG) },
         Kind::Relay => Notice::Relay(term, number),
@@ -199,6 +217,9 @@ impl Encoder {
                 (Kind::Probe, numbered(number, flag(is_narrow, TROUBLE)))
             }
             Notice::Echo { number, is_long } => (Kind::Echo, numbered(number, flag(is_long, LONG))),
+            Notice::TimedEcho { number, arrival_us } => {
+                (Kind::Echo, RawHead { commit: U64::new(arrival_us), ..numbered(number, 0) })
+            }
             Notice::RetryQuery(query) => (Kind::RetryQuery, query.to_raw(0)),
             Notice::RetryReply(query, occupancy) => {
                 (Kind::RetryReply, query.to_raw(occupancy.to_flags()))
@@ -251,6 +272,7 @@ mod tests {
             (Notice::Counted { term, voters, is_stuck: true }, 0x71, 28, 13),
             (Notice::Probe { number: 5, is_long: false, is_narrow: true }, 0x51, 29, 79),
             (Notice::Echo { number: 5, is_long: true }, 0x61, 30, 79),
+            (Notice::TimedEcho { number: 9, arrival_us: 5 }, 0x61, 30, 71),
             (Notice::Relay(term, 5), 0x71, 31, 79),
             (Notice::RolledBack(rollback), 0x71, 35, 71),
         ] {

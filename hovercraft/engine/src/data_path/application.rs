@@ -10,6 +10,8 @@
 //! - P3. Replies are flushed between executions as [`Flushing`] says, and at the end of a turn. The clock is read after
 //!   every slow execution, also within a run. The replies of a batch leave together.
 //! - P4. A batch completes in the turn that started it, so queries see a service state that matches the log position.
+//! - P5. No command starts while replies wait for the link (HC20e). Their bytes are reported after the flush, so that
+//!   the network half's probe follows them.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -202,7 +204,12 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         if !self.commands.is_empty() {
             works();
         }
-        let done = self.execute(begin);
+        let link_bytes = self.application.link_bytes();
+        let link_limit = self.shared.link_limit();
+        if link_limit != self.application.link_limit() {
+            self.follow_link_limit(begin, link_limit);
+        }
+        let done = if self.application.waits_for_link() { 0 } else { self.execute(begin) };
         if done > 0 {
             self.shared.set_long_reply_bytes(self.application.long_reply_bytes());
         }
@@ -220,12 +227,25 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         self.queue.flush();
         self.flushing.end_turn();
         self.gateway.wake();
-        if let Some(waker) = self.wake_network.as_ref().filter(|_| done > 0 && self.apart) {
+        let has_used_link = self.application.link_bytes() != link_bytes;
+        if has_used_link {
+            self.shared.set_link_bytes(self.application.link_bytes());
+        }
+        let has_news = done > 0 || has_used_link;
+        if let Some(waker) = self.wake_network.as_ref().filter(|_| has_news && self.apart) {
             waker.wake();
         }
-        let (queue, application, busy) = (&self.queue, &self.application, done + asked > 0);
+        let (queue, application, busy) = (&self.queue, &self.application, has_news || asked > 0);
         self.publisher.turn(begin, busy, |tell| queue_totals(queue, tell), || numbers(application));
         Turn { now: begin, busy, requests: busy, stop }
+    }
+
+    #[cold]
+    fn follow_link_limit(&mut self, now: Instant, limit: u64) {
+        let (heard_us, queue) = (self.shared.heard_us(), &mut self.queue);
+        self.application.set_link_limit(now, heard_us, limit, &mut |to, head, payload| {
+            queue.send(to, head, payload);
+        });
     }
 
     /// The application, for callers that run the turns themselves.
@@ -240,7 +260,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
 
     /// The time of the next turn if no input arrives.
     pub(crate) fn deadline(&self) -> Instant {
-        self.application.deadline().unwrap_or(Instant::MAX).min(self.gathering.deadline())
+        let own = self.application.deadline().unwrap_or(Instant::MAX);
+        if self.application.waits_for_link() { own } else { own.min(self.gathering.deadline()) }
     }
 
     /// Sleeps until a wake-up or the timeout.
@@ -317,6 +338,9 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             self.application.handled(now);
             self.flushing.executed(now);
             self.publisher.beat(now);
+            if batch.is_none() && self.application.waits_for_link() {
+                break;
+            }
         }
         done
     }

@@ -46,6 +46,8 @@ pub(crate) struct Turn {
 pub(crate) struct Shared {
     progress: CachePadded<Progress>,
     heard: CachePadded<AtomicU64>,
+    /// The bitwise complement of the output scheduler's limit, so that there is none at first.
+    link_limit: CachePadded<AtomicU64>,
     executing: CachePadded<Executing>,
     /// Whether each half has a thread of its own.
     apart: AtomicBool,
@@ -59,6 +61,7 @@ struct Progress {
     applied: AtomicU64,
     stopped: AtomicBool,
     long_reply_bytes: AtomicU64,
+    link_bytes: AtomicU64,
 }
 
 /// Which unreported requests the service works on (HC5a). The network half reads this only every few milliseconds.
@@ -119,6 +122,24 @@ impl Shared {
 
     pub(crate) fn long_reply_bytes(&self) -> u32 {
         u32::try_from(self.progress.long_reply_bytes.load(Ordering::Relaxed)).unwrap_or(u32::MAX)
+    }
+
+    /// Publishes the total bytes of the long replies that the application half has passed to the network (HC20e).
+    pub(crate) fn set_link_bytes(&self, bytes: u64) {
+        self.progress.link_bytes.store(bytes, Ordering::Release);
+    }
+
+    pub(crate) fn link_bytes(&self) -> u64 {
+        self.progress.link_bytes.load(Ordering::Acquire)
+    }
+
+    /// Publishes the total at which the application half must wait.
+    pub(crate) fn set_link_limit(&self, limit: u64) {
+        self.link_limit.store(!limit, Ordering::Relaxed);
+    }
+
+    pub(crate) fn link_limit(&self) -> u64 {
+        !self.link_limit.load(Ordering::Relaxed)
     }
 
     /// Publishes the log time that the network half has received.

@@ -57,6 +57,9 @@ pub(crate) struct Network<Q> {
     addresses_version: AddressesVersion,
     /// Commands that the application half is known to have taken.
     taken: u64,
+    /// The output scheduler's values, as last exchanged with the application half.
+    link_bytes: u64,
+    link_limit: u64,
     snapshot_io: SnapshotPort,
     disk: Option<DiskPort>,
     tap: Tap,
@@ -113,6 +116,8 @@ impl<Q: Queue> Network<Q> {
             destinations,
             addresses_version: AddressesVersion::default(),
             taken,
+            link_bytes: 0,
+            link_limit: u64::MAX,
             snapshot_io,
             disk: None,
             tap: Tap::default(),
@@ -188,6 +193,11 @@ impl<Q: Queue> Network<Q> {
             self.replica.set_short_replies(short);
             self.replica.set_answers_hold_up(!short && !self.apart);
         }
+        let link_bytes = self.shared.link_bytes();
+        if link_bytes != self.link_bytes {
+            self.link_bytes = link_bytes;
+            self.replica.set_link_bytes(now, link_bytes);
+        }
         let mut stop = false;
         let (replica, queue) = (&mut self.replica, &self.queue);
         work += self.mailbox.take(|question| match question {
@@ -222,6 +232,11 @@ impl<Q: Queue> Network<Q> {
             disk.take_writes(&mut self.replica);
             stop |= disk.has_failed();
         }
+        // The application half must not wait for a network half that has stopped.
+        let link_limit = if stop { u64::MAX } else { self.replica.link_limit() };
+        if link_limit != self.link_limit {
+            self.publish_link_limit(link_limit);
+        }
         self.tap.carry(&mut self.replica);
         let (queue, replica, busy) = (&self.queue, &mut self.replica, work > 0);
         self.publisher.leader_heard(replica.leader_heard_at());
@@ -236,6 +251,15 @@ impl<Q: Queue> Network<Q> {
         );
         let before = core::mem::replace(&mut self.traffic, self.replica.traffic());
         Turn { now, busy, requests: synced || before != self.traffic, stop }
+    }
+
+    #[cold]
+    fn publish_link_limit(&mut self, limit: u64) {
+        self.link_limit = limit;
+        self.shared.set_link_limit(limit);
+        if let Some(waker) = self.wake_application.as_ref().filter(|_| self.apart) {
+            waker.wake();
+        }
     }
 
     /// Updates the address table. Members can be added or moved at run time.

@@ -44,9 +44,9 @@ impl Replica {
         kind: EntryKind,
         asker: &AnswerTo,
     ) {
-        let Incoming { id, client, above_floor, age_from, body, .. } = request;
+        let Incoming { id, client, above_floor, age_from, body, flags, .. } = request;
         let costs = matches!(kind, EntryKind::Write | EntryKind::Read);
-        if costs && self.refuses_for_delay(now, asker, &body) {
+        if costs && self.refuses_for_delay(now, asker, &body, flags.repeats) {
             return self.pool.give_back(body);
         }
         let key = BodyKey { id, hash: self.keys.hasher().fast_hash(&body) };

@@ -122,7 +122,7 @@ impl Replica {
         (self.intake.deaf_leader.oldest_waiting, self.intake.deaf_leader.long_plain) =
             ((oldest, now), None);
         // A unicast request reached no other node, so it is no evidence about the leader.
-        if now > self.intake.deaf_leader.group_heard + self.unordered_for(false) {
+        if now > self.intake.deaf_leader.group_heard + self.dispatch.limits().unordered_expiry {
             return;
         }
         let core = &self.core;
@@ -181,7 +181,7 @@ impl Replica {
             return self.counters.unexpected_packets += 1;
         }
         // Followers hold the requests that the leader refused until they expire.
-        let expiry = self.unordered_for(false);
+        let expiry = self.dispatch.limits().unordered_expiry;
         let declined = self.intake.deaf_leader.declined_at.map_or(Instant::ZERO, |at| at + expiry);
         let deaf_since =
             self.intake.deaf_leader.group_heard.max(self.ordering.elected_at()).max(declined);

@@ -17,8 +17,8 @@
 //!   leader when it has done so for a run of [`RETRIES`] requests of a session. A client may retry at each follower in
 //!   turn, so a run may skip the requests that the other followers have answered. If a follower's reply was lost, the
 //!   retry is forwarded instead, because only the leader can choose another replier.
-//! - D7. On congested links, a detour would overload the remaining ones. The retries then count only from the first lost
-//!   reply, and must continue for four election timeouts.
+//! - D7. On full links, a detour would overload the remaining ones. The retries then count only from the first lost
+//!   reply, and must continue for four election timeouts. A replier that lags only waits for its link.
 //! - D8. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
 //!   single retry after an election timeout suffices. A client that has backed off may not send a second one.
 //! - D9. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
@@ -347,7 +347,7 @@ impl Replica {
         let via = if let Source::Follower(node) = source { Some(node) } else { None };
         let (interval, eligible, me) =
             (self.sample_interval(), self.dependable_repliers(), self.settings.me);
-        let is_congested = self.are_links_congested();
+        let is_congested = self.scheduler.are_links_full(now);
         let is_overloaded =
             is_congested || self.intake.overload.is_limiting() || self.is_overloaded();
         let (applied, until) = (self.dispatch.applied(), self.detour_end(now));
@@ -356,9 +356,10 @@ impl Replica {
         let Some(retried) = detours.count_retry(now, request, interval) else { return };
         retried.is_heard |= via.is_none();
         let is_write = request.policy != Policy::ReplicatedRead;
+        let furthest = (!is_congested).then(|| repliers.furthest()); // D7
         let is_executed = |&mut (node, index): &mut (NodeId, LogIndex)| {
             (if node == me { Some(applied) } else { repliers.applied(node) }) >= Some(index)
-                || ((is_write || lagging.contains(node)) && repliers.furthest() >= index)
+                || ((is_write || lagging.contains(node)) && furthest >= Some(index))
         };
         let failed = retried.replier.take_if(is_executed).map(|(node, _)| NodeSet::only(node));
         retried.failed = retried.failed.or(failed.unwrap_or(NodeSet::EMPTY));

@@ -104,6 +104,12 @@ impl Replica {
             }
             if self.store.is_waiting(at) {
                 self.store.client_copy(at, origin, false);
+                // The leader may admit this retry after it has refused the earlier attempts (HC8).
+                let age = self.store.origin(at).age(now, self.heard.passed_us());
+                let is_old = age > self.dispatch.limits().unordered_expiry / 2;
+                if is_old && key.id.session != 0 && !self.leads() {
+                    self.store.renew(at, origin);
+                }
                 self.pool.give_back(request.body);
                 return;
             }
@@ -116,11 +122,8 @@ impl Replica {
         if passes_on {
             return self.forward(now, request, &key, asker);
         }
-        if kind == EntryKind::Open {
-            self.note_opening();
-        }
         let costs = matches!(kind, EntryKind::Write | EntryKind::Read) && self.leads();
-        if costs && self.refuses_for_delay(now, &asker, &request.body) {
+        if costs && self.refuses_for_delay(now, &asker, &request.body, request.flags.repeats) {
             return self.pool.give_back(request.body);
         }
         if let Some(at) = found {

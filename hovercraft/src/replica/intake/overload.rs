@@ -3,6 +3,9 @@
 //! Like `CoDel` (RFC 8289), the leader tolerates a burst and acts on a standing queue. It measures how many requests
 //! are executed per *target* delay. When more than that wait and the queue does not drain, it admits only that many
 //! until the refusals stop.
+//!
+//! On full links, each refusal takes the place of a part of a reply (HC20e). A refusal then names the request's turn,
+//! and a retry has precedence over a new request. Most requests are thus refused only once.
 
 use core::time::Duration;
 
@@ -17,6 +20,7 @@ use crate::command::AnswerTo;
 use crate::entry::Request;
 use crate::log_time::micros;
 use crate::replica::{Replica, Stage};
+use crate::replier::ReplierPolicy;
 
 /// The target is `limits.unordered_expiry` divided by this: 20 ms by default.
 const TARGETS_PER_EXPIRY: u32 = 20;
@@ -27,6 +31,10 @@ const STANDING: u32 = 3;
 /// A queue that does not grow is tolerated up to this many targets. Closed-loop clients cause such a queue, and bound
 /// it themselves.
 const TOLERATED: u64 = 10;
+/// On full links the target is this many times longer, because a node's progress is known that much later.
+const FULL_LINKS: u32 = 5;
+/// The latest turn that a refusal names, in such targets. A client's default timeout is twice as long.
+const TURN_MAX: u32 = 10;
 /// Standard R2P2 clients do not retry, so they are refused only after the limit has been in force for this many
 /// targets.
 const PLAIN_GRACE: u32 = 15;
@@ -48,6 +56,9 @@ pub(super) struct Overload {
     next: Instant,
     /// Requests executed per target, smoothed.
     rate: u64,
+    /// Whether the links were full at the last sample, and the turn that the last refusal named then.
+    are_links_full: bool,
+    last_turn: Instant,
     /// Consecutive samples with too long a queue, and its shortest length in them.
     standing: (u32, u64),
     /// Requests confirmed as not executed. Total.
@@ -62,6 +73,22 @@ impl Overload {
 
     pub(super) fn is_reported(&self) -> bool {
         self.is_limiting() && self.refused_at >= self.since + REPORTED_AFTER
+    }
+
+    fn scale(&self) -> u32 {
+        if self.are_links_full { FULL_LINKS } else { 1 }
+    }
+
+    /// How long the client of a refused request should wait.
+    fn next_pause(&mut self, now: Instant, target: Duration) -> Duration {
+        if !self.are_links_full {
+            return target / 2;
+        }
+        let per_request = target / u32::try_from(self.rate).unwrap_or(u32::MAX).max(1);
+        let pause = (self.last_turn + per_request).saturating_sub(now);
+        let pause = pause.clamp(target / 2, target * TURN_MAX);
+        self.last_turn = now + pause;
+        pause
     }
 
     /// Ends a sample, at which `applied` entries are executed and `waiting` requests are not. A commit takes
@@ -94,7 +121,8 @@ impl Overload {
             (samples, first) => (samples.saturating_add(1), first.min(waiting)),
         };
         let (samples, least) = self.standing;
-        let is_long = waiting > least.saturating_add(limit) || waiting / TOLERATED > limit;
+        let tolerated = TOLERATED / u64::from(self.scale());
+        let is_long = waiting > least.saturating_add(limit) || waiting / tolerated > limit;
         if self.limit.is_none() && samples >= STANDING && is_long {
             (self.limit, self.since, self.refused_at) = (Some(limit), now, now);
         }
@@ -120,30 +148,30 @@ impl Replica {
             0
         };
         let commit_time = self.replication.commit_time();
+        self.intake.overload.are_links_full = self.scheduler.are_links_full(now);
         self.intake.overload.sample(now, self.delay_target(), commit_time, (applied, waiting));
     }
 
     fn delay_target(&self) -> Duration {
-        self.dispatch.limits().unordered_expiry / TARGETS_PER_EXPIRY
+        self.dispatch.limits().unordered_expiry / TARGETS_PER_EXPIRY * self.intake.overload.scale()
     }
 
     /// The applied index, and the number of requests after it. The fastest member counts, because a slow leader does
-    /// not mean an overloaded cluster.
+    /// not mean an overloaded cluster. That does not hold if only the leader replies.
+    #[inline(never)]
     fn load(&self) -> (u64, u64) {
-        let applied = self.dispatch.applied().max(self.ordering.repliers().furthest());
+        let own = self.dispatch.applied();
+        let applied = match self.settings.replier_policy() {
+            ReplierPolicy::Leader => own,
+            _ => own.max(self.ordering.repliers().furthest()),
+        };
         (applied.to_wire(), self.waiting_behind(applied))
     }
 
     /// Whether admission control is limiting the queue, and the queue is at that limit.
     #[inline(always)]
     pub(in crate::replica) fn is_at_delay_limit(&self) -> bool {
-        self.intake.overload.limit.is_some_and(|limit| self.scaled_load() >= limit)
-    }
-
-    /// On congested links, refusals and their retries would take the place of replies.
-    #[inline(never)]
-    fn scaled_load(&self) -> u64 {
-        self.load().1 / if self.are_links_congested() { TOLERATED } else { 1 }
+        self.intake.overload.limit.is_some_and(|limit| self.load().1 >= limit)
     }
 
     /// Refuses a new request if the queue is at its limit (HC20a). Cancellations and requests to open or close a
@@ -153,14 +181,20 @@ impl Replica {
         now: Instant,
         asker: &AnswerTo,
         body: &[u8],
+        repeats: bool,
     ) -> bool {
         let is_spared = || now < self.intake.overload.since + self.delay_target() * PLAIN_GRACE;
         if !self.is_at_delay_limit() || body == cancel::BODY || (asker.plain && is_spared()) {
             return false;
         }
+        let Overload { limit, are_links_full, .. } = self.intake.overload;
+        if are_links_full && repeats && limit.is_some_and(|limit| self.load().1 < 2 * limit) {
+            return false;
+        }
+        let pause = self.intake.overload.next_pause(now, self.delay_target());
         self.intake.overload.refused_at = now;
         self.counters.refused_overload += 1;
-        let pause = u32::try_from(micros(self.delay_target() / 2)).unwrap_or(u32::MAX);
+        let pause = u32::try_from(micros(pause)).unwrap_or(u32::MAX);
         let refusal =
             Refusal { reason: Reason::Overload, retry_after_us: pause.clamp(1, u32::MAX - 1) };
         self.send_refusal(

@@ -2,7 +2,7 @@
 
 use r2p2::Instant;
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, NodeId};
+use raft_core::ids::NodeId;
 use raft_core::raft::ProposeError;
 
 use super::entries::{Changed, Ended, EntryWriter, Moment, Run};
@@ -18,10 +18,6 @@ use crate::trace::Phase;
 /// The state of one call of [`Replica::order`].
 struct Burst {
     moment: Moment,
-    /// The last index that the congestion window allows (HC20e).
-    window_end: LogIndex,
-    /// Whether the burst has reached that index.
-    is_window_full: bool,
     /// A request that has arrived after these times, local and in the log, has not expired (HC8).
     young_after_ns: u64,
     young_from_us: u64,
@@ -69,9 +65,13 @@ impl Replica {
         let eligible = self.eligible();
         self.report_own();
         self.ordering.repliers.set_slack(self.replication.aggregator_slack());
-        let window_end = self.open_window();
         let Some(oldest) = self.store.next_waiting(None) else { return };
         let before = self.core.last_index();
+        let are_links_full = self.scheduler.are_links_full(now);
+        if are_links_full && !self.scheduler.may_order(now) {
+            return;
+        }
+        self.ordering.repliers.set_links_full(are_links_full);
         // Entries that are appended at the same moment share one timestamp.
         let stamp_us = self.note_own_time(now);
         let expiry = self.dispatch.limits().unordered_expiry;
@@ -82,8 +82,6 @@ impl Replica {
                 leader: self.settings.me,
                 inlining: self.inlining,
             },
-            window_end: window_end.unwrap_or(LogIndex::from_wire(u64::MAX)),
-            is_window_full: false,
             young_after_ns: self.trace.now_ns().saturating_sub(nanoseconds(expiry)),
             young_from_us: self.heard.passed_us().saturating_add(1).saturating_sub(micros(expiry)),
             has_rules: self.dispatch.table().has_ordered_sessions()
@@ -92,8 +90,7 @@ impl Replica {
             lacks_replier: false,
         };
         if !burst.trusts(self.store.get(oldest)) {
-            let (passed_us, expiry) = (self.heard.passed_us(), self.unordered_for(true));
-            self.store.expire(now, passed_us, expiry, &mut self.pool);
+            self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
             if !self.store.has_waiting() {
                 return;
             }
@@ -131,7 +128,7 @@ impl Replica {
                 Err(NotNow::Stop) => return false,
             }
         }
-        !burst.is_window_full
+        true
     }
 
     /// The waiting requests from `first` on that have its age, and that no rule holds back or changes.
@@ -162,8 +159,7 @@ impl Replica {
             (run.is_operator, run.count) =
                 (is_operator, trusted.take_while(|&it| is_alike(it)).count());
         }
-        let window = burst.window_end.since(self.core.last_index());
-        Run { count: run.count.min(usize::try_from(window).unwrap_or(usize::MAX)), ..run }
+        run
     }
 
     /// Whether the request's entry gets the mark of an operator. `None` if access control changes or drops the request.
@@ -178,11 +174,9 @@ impl Replica {
     #[inline(never)]
     fn append_under_rules(&mut self, burst: &mut Burst, at: BodyRef) -> Result<(), NotNow> {
         let now = burst.moment.stamp.appended_at;
-        let is_checked = self.store.is_fresh(at)
-            && burst.trusts(self.store.get(at))
-            && self.core.last_index() < burst.window_end;
-        if !is_checked {
-            self.check_again(burst, at)?;
+        let is_checked = self.store.is_fresh(at) && burst.trusts(self.store.get(at));
+        if !is_checked && !self.check_again(now, at) {
+            return Err(NotNow::Skip);
         }
         let has_ordered = self.dispatch.table().has_ordered_sessions();
         if has_ordered && self.hold_if_early(at) {
@@ -214,32 +208,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks the window, and a request that has waited or has no session.
+    /// Whether a request that has waited, or that has no session, may be ordered.
     #[inline(never)]
-    fn check_again(&mut self, burst: &mut Burst, at: BodyRef) -> Result<(), NotNow> {
-        if !burst.is_window_full && self.core.last_index() >= burst.window_end {
-            burst.is_window_full = true;
-            if !self.note_window_full() {
-                return Err(NotNow::Stop);
-            }
-        }
-        let (now, origin) = (burst.moment.stamp.appended_at, self.store.origin(at));
-        if burst.is_window_full && origin.kind != EntryKind::Open {
-            return Err(NotNow::Skip);
-        }
-        let age = origin.age(now, self.heard.passed_us());
-        if age >= self.dispatch.limits().unordered_expiry {
-            if age >= self.unordered_for(true) {
-                return Err(NotNow::Skip);
-            }
-            // HC8: only a session catches a late copy.
-            if self.store.key(at).id.session == 0 {
-                self.drop_starved(at);
-                return Err(NotNow::Skip);
-            }
-        }
-        let is_orderable = self.store.is_orderable(at) && self.is_admitted(now, at);
-        if is_orderable { Ok(()) } else { Err(NotNow::Skip) }
+    fn check_again(&mut self, now: Instant, at: BodyRef) -> bool {
+        let age = self.store.origin(at).age(now, self.heard.passed_us());
+        age < self.dispatch.limits().unordered_expiry
+            && self.store.is_orderable(at)
+            && self.is_admitted(now, at)
     }
 
     /// The replier for a client that some nodes cannot reach, or for a retry while some voters do not count (HC27c).

@@ -8,7 +8,6 @@
 //! | `sequencer.rs` | the queues that hold them |
 //! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
 //! | `light_load.rs` | replies by the leader under a light load (HC4b) |
-//! | `window.rs` | a congestion window for long replies (HC20e) |
 //! | `log_time.rs` | timestamps of entries (HC7e) |
 
 use r2p2::Instant;
@@ -25,12 +24,10 @@ mod log_time;
 mod ordered_sessions;
 mod repliers;
 mod sequencer;
-mod window;
 
 use log_time::OwnTime;
 pub(super) use sequencer::{Held, LaneState};
 use sequencer::{Sequencer, SequencerCounters};
-use window::Window;
 
 /// The state of ordering.
 #[derive(Clone, Debug)]
@@ -46,9 +43,6 @@ pub(super) struct Ordering {
     /// The term for which the sequencer's lanes hold, and when its requests are next checked for expiry.
     sequenced_in: Term,
     sweep_at: Instant,
-    window: Window,
-    /// Times that the window was halved. Total.
-    pub(super) windows_halved: u64,
 }
 
 impl Ordering {
@@ -62,8 +56,6 @@ impl Ordering {
             sequencer: Sequencer::default(),
             sequenced_in: Term::ZERO,
             sweep_at: now,
-            window: Window::default(),
-            windows_halved: 0,
         }
     }
 
@@ -125,6 +117,6 @@ impl Ordering {
     /// Notes that this node has become leader.
     #[inline]
     pub(super) fn set_elected_at(&mut self, now: Instant) {
-        (self.elected_at, self.window) = (now, Window::default());
+        self.elected_at = now;
     }
 }

@@ -90,7 +90,8 @@ impl Replica {
     #[inline(never)]
     fn service_lanes(&mut self, now: Instant) {
         if now >= self.ordering.sweep_at {
-            let (expiry, passed_us) = (self.unordered_for(true), self.heard.passed_us());
+            let (expiry, passed_us) =
+                (self.dispatch.limits().unordered_expiry, self.heard.passed_us());
             self.ordering.sweep_at = now + expiry / SWEEPS;
             let table = self.dispatch.table();
             self.ordering.sequencer.sweep(

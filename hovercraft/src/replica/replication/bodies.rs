@@ -1,5 +1,7 @@
 //! Body recovery: requests missing bodies from other nodes, and serves their requests (design HC1d, HC6c).
 
+use core::time::Duration;
+
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::Body;
@@ -19,7 +21,19 @@ use crate::wire::{BodyQuestion, CHUNK_LEN, Chunk, Head, PACKET_MAX, WANTED_MAX, 
 /// A shorter chunk is charged to its source's budget as this many bytes.
 const CHUNK_COST_MIN: usize = CHUNK_LEN / 4;
 
+/// A follower whose appends wait for a body keeps its other requests this many times longer.
+const KEPT_WHILE_PARKED: u32 = 8;
+
 impl Replica {
+    /// How long a request stays in the unordered set (HC8). The appends behind a missing body name waiting requests. If
+    /// those expired, a follower on a full link would have to fetch bodies faster than it can.
+    #[inline]
+    pub(in crate::replica) fn unordered_for(&self) -> Duration {
+        let expiry = self.dispatch.limits().unordered_expiry;
+        let keeps = !self.replication.parked.is_empty() && !self.store.is_half_full();
+        if keeps { expiry * KEPT_WHILE_PARKED } else { expiry }
+    }
+
     /// Starts to recover the missing bodies of `entries`, which follow the index `previous`.
     pub(super) fn want_missing(
         &mut self,

@@ -69,6 +69,8 @@ pub(super) struct Replication {
     chunk_bytes_left: usize,
     /// The applied index that this node last reported to its leader, and when, in nanoseconds.
     applied_sent: (LogIndex, u64),
+    /// The time from that until a separate report is due.
+    report_after_ns: u64,
     /// Every member has acknowledged the log up to here. A follower has the value that its leader last reported.
     held_by_all: LogIndex,
     /// The `held_by_all` that this leader last reported, and when any news is next worth a report, in nanoseconds.
@@ -113,6 +115,7 @@ impl Replication {
             lost_body: None,
             chunk_bytes_left: CHUNK_BYTES_PER_TURN,
             applied_sent: (LogIndex::ZERO, nanoseconds(now)),
+            report_after_ns: progress::REPORT_AFTER_NS,
             held_by_all: LogIndex::ZERO,
             held_by_all_sent: (LogIndex::ZERO, nanoseconds(now) + progress::HELD_AFTER_NS),
             wants_configuration: false,

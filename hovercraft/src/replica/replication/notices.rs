@@ -8,7 +8,7 @@ use raft_core::ids::{NodeId, NodeSet};
 use super::messages::Verified;
 use crate::log_time::micros;
 use crate::replica::{Arrival, Replica};
-use crate::wire::{self, Half, Head, Notice, PACKET_MAX};
+use crate::wire::{self, FULL_LINK, Half, Head, Notice, PACKET_MAX, TIMED_PROBES};
 
 /// HC13: a notice that is older than this may be a replay.
 const RECENT: Duration = Duration::from_secs(3);
@@ -68,8 +68,18 @@ impl Replica {
             Notice::Counted { term, voters, is_stuck } if is_recent => {
                 self.on_counted(now, (from, term), voters, is_stuck);
             }
+            Notice::Probe { number: FULL_LINK, .. } if is_recent => self.on_full_link(now),
+            Notice::Probe { number, .. } if number >= TIMED_PROBES => {
+                self.on_link_probe(now, from, number);
+            }
             Notice::Probe { number, is_long, is_narrow } => {
                 self.on_probe(now, from, (number, is_long), is_narrow && is_recent);
+            }
+            Notice::TimedEcho { number, arrival_us } => {
+                self.on_link_echo(now, from, number, Some(arrival_us));
+            }
+            Notice::Echo { number, .. } if number >= TIMED_PROBES => {
+                self.on_link_echo(now, from, number, None);
             }
             Notice::Echo { number, is_long } => self.on_echo(now, from, number, is_long),
             Notice::Relay(term, host) if is_recent && term == self.core.term() => {

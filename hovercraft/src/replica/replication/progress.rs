@@ -14,7 +14,7 @@ const HELD_ENTRIES: u64 = 512;
 pub(super) const HELD_AFTER_NS: u64 = 100_000_000;
 
 /// How long a new applied index may wait for an acknowledgement to carry it.
-const REPORT_AFTER_NS: u64 = 2_000_000;
+pub(super) const REPORT_AFTER_NS: u64 = 2_000_000;
 
 impl Replica {
     /// Releases the bodies of entries that every member has acknowledged and this node has applied (HC1d).
@@ -72,7 +72,7 @@ impl Replica {
             return;
         }
         if applied.since(told) >= u64::from(self.settings.bound / 4)
-            || self.trace.now_ns() >= at + REPORT_AFTER_NS
+            || self.trace.now_ns() >= at + self.replication.report_after_ns
         {
             self.report_applied_to_leader(now);
         }
@@ -85,6 +85,8 @@ impl Replica {
         let len = self.encoder.applied(&mut packet, &self.head(now), self.core.term());
         self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);
         self.counters.reports_sent += 1;
+        self.replication.report_after_ns =
+            nanoseconds(self.scheduler.batching_interval(now)).max(REPORT_AFTER_NS);
         self.replication.applied_sent = (self.dispatch.applied(), nanoseconds(now));
     }
 
@@ -93,7 +95,11 @@ impl Replica {
     pub(super) fn applied_deadline_ns(&self) -> u64 {
         let (core, (told, at)) = (&self.core, self.replication.applied_sent);
         let follows = !is_leader(core) && core.leader().is_some();
-        if follows && self.dispatch.applied() > told { at + REPORT_AFTER_NS } else { NEVER }
+        if follows && self.dispatch.applied() > told {
+            at + self.replication.report_after_ns
+        } else {
+            NEVER
+        }
     }
 
     pub(super) fn on_applied(&mut self, head: &Head, term: Term) {

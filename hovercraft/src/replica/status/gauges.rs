@@ -149,7 +149,7 @@ impl Replica {
             ("requests_cancelled", intake.cancelled),
             ("snapshot_source_pending", catch_up.pending),
             ("throttled_for_catch_up", catch_up.throttled),
-            ("throttled_for_links", self.ordering.windows_halved),
+            ("throttled_for_links", self.scheduler.times_full()),
             ("messages_split", self.outbox.split),
             ("aggregator_failing", self.is_aggregator_failing().into()),
             ("middlebox_bypassed", self.is_middlebox_bypassed().into()),

@@ -88,7 +88,10 @@ impl Replica {
         };
         // D2. The write is decided, but a slow service may still be executing it everywhere.
         let is_executed = self.dispatch.applied().max(self.ordering.repliers().furthest()) >= index;
-        if !is_executed || self.are_links_congested() || !self.avoided_for(client).is_empty() {
+        if !is_executed
+            || self.scheduler.are_links_full(now)
+            || !self.avoided_for(client).is_empty()
+        {
             return;
         }
         let (node, host, interval) = (request.replier, host_of(client), self.sample_interval());

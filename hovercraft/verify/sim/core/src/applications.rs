@@ -55,14 +55,20 @@ impl<W: Workload> Cluster<W> {
                     network.send(cluster_now, endpoint, to, &parts.concat());
                 }
             };
-            node.application.tick(now, heard, &mut transmit);
-            if node.application_due.is_some_and(|due| due <= self.now) {
+            // It ticks too.
+            node.application.set_link_limit(now, heard, node.replica.link_limit(), &mut transmit);
+            let is_due = node.application_due.is_some_and(|due| due <= self.now);
+            if is_due && !node.application.waits_for_link() {
                 self.serve(place)?;
             }
             let (node, network) = (&mut self.nodes[place], &mut self.network);
             node.application.end_turn(now, &mut |to, head, payload| {
                 network.send(cluster_now, endpoint, to, &[head, payload].concat());
             });
+            if node.application.link_bytes() != node.link_bytes {
+                (node.link_bytes, node.touched) = (node.application.link_bytes(), true);
+                node.replica.set_link_bytes(now, node.link_bytes);
+            }
         }
         Ok(())
     }
@@ -96,6 +102,8 @@ impl<W: Workload> Cluster<W> {
             self.workload.served(cluster_now, node)?;
             if takes_time {
                 busy_for = node.service_time;
+            }
+            if takes_time || node.application.waits_for_link() {
                 break;
             }
         }
@@ -106,7 +114,7 @@ impl<W: Workload> Cluster<W> {
         if self.knobs.seed.is_multiple_of(3) {
             node.replica.set_short_replies(node.application.replies_are_short());
         }
-        // Its links are balanced, and its ordering has a window (HC4d, HC20e).
+        // Its links are balanced (HC4d).
         if self.knobs.seed.is_multiple_of(4) {
             node.replica.set_long_reply_bytes(node.application.long_reply_bytes());
         }

@@ -68,6 +68,8 @@ pub struct Node<W: Workload> {
     /// The reads that keep its service busy.
     pub slow_reads: Option<SlowReads>,
     pub(crate) application_due: Option<Duration>,
+    /// What the application half has last reported to the output scheduler.
+    pub(crate) link_bytes: u64,
     pub(crate) application_delay: Duration,
     /// How long its service is busy with each request. Usually that takes no time.
     pub service_time: Duration,
@@ -165,6 +167,7 @@ impl<W: Workload> Node<W> {
             hangs_until: None,
             slow_reads: None,
             application_due: None,
+            link_bytes: 0,
             service_time: Duration::ZERO,
             application_delay: knobs.application_delays[usize::from(id.number() - 1)],
             touched: true,
@@ -204,7 +207,11 @@ impl<W: Workload> Node<W> {
         let mut next = self.clock.when(self.replica.deadline()).min(self.courier.next_event());
         let long = self.application.deadline().map(|at| self.clock.when(at));
         next = next.min(self.disk.as_ref().map_or(Duration::MAX, Disk::next_event));
-        for due in self.application_due.into_iter().chain(long) {
+        let command = match self.application.waits_for_link() {
+            true => (self.replica.link_limit() > self.link_bytes).then_some(Duration::ZERO),
+            false => self.application_due,
+        };
+        for due in command.into_iter().chain(long) {
             next = next.min(due.max(self.application_paused_until));
         }
         next.max(self.paused_until)

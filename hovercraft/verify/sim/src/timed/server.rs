@@ -153,6 +153,7 @@ impl Server {
 
     fn schedule(&mut self) {
         let due = if self.port.has_packets() { Duration::ZERO } else { self.due_at };
+        let due = self.worker.flushed_link_bytes.map_or(due, |it| it.at.min(due));
         let free_at = self.free_at.max(self.worker.free_at);
         self.next = match self.kernel {
             None => (due.max(self.free_at), self.worker.next_event()),
@@ -194,6 +195,9 @@ impl Server {
             self.replica.set_short_replies(long_bytes == 0);
             self.replica.set_answers_hold_up(long_bytes > 0 && self.kernel.is_some());
         }
+        if let Some(bytes) = self.worker.flushed_link_bytes.take_if(|it| it.at <= now) {
+            self.replica.set_link_bytes(now, bytes.value);
+        }
         // A node's snapshot threads cost no time.
         self.courier.give(now, &mut self.replica);
         let (seed, pace) = (self.setup.seed, Duration::ZERO);
@@ -209,6 +213,7 @@ impl Server {
         let half = if self.leads() { &costs.leader } else { &costs.follower };
         let performed = now + receive_time + half.time(&work);
         self.worker.commands.range_mut(earlier..).for_each(|(ready, _)| *ready = performed);
+        self.worker.set_link_limit(performed, self.replica.link_limit());
         // Time advances even if the costs are zero.
         self.free_at = self.port.flush(performed, network).max(now + Duration::from_nanos(1));
         self.busy += self.free_at.saturating_sub(now);

@@ -18,6 +18,13 @@ pub(super) const BURST: usize = 32;
 pub(super) const INLINE_BURST: usize = 256;
 const TURN_MAX: Duration = Duration::from_micros(50);
 
+/// A value that one half publishes for the other.
+#[derive(Clone, Copy)]
+pub(super) struct Published {
+    pub(super) at: Duration,
+    pub(super) value: u64,
+}
+
 pub(super) struct Worker {
     pub(super) application: Application<Ballast>,
     /// Each command with the time at which the network half has written it.
@@ -34,6 +41,10 @@ pub(super) struct Worker {
     flushing: Flushing,
     /// The report that is due at `free_at`.
     executing: Option<Completion>,
+    /// The output scheduler's values that the other half has yet to read, and the last total of bytes.
+    new_link_limit: Option<Published>,
+    pub(super) flushed_link_bytes: Option<Published>,
+    link_bytes: u64,
 }
 
 impl Worker {
@@ -56,6 +67,15 @@ impl Worker {
             turn: None,
             flushing: Flushing::default(),
             executing: None,
+            new_link_limit: None,
+            flushed_link_bytes: None,
+            link_bytes: 0,
+        }
+    }
+
+    pub(super) fn set_link_limit(&mut self, at: Duration, value: u64) {
+        if value != self.new_link_limit.map_or(self.application.link_limit(), |it| it.value) {
+            self.new_link_limit = Some(Published { at, value });
         }
     }
 
@@ -68,7 +88,9 @@ impl Worker {
             return self.free_at;
         }
         let command = self.commands.front().map(|(ready, _)| *ready);
-        let due = command.into_iter().chain(self.application.deadline()).min();
+        let command = command.filter(|_| !self.application.waits_for_link());
+        let limit = self.new_link_limit.map(|it| it.at);
+        let due = command.into_iter().chain(limit).chain(self.application.deadline()).min();
         due.unwrap_or(Duration::MAX).max(self.free_at)
     }
 
@@ -83,7 +105,15 @@ impl Worker {
         let (mut work, mut packets, mut until) = (Work::default(), 0, now);
         work.turns = self.turn.is_none().into();
         let (begin, started) = self.turn.take().unwrap_or((now, 0));
-        let has_next = self.commands.front().is_some_and(|(at, _)| *at <= now);
+        if let Some(limit) = self.new_link_limit.take_if(|it| started == 0 && it.at <= now) {
+            self.port.set_time(now);
+            self.application.set_link_limit(now, heard_us, limit.value, &mut |to, head, tail| {
+                packets += 1;
+                self.port.queue.send(to, head, tail);
+            });
+        }
+        let has_next = self.commands.front().is_some_and(|(at, _)| *at <= now)
+            && !self.application.waits_for_link();
         let goes_on = has_next && started < self.burst && now <= begin + TURN_MAX;
         if started > 0 {
             self.flushing.executed(now);
@@ -133,6 +163,10 @@ impl Worker {
         until += self.costs.time(&work);
         if !self.is_in_turn() || self.port.is_full() {
             until = self.port.flush(until, network);
+        }
+        if !self.is_in_turn() && self.application.link_bytes() != self.link_bytes {
+            self.link_bytes = self.application.link_bytes();
+            self.flushed_link_bytes = Some(Published { at: until, value: self.link_bytes });
         }
         self.busy += until.saturating_sub(now);
         // Time advances even if the costs are zero.
