@@ -9,6 +9,8 @@
 //!   tool:   responses ──┴─► Facts ─► diagnose ─► Finding { Cause, Remedy } ─► text, JSON
 //!                             ├────► Probe, whose result is one more fact
 //!                             └────► Drain
+//!
+//!   node:   a signal, and the replica's status ─► Shutdown
 //! ```
 //!
 //! Invariants:
@@ -50,6 +52,8 @@ pub mod readiness;
 #[doc(hidden)]
 pub mod remedy;
 pub mod report;
+#[doc(hidden)]
+pub mod shutdown;
 #[doc(hidden)]
 pub mod survey;
 #[doc(hidden)]

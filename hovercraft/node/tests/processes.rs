@@ -79,7 +79,10 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let next = cluster.leader();
     // Without a majority, no node can take over and none is allowed to stop. The timeouts end the wait.
-    cluster.kill(cluster.followers()[0]);
+    let follower = cluster.followers()[0];
+    cluster.signal(follower, Signal::TERM);
+    cluster.wait_for_log(follower, "waiting until that node is a voter again");
+    cluster.kill(follower);
     cluster.signal(next, Signal::INT);
     assert_eq!(cluster.exit_code(next), Some(0));
     assert!(cluster.log(next).contains("`stop_wait` expired"));
@@ -105,6 +108,9 @@ fn a_second_signal_ends_a_node_at_once() {
     cluster.ctl_until("--timeout 300ms health", |it| {
         it.stdout.contains("stays: this node is shutting down")
     });
+    let refusal = cluster.try_get(leader, "/readyz").unwrap_err();
+    assert!(refusal.starts_with("503: ") && refusal.contains("[-]stays failed"), "{refusal}");
+    cluster.get(leader, "/livez");
     let begin = Instant::now();
     cluster.stop(leader);
     let took = begin.elapsed();

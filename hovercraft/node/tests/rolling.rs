@@ -56,22 +56,3 @@ fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
         }
     });
 }
-
-#[test]
-fn hc11e_a_node_that_waits_serves_on_and_says_so() {
-    // The checks of the waiting node, and some stalls, must fit into `stop_wait`.
-    let cluster = counting(nodes(3).config(r#"stop_wait: "6s""#).steady());
-    let [first, second] = cluster.followers().try_into().unwrap();
-    cluster.stop(first);
-    let begin = Instant::now();
-    cluster.signal(second, Signal::TERM);
-    assert!(cluster.wait_for_report(second, |it| it.leaves_after == Some(first)).leaving);
-    let refusal = cluster.try_get(second, "/readyz").unwrap_err();
-    assert!(refusal.starts_with("503: ") && refusal.contains("[-]stays failed"), "{refusal}");
-    cluster.get(second, "/livez");
-    assert_eq!(increment_once(&mut cluster.client(), b"n"), 101);
-    assert_eq!(cluster.exit_code(second), Some(0));
-    assert!(begin.elapsed() >= Duration::from_secs(6), "{:?}", begin.elapsed());
-    assert!(cluster.log(second).contains("waiting until that node is a voter again"));
-    assert!(cluster.log(second).contains("`stop_wait` expired"));
-}

@@ -3,9 +3,8 @@
 //! It polls the network half twenty times a second, or less often while nothing changes, and logs the changes. Counters
 //! reveal events that happen between two polls, such as an election or a bootstrap.
 //!
-//! `SIGHUP` reloads the key file (`keys.rs`). On `SIGTERM` or `SIGINT`, the node waits until the cluster can continue
-//! without it (`ending.rs`). If that wait times out, a leader tries to transfer leadership for at most a second. A
-//! second signal stops the node immediately. If the service hangs in a request, the process exits after [`END_MAX`].
+//! `SIGHUP` reloads the key file (`keys.rs`). `SIGTERM` and `SIGINT` start a graceful shutdown (`ending.rs`), and a second
+//! signal stops the node immediately. If the service hangs in a request, the process exits after [`THREADS_MAX`].
 
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
@@ -13,20 +12,18 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use hovercraft::replica::{Progress, Role};
+use hovercraft_health::shutdown::THREADS_MAX;
 use raft_core::ids::NodeId;
 use tracing::{error, info, warn};
 
 use self::aborted_read::AbortedRead;
-use self::ending::Waited;
 use self::groups::Groups;
 use self::losses::Losses;
-use crate::admin_client::progress::ProgressReport;
 use crate::admin_client::responses::Namesake;
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
 use crate::node::Node;
 use crate::os::ffi::{Signal, Signals};
-use crate::os::notify;
 
 mod aborted_read;
 mod ending;
@@ -46,9 +43,6 @@ const CALM_AFTER: u32 = 20;
 /// How long an incarnation may be a non-member before a warning. A restarted node normally rejoins sooner.
 const SILENCED_MAX: Duration = Duration::from_secs(10);
 
-/// Timeout for a leadership transfer.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
-
 /// Interval between queries for state that is not on the network thread's board. Each query wakes that thread.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
@@ -56,14 +50,8 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 const NEWS: [&str; 7] =
     ["role", "term", "leader", "in_place", "leaving", "body_lost", "hash_key_sealed"];
 
-/// How long the threads may take to stop.
-const END_MAX: Duration = Duration::from_secs(10);
-
 /// How long background threads may take to stop.
 const RELEASE_MAX: Duration = Duration::from_secs(3);
-
-/// Extra time that a service manager is asked to wait before it kills the process.
-const END_SPARE: Duration = Duration::from_secs(5);
 
 /// Maximum number of peers to warn about. Any sender can pretend to be a peer with another version.
 const TOLD_MAX: usize = 32;
@@ -99,21 +87,10 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         watch.look(&handle, Instant::now());
     }
     info!("shutdown requested");
-    progress::warn_if_needed(&handle);
-    let may_take = handle.plan().group.node.stop_wait + HAND_OVER_MAX + END_MAX;
-    notify::ending(may_take + END_SPARE);
-    let end = Instant::now() + handle.plan().group.node.stop_wait;
-    let waited = ending::wait(&node, signals, &mut watch);
-    match waited {
-        Waited::LetGo | Waited::CutShort => {}
-        Waited::Enough => hand_over(&handle, signals),
-        Waited::Broken => return broken(&handle),
+    if !ending::run(&node, signals, &mut watch) {
+        return broken(&handle);
     }
-    let end = (waited == Waited::LetGo).then_some(end);
-    crate::control_plane::checksums::record_last(&handle, end, |pause| {
-        signals.wait(pause) == Some(Signal::End)
-    });
-    if let Some(ended) = cut_short(&node, signals, END_MAX) {
+    if let Some(ended) = cut_short(&node, signals, THREADS_MAX) {
         // Dropping the node would wait for its threads. They exit with the process instead.
         core::mem::forget(node);
         return ended;
@@ -164,33 +141,6 @@ pub(crate) fn reload(handle: &Handle) {
     info!("key file reload requested");
     // It logs the results.
     let _ = handle.reload_files();
-}
-
-/// Transfers leadership to a voter that counts. Returns when that is done, on timeout, or on a second signal.
-fn hand_over(handle: &Handle, signals: &Signals) {
-    let begin = Instant::now();
-    let leads = || handle.view().is_ok_and(|view| view.status.role == Role::Leader);
-    if !leads() {
-        return;
-    }
-    info!("transferring leadership");
-    while leads() {
-        if begin.elapsed() > HAND_OVER_MAX {
-            warn!("leadership transfer timed out. The other nodes will elect a leader");
-            return;
-        }
-        // Repeat the request, because the first target may have failed.
-        let has_successor =
-            |it: ProgressReport| it.counted.iter().flatten().any(|&id| id != it.node);
-        if progress::ask(handle).is_some_and(has_successor) {
-            let _ = handle.hand_leadership_over(None);
-        }
-        if signals.wait(Duration::from_millis(10)) == Some(Signal::End) {
-            warn!("immediate shutdown requested");
-            return;
-        }
-    }
-    info!(took_ms = begin.elapsed().as_millis(), "leadership transferred");
 }
 
 /// The state that was last logged.

@@ -1,70 +1,59 @@
-//! Graceful shutdown: the node waits until the cluster can continue without its state, for at most `stop_wait` (HC11e).
+//! Performs the actions of a graceful [`Shutdown`] (HC11e).
 
 use core::time::Duration;
 use std::time::Instant;
 
-use hovercraft::replica::{Leaving, Role};
+use hovercraft_health::of_replica::ProgressQuery;
+use hovercraft_health::shutdown::{Action, Event, Facts, Shutdown};
 use raft_core::ids::NodeId;
 use tracing::{info, warn};
 
 use super::{LOOK_EVERY, Watch};
+use crate::control_plane::checksums::record_last;
 use crate::control_plane::handle::Handle;
+use crate::data_path::questions::NetworkQuestion;
 use crate::node::Node;
 use crate::os::ffi::{Signal, Signals};
+use crate::os::notify;
 
-/// Interval between checks whether the node may stop.
-const ASK_EVERY: Duration = Duration::from_millis(10);
+/// Extra time that a service manager is asked to wait before it kills the process.
+const END_SPARE: Duration = Duration::from_secs(5);
 
-/// Why the wait ended.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Waited {
-    /// The cluster can continue without this node.
-    LetGo,
-    /// `stop_wait` expired, or is zero.
-    Enough,
-    /// A second signal arrived.
-    CutShort,
-    /// One of the node's threads exited unexpectedly.
-    Broken,
-}
-
-/// Keeps serving until one of the outcomes in [`Waited`] occurs.
-pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited {
-    let handle = node.handle();
-    let most = handle.plan().group.node.stop_wait;
-    if most.is_zero() {
-        return Waited::Enough;
-    }
-    let begin = Instant::now();
-    let (mut told, mut looked) = (Told::default(), begin);
-    told.log_transfer(&handle);
+/// Keeps serving until the threads may stop. Returns false if one of them has exited unexpectedly.
+pub(super) fn run(node: &Node, signals: &Signals, watch: &mut Watch) -> bool {
+    let (handle, begin) = (node.handle(), Instant::now());
+    let mut shutdown = Shutdown::new(Duration::ZERO, handle.plan().group.node.stop_wait);
+    notify::ending(shutdown.duration_max() + END_SPARE);
+    let (mut signal, mut looked) = (None, begin);
     loop {
-        // No reply from the network thread counts as no permission.
-        let leaving = handle.wants_leave().unwrap_or(Leaving::Waits(None));
-        told.log_transfer(&handle);
-        if leaving == Leaving::Granted {
-            info!(took_ms = begin.elapsed().as_millis(), "this node can stop safely");
-            return Waited::LetGo;
-        }
-        told.tell(&handle, most, leaving);
-        if begin.elapsed() >= most {
-            warn!(
-                missing = told.missing.map(NodeId::number),
-                "`stop_wait` expired: this node stops although the cluster still needs it. If a majority has now lost \
-                 its state, no leader can be elected"
-            );
-            return Waited::Enough;
-        }
-        match signals.wait(ASK_EVERY) {
-            Some(Signal::End) => {
-                warn!("immediate shutdown requested");
-                return Waited::CutShort;
+        let actions = if signal == Some(Signal::End) {
+            shutdown.on_second_request()
+        } else {
+            let facts = facts(&handle);
+            shutdown.on_facts(begin.elapsed(), facts.as_ref())
+        };
+        for action in actions {
+            match action {
+                Action::Report(event) => log(&handle, &event),
+                // The next facts show whether these requests have arrived.
+                Action::Leave => _ = handle.wants_leave(),
+                Action::Transfer => _ = handle.hand_leadership_over(None),
+                Action::Check { after } => signal = signals.wait(after),
+                Action::Stop { record_until } => {
+                    let is_hurried = |pause| signals.wait(pause) == Some(Signal::End);
+                    record_last(&handle, record_until.map(|time| begin + time), is_hurried);
+                    return true;
+                }
+                other => unreachable!("{other:?} is not implemented"),
             }
+        }
+        match signal {
+            Some(Signal::End) => continue,
             Some(Signal::Reload) => super::reload(&handle),
             None => {}
         }
         if !node.is_whole() {
-            return Waited::Broken;
+            return false;
         }
         if looked.elapsed() >= LOOK_EVERY {
             looked = Instant::now();
@@ -73,36 +62,43 @@ pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited 
     }
 }
 
-/// The parts of the wait that have been logged.
-#[derive(Debug, Default)]
-struct Told {
-    begun: bool,
-    missing: Option<NodeId>,
-    led: Option<bool>,
+fn facts(handle: &Handle) -> Option<Facts> {
+    let status = handle.view().ok()?.status;
+    let progress = handle.ask_network(|to| NetworkQuestion::Progress(ProgressQuery::default(), to));
+    Some(Facts::new(&status, progress.ok()?))
 }
 
-impl Told {
-    fn tell(&mut self, handle: &Handle, most: Duration, leaving: Leaving) {
-        if !core::mem::replace(&mut self.begun, true) && handle.boards().disk.is_none() {
-            info!(
-                at_most_s = most.as_secs_f64(),
-                "waiting until the cluster can continue without this node. A second signal stops it immediately. To \
-                 stop the whole cluster, send each node two signals"
-            );
+fn log(handle: &Handle, event: &Event) {
+    match event {
+        Event::Needed { counted, voters } => warn!(
+            ?counted,
+            ?voters,
+            "the cluster cannot serve without this node, because too few other voters count. Before a planned stop, \
+             run `hovercraft-ctl drain`"
+        ),
+        // A node on disk waits only for its own leadership transfer.
+        Event::Waiting if handle.boards().disk.is_some() => {}
+        Event::Waiting => info!(
+            at_most_s = handle.plan().group.node.stop_wait.as_secs_f64(),
+            "waiting until the cluster can continue without this node. A second signal stops it immediately. To \
+             stop the whole cluster, send each node two signals"
+        ),
+        Event::WaitingFor(id) => {
+            info!(node = id.number(), "waiting until that node is a voter again")
         }
-        let Leaving::Waits(missing) = leaving else { return };
-        if let Some(id) = missing.filter(|_| missing != self.missing) {
-            info!(node = id.number(), "waiting until that node is a voter again");
+        Event::SteppedDown => info!("leadership transferred"),
+        Event::Granted { took } => info!(took_ms = took.as_millis(), "this node can stop safely"),
+        Event::Expired { missing } => warn!(
+            missing = missing.map(NodeId::number),
+            "`stop_wait` expired: this node stops although the cluster still needs it. If a majority has now lost \
+             its state, no leader can be elected"
+        ),
+        Event::Transferring => info!("transferring leadership"),
+        Event::Transferred { took } => info!(took_ms = took.as_millis(), "leadership transferred"),
+        Event::TransferTimedOut => {
+            warn!("leadership transfer timed out. The other nodes will elect a leader")
         }
-        self.missing = missing;
-    }
-
-    /// Logs if the node has stopped leading since the last call.
-    fn log_transfer(&mut self, handle: &Handle) {
-        let Ok(view) = handle.view() else { return };
-        let leads = view.status.role == Role::Leader;
-        if self.led.replace(leads) == Some(true) && !leads {
-            info!("leadership transferred");
-        }
+        Event::Interrupted => warn!("immediate shutdown requested"),
+        other => info!("{other:?}"),
     }
 }

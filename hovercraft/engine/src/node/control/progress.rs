@@ -1,16 +1,12 @@
-//! Logs the beginning and the end of stalls and fallbacks, and a stop that ends the service.
+//! Logs the beginning and the end of stalls and fallbacks.
 
 use hovercraft::replica::Progress;
-use hovercraft_health::of_replica::ProgressQuery;
 use hovercraft_health::readiness::describe;
 use raft_core::ids::{NodeId, NodeSet};
 use tracing::{info, warn};
 
-use crate::admin_client::progress::ProgressReport;
-use crate::control_plane::handle::Handle;
 use crate::data_path::board::Numbers;
 use crate::data_path::progress::published;
-use crate::data_path::questions::NetworkQuestion;
 
 /// Logs what has changed since `last`, and updates it.
 pub(super) fn log_changes(last: &mut Progress, board: &Numbers) {
@@ -40,27 +36,5 @@ pub(super) fn log_changes(last: &mut Progress, board: &Numbers) {
         ),
         (1.., 0) => info!("all clients are served directly again"),
         _ => {}
-    }
-}
-
-/// The progress that this node knows of, without a probe.
-pub(super) fn ask(handle: &Handle) -> Option<ProgressReport> {
-    handle.ask_network(|to| NetworkQuestion::Progress(ProgressQuery::default(), to)).ok()
-}
-
-/// Warns if the voters that count are no majority without this node.
-pub(super) fn warn_if_needed(handle: &Handle) {
-    let Some(ProgressReport { node, voters, counted: Some(counted), dispensable, .. }) =
-        ask(handle)
-    else {
-        return;
-    };
-    if voters.contains(&node) && !dispensable.contains(&node) && voters.len() > 1 {
-        warn!(
-            ?counted,
-            ?voters,
-            "the cluster cannot serve without this node, because too few other voters count. Before a planned stop, \
-             run `hovercraft-ctl drain`"
-        );
     }
 }

@@ -1,11 +1,13 @@
-//! Nodes that are asked to end, as by `SIGTERM`, and begin again: never more at a time than the cluster can spare (design HC11e).
+//! Stops nodes as `SIGTERM` does, and starts them again. Each runs a real [`Shutdown`] (design HC11e).
 
 use core::time::Duration;
 
 use hovercraft::replica::{Leaving, Mode};
-use raft_core::ids::Member;
+use hovercraft_health::of_replica;
+use hovercraft_health::shutdown::{Action, Event, Facts, Shutdown};
+use raft_core::ids::{LogIndex, Member};
 
-use crate::checks::{Found, Violation};
+use crate::checks::{Found, Violation, holds};
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::run::LIVENESS;
@@ -14,6 +16,9 @@ use crate::workload::Workload;
 /// How long a process takes to end once it may, at most: it is silent then.
 const ENDS_WITHIN: Duration = Duration::from_millis(30);
 
+/// The largest valid `stop_wait`. It does not expire in a run, so no stop loses the state of a majority.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(3_600);
+
 /// In a calm network each node ends, and has its vote back, within this.
 const EACH_WITHIN: Duration = Duration::from_secs(3);
 
@@ -21,9 +26,11 @@ const EACH_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stops {
     list: Vec<Stop>,
+    /// What the shutdowns have reported, each with its node.
+    events: Vec<(u8, Event)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Stop {
     node: u8,
     /// From its end to its next life.
@@ -32,11 +39,14 @@ struct Stop {
 }
 
 /// What happens when.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 enum Next {
-    Asked(Duration),
-    /// The cluster cannot spare it yet.
-    Waits,
+    Asked {
+        at: Duration,
+        stop_wait: Duration,
+    },
+    /// It gets facts in every turn. The time that the process takes to end stands for the delay of a real check.
+    Waits(Shutdown),
     Ends(Duration),
     Begins(Duration),
 }
@@ -49,14 +59,15 @@ impl Stops {
 
     /// Another process has taken the place of the one that was asked to end.
     pub(crate) fn forget_asked(&mut self, node: u8) {
-        self.list
-            .retain(|stop| stop.node != node || !matches!(stop.next, Next::Waits | Next::Ends(_)));
+        self.list.retain(|stop| {
+            stop.node != node || !matches!(stop.next, Next::Waits(_) | Next::Ends(_))
+        });
     }
 
     pub(crate) fn next_event(&self) -> Option<Duration> {
         let due = |stop: &Stop| match stop.next {
-            Next::Asked(at) | Next::Ends(at) | Next::Begins(at) => Some(at),
-            Next::Waits => None,
+            Next::Asked { at, .. } | Next::Ends(at) | Next::Begins(at) => Some(at),
+            Next::Waits(_) => None,
         };
         self.list.iter().filter_map(due).min()
     }
@@ -65,7 +76,21 @@ impl Stops {
 impl<W: Workload> Cluster<W> {
     /// A node is asked to end; it begins again `back` after that.
     pub fn stop(&mut self, node: u8, back: Duration) {
-        self.stops.list.push(Stop { node, back, next: Next::Asked(self.now) });
+        self.stop_within(node, STOP_WAIT_MAX, back);
+    }
+
+    /// Like [`Self::stop`], with this `stop_wait`.
+    #[doc(hidden)]
+    pub fn stop_within(&mut self, node: u8, stop_wait: Duration, back: Duration) {
+        self.stops.list.push(Stop { node, back, next: Next::Asked { at: self.now, stop_wait } });
+    }
+
+    /// What the shutdowns of a node have reported.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shutdown_events(&self, node: u8) -> Vec<Event> {
+        let events = self.stops.events.iter().filter(|(id, _)| *id == node);
+        events.map(|(_, event)| event.clone()).collect()
     }
 
     /// The same of everybody, `apart` from each other, from a node on that chance names. Not of one that may be alone soon: it ends at once,
@@ -80,7 +105,8 @@ impl<W: Workload> Cluster<W> {
         for place in 0..count {
             let node = 1 + (first + place) % count;
             let at = self.now + apart * place.into();
-            self.stops.list.push(Stop { node, back, next: Next::Asked(at) });
+            let next = Next::Asked { at, stop_wait: STOP_WAIT_MAX };
+            self.stops.list.push(Stop { node, back, next });
         }
     }
 
@@ -128,28 +154,23 @@ impl<W: Workload> Cluster<W> {
     /// Whether more is to come.
     fn step_stop(&mut self, stop: &mut Stop) -> Result<bool, Violation> {
         let (now, own) = (self.now, self.own_time(stop.node));
-        let node = &mut self.nodes[usize::from(stop.node - 1)];
+        let node = self.node(stop.node);
         match stop.next {
-            Next::Asked(at) if at <= now => {
-                if !node.alive || node.replica.leaving() != Leaving::Stays {
+            Next::Asked { at, stop_wait } if at <= now => {
+                if !node.alive || !stays(node) {
                     return Ok(false);
                 }
-                node.replica.wants_leave(own);
-                node.touched = true;
-                stop.next = Next::Waits;
+                stop.next = Next::Waits(Shutdown::new(own, stop_wait));
+                return self.step_stop(stop);
             }
             // It died before.
-            Next::Waits | Next::Ends(_) if !node.alive => stop.next = Next::Begins(now + stop.back),
-            Next::Waits if node.replica.leaving() == Leaving::Granted => {
-                let has_vote = node.replica.core().is_some_and(|core| core.is_voter());
-                // HC11d: a disk remembers what it promised.
-                let keeps = self.knobs.disk.is_some();
-                let left = |node: &Node<W>| node.replica.leaving() != Leaving::Granted;
-                if has_vote && !keeps && !has_quorum(self, left) {
-                    let text = format!("n{} may end, and no majority is left", stop.node);
-                    return Err(Violation::new("HC11e", text));
+            Next::Waits(_) | Next::Ends(_) if !node.alive => {
+                stop.next = Next::Begins(now + stop.back)
+            }
+            Next::Waits(ref mut shutdown) => {
+                if self.step_shutdown(stop.node, shutdown)? {
+                    stop.next = Next::Ends(now + self.random.time_below(ENDS_WITHIN));
                 }
-                stop.next = Next::Ends(now + self.random.time_below(ENDS_WITHIN));
             }
             Next::Ends(at) if at <= now => {
                 self.crash(stop.node);
@@ -165,6 +186,37 @@ impl<W: Workload> Cluster<W> {
             _ => {}
         }
         Ok(true)
+    }
+
+    /// Performs a shutdown's actions. Returns whether the node's threads stop.
+    fn step_shutdown(&mut self, id: u8, shutdown: &mut Shutdown) -> Result<bool, Violation> {
+        let (now, replica) = (self.own_time(id), &self.node(id).replica);
+        let facts =
+            Facts::new(&replica.status(), of_replica::progress(replica, now, LogIndex::ZERO));
+        for action in shutdown.on_facts(now, Some(&facts)) {
+            let node = self.node_mut(id);
+            node.touched |= matches!(action, Action::Leave | Action::Transfer);
+            match action {
+                Action::Report(event) => self.stops.events.push((id, event)),
+                Action::Leave => node.replica.wants_leave(now),
+                Action::Transfer => _ = node.replica.hand_leadership_over(now, None),
+                Action::Check { .. } => {}
+                Action::Stop { .. } => return self.check_stop(id).map(|()| true),
+                other => unreachable!("{other:?} is not simulated"),
+            }
+        }
+        Ok(false)
+    }
+
+    /// A node that stops with permission leaves a majority behind.
+    fn check_stop(&self, id: u8) -> Found {
+        let has_vote = self.node(id).replica.core().is_some_and(|core| core.is_voter());
+        // HC11d: a disk remembers what it promised.
+        let keeps = self.knobs.disk.is_some();
+        let left = |node: &Node<W>| node.replica.leaving() != Leaving::Granted;
+        holds("HC11e", left(self.node(id)) || !has_vote || keeps || has_quorum(self, left), || {
+            format!("n{id} may end, and no majority is left")
+        })
     }
 
     /// All nodes lose their power, and begin again within `back`.

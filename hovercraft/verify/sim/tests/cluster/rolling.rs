@@ -4,6 +4,8 @@ use core::time::Duration;
 
 use dataplane::sim::Weather;
 use hovercraft::replica::{Leaving, Mode};
+use hovercraft_health::of_replica;
+use hovercraft_health::shutdown::Event;
 use hovercraft_sim::client::Habits;
 use hovercraft_sim::cluster::Cluster;
 use hovercraft_sim::history;
@@ -124,4 +126,83 @@ fn hc11e_the_fastest_node_of_an_overloaded_cluster_can_stop() {
         }
         assert_eq!(Some(cluster.status(fastest).term), term.next(), "seed {seed}");
     }
+}
+
+/// Longer than these tests.
+const NEVER: Duration = Duration::from_secs(3_600);
+
+/// Three nodes whose leader has led for long enough to transfer leadership. Returns their IDs, the leader's first.
+fn serving(seed: u64) -> (Cluster, [u8; 3]) {
+    let mut cluster = Cluster::new(Knobs::usual(seed, 3, Mode::Hovercraft), Weather::CALM);
+    let leader = cluster.settle().unwrap();
+    cluster.add_client(Habits { pause: ms(50), ..Habits::USUAL });
+    cluster.run_for(ms(500)).unwrap();
+    (cluster, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
+}
+
+fn exits_within(cluster: &mut Cluster, node: u8, limit: Duration) -> bool {
+    cluster.run_while(limit, |cluster| cluster.node(node).alive).unwrap()
+}
+
+#[test]
+fn hc11e_a_node_that_waits_serves_on_and_says_so() {
+    let (mut cluster, [leader, first, second]) = serving(1);
+    let missing = cluster.status(first).id;
+    cluster.stop(first, NEVER);
+    assert!(exits_within(&mut cluster, first, ms(200)));
+    cluster.stop_within(second, ms(6_000), NEVER);
+    assert!(!exits_within(&mut cluster, second, ms(5_000)));
+    let report = of_replica::status(&cluster.status(second), None);
+    assert_eq!((report.leaving, report.leaves_after), (true, Some(first)));
+    let answered = history::verdict(&cluster).answered;
+    assert!(!exits_within(&mut cluster, second, ms(990)));
+    assert!(history::verdict(&cluster).answered > answered);
+    assert!(exits_within(&mut cluster, second, ms(100)));
+    let events = cluster.shutdown_events(second);
+    let expired = Event::Expired { missing: Some(missing) };
+    assert!(events.ends_with(&[Event::WaitingFor(missing), expired]), "{events:?}");
+    assert!(cluster.node(leader).alive);
+}
+
+#[test]
+fn hc11e_a_leader_steps_down_before_it_gets_permission() {
+    let (mut cluster, [leader, ..]) = serving(2);
+    cluster.stop_within(leader, ms(8_000), NEVER);
+    assert!(exits_within(&mut cluster, leader, ms(300)));
+    let events = cluster.shutdown_events(leader);
+    assert!(
+        matches!(events[..], [Event::Waiting, .., Event::SteppedDown, Event::Granted { .. }]),
+        "{events:?}"
+    );
+    assert!(cluster.leader().is_some());
+}
+
+#[test]
+fn without_a_wait_a_leader_transfers_leadership_and_a_follower_exits() {
+    let (mut cluster, [leader, ..]) = serving(3);
+    cluster.stop_within(leader, Duration::ZERO, NEVER);
+    assert!(exits_within(&mut cluster, leader, ms(50)));
+    let events = cluster.shutdown_events(leader);
+    assert!(matches!(events[..], [Event::Transferring, Event::Transferred { .. }]), "{events:?}");
+    cluster.run_for(ms(20)).unwrap();
+    let follower = 6 - leader - cluster.leader().unwrap();
+    cluster.stop_within(follower, Duration::ZERO, NEVER);
+    assert!(exits_within(&mut cluster, follower, ms(50)));
+}
+
+#[test]
+fn a_leader_that_the_cluster_needs_warns_and_transfers_leadership_after_the_wait() {
+    let (mut cluster, [leader, dead, successor]) = serving(4);
+    cluster.crash(dead);
+    cluster.run_for(ms(1_000)).unwrap();
+    cluster.stop_within(leader, ms(2_000), NEVER);
+    assert!(!exits_within(&mut cluster, leader, ms(1_990)));
+    assert!(exits_within(&mut cluster, leader, ms(100)));
+    let events = cluster.shutdown_events(leader);
+    let [Event::Needed { counted, .. }, .., Event::Expired { .. }, _, Event::Transferred { .. }] =
+        &events[..]
+    else {
+        panic!("{events:?}")
+    };
+    assert!(counted.contains(&successor) && !counted.contains(&dead), "{counted:?}");
 }
