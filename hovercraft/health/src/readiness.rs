@@ -70,9 +70,18 @@ impl Concern {
                 DiskRoom,
             ],
             Self::WrongLog => &[Born, Diverged, History],
-            Self::LateLog => {
-                &[NetworkThread, Member, Leader, CaughtUp, Service, Bodies, Progress, DiskRoom]
-            }
+            Self::LateLog => &[
+                NetworkThread,
+                ApplicationThread,
+                InlineThread,
+                Member,
+                Leader,
+                CaughtUp,
+                Service,
+                Bodies,
+                Progress,
+                DiskRoom,
+            ],
         }
     }
 }
@@ -436,6 +445,16 @@ mod tests {
             assert_eq!(vitals.fault_for(Concern::LateEvents), fault);
             assert_eq!(vitals.fault_for(Concern::LateLog), fault);
             assert_eq!(Vec::from_iter(vitals.faults()), [Fault::DiskFull]);
+        }
+    }
+
+    #[test]
+    fn a_service_that_hangs_sends_observers_away() {
+        for (is_inline, check) in [(false, Check::ApplicationThread), (true, Check::InlineThread)] {
+            let mut vitals = Vitals { is_inline, ..ready(Role::Follower) };
+            vitals.application_turn_age = 2 * STUCK_AFTER;
+            vitals.network_turn_age = if is_inline { 2 * STUCK_AFTER } else { Duration::ZERO };
+            assert_eq!(vitals.fault_for(Concern::LateLog).map(|it| it.check()), Some(check));
         }
     }
 

@@ -162,6 +162,7 @@ fn a_seed_decides_everything() {
 #[test]
 fn hc27_seeds_with_rare_stalls_pass() {
     for seed in [
+        429,
         5_000_022,
         5_003_092,
         5_005_740,
