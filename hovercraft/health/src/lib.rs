@@ -1,4 +1,4 @@
-//! The rules by which a node is ready, a cluster is healthy, and a node may stop (design HC27).
+//! The rules by which a node is ready, a cluster is healthy, a node may stop, and an observer follows (design HC27).
 //!
 //! The crate has no I/O and no clock, so the engine, the tools and the simulator run the same rules. Only [`report`] is a
 //! stable API.
@@ -10,7 +10,8 @@
 //!                             ├────► Probe, whose result is one more fact
 //!                             └────► Drain
 //!
-//!   node:   a signal, and the replica's status ─► Shutdown
+//!   node:     a signal, and the replica's status ─► Shutdown
+//!   observer: the positions of its sources ─► Feed
 //! ```
 //!
 //! Invariants:
@@ -41,6 +42,8 @@ pub mod keys;
 pub mod limits;
 #[doc(hidden)]
 pub mod noticed;
+#[doc(hidden)]
+pub mod observer;
 #[doc(hidden)]
 pub mod of_replica;
 #[doc(hidden)]

@@ -14,13 +14,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use hovercraft::wire::{ClusterKeys, KeyCheck, MacKey};
+use hovercraft_health::observer::Position;
 use tracing::info;
 
 use super::auth::Guard;
 use crate::admin_client::hex;
 use crate::admin_client::responses::ObserverKeys;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
-use crate::shipping::frames::{Frame, FrameWriter, Position};
+use crate::shipping::frames::{Frame, FrameWriter};
 use crate::shipping::{Shipping, Stream};
 
 /// What a valid request gets.

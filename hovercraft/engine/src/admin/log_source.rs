@@ -3,16 +3,14 @@
 use std::io;
 use std::sync::OnceLock;
 
-use hovercraft::replica::Role;
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::Mode;
-use hovercraft_health::readiness::Concern;
+use hovercraft_health::observer::Position;
 
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::NetworkQuestion;
 use crate::shipping::Source;
-use crate::shipping::frames::{CUT_OFF, Position};
 use crate::shipping::tap::Tap;
 
 pub(crate) struct MemberSource {
@@ -42,18 +40,10 @@ impl Source for MemberSource {
         if self.handle.plan().group.mode == Mode::Unreplicated {
             return Err("mode unreplicated has no log, so it has no observers".to_owned());
         }
-        let vitals = self.handle.vitals();
-        if let Some(fault) = vitals.fault_for(Concern::WrongLog) {
-            return Err(fault.to_string());
-        }
-        let board = self.handle.boards().network.read();
-        Ok(Position {
-            cluster_id: self.cluster_id()?,
-            applied: board.get("applied"),
-            oldest: 0,
-            hops: if vitals.fault_for(Concern::LateLog).is_some() { CUT_OFF } else { 0 },
-            leads: board.get("role") == Role::Leader as u64,
-        })
+        let mut position =
+            Position::of_member(&self.handle.vitals()).map_err(|fault| fault.to_string())?;
+        position.cluster_id = self.cluster_id()?;
+        Ok(position)
     }
 
     fn replay_floor(&self) -> Result<u64, String> {

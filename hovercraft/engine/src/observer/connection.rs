@@ -7,12 +7,13 @@ use std::net::TcpStream;
 
 use dataplane::udp::stable_source_towards;
 use hovercraft::wire::{ClusterKeys, KeyCheck, MacKey};
+use hovercraft_health::observer::Position;
 use hovercraft_tls::Stream;
 
 use super::Observer;
 use crate::admin_client::auth::authorized;
 use crate::admin_client::{AdminError, hex};
-use crate::shipping::frames::{Frame, FrameReader, Position};
+use crate::shipping::frames::{Frame, FrameReader};
 
 /// The size limit of a response's headers, and of the text of a refusal.
 const TEXT_MAX: u64 = 8 << 10;

@@ -8,6 +8,8 @@
 //! | monitor, reporter | notice that the observer is stale, and tell its sources | `staleness.rs` |
 //! | main | signals | `start.rs` |
 //!
+//! [`Feed`] in `hovercraft-health` makes the decisions of all but the executor.
+//!
 //! Invariants:
 //! - V1. The state is the cluster's state at one committed index, and that index never decreases.
 //! - V2. The first snapshot fixes the cluster ID. No later input of another cluster is accepted.
@@ -35,6 +37,7 @@ use crossbeam::channel::{self, Sender};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::MemberFinder;
+use hovercraft_health::observer::{CUT_OFF, Feed, Position, STALE_AFTER};
 use serde::Serialize;
 use tracing::error;
 
@@ -45,7 +48,6 @@ use crate::gateway::{Host, HostStatus, Question};
 use crate::http::probes::Check;
 use crate::plan::Plan;
 use crate::shipping::Source;
-use crate::shipping::frames::{CUT_OFF, Position};
 use crate::shipping::tap::Tap;
 
 /// The timeout of a query to the executor. It may be waiting for the disk, or executing a long request.
@@ -79,24 +81,12 @@ struct State {
     /// Whether the state has a change of version or settings from the replay of its own log. Another program may have
     /// undone that change on the members (HC23a), so a snapshot must replace this state.
     has_replayed_change: bool,
-    /// The last entry that was passed to the executor.
-    received: u64,
     /// The admin addresses in the last applied configuration.
     members: Vec<SocketAddr>,
-    /// The source that is connected, and its last position.
-    source: Option<(SocketAddr, Position)>,
-    /// The highest applied index that any source has reported.
-    source_applied: u64,
-    /// The value of `source_applied` a while ago. An observer that has not applied this entry is stalled.
-    overdue: u64,
-    /// The index that the source had when the stream began. The observer has caught up once it has applied that.
-    catch_up_to: u64,
-    /// A follower that can replace the current source without a snapshot.
-    ready_follower: Option<SocketAddr>,
+    feed: Feed,
     /// Why no source is connected.
     problem: Option<String>,
     stopped: Option<String>,
-    connections: u64,
     snapshots_received: u64,
 }
 
@@ -136,31 +126,34 @@ pub(crate) struct ObserverStatus {
 impl State {
     /// The distance from a member, or [`CUT_OFF`] if new entries do not arrive.
     fn hops(&self) -> u8 {
-        let source = self.source.filter(|_| self.stopped.is_none());
-        source.map_or(CUT_OFF, |(_, position)| position.hops.saturating_add(1).min(CUT_OFF))
+        if self.stopped.is_some() { CUT_OFF } else { self.feed.hops() }
     }
 
     /// Says so if the observer has a state, and does not keep up with its source.
     fn stall(&self) -> Option<String> {
-        (self.cluster_id.is_some() && self.applied < self.overdue).then(|| {
+        (self.cluster_id.is_some() && self.applied < self.feed.overdue()).then(|| {
             format!(
                 "it is at index {}, but its source had index {} more than {:?} ago. Its disk, its service or its link \
                  hangs or is too slow",
                 self.applied,
-                self.overdue,
-                staleness::STALE_AFTER
+                self.feed.overdue(),
+                STALE_AFTER
             )
         })
     }
 
     fn has_caught_up(&self) -> bool {
-        self.cluster_id.is_some() && self.applied >= self.catch_up_to
+        self.cluster_id.is_some() && self.applied >= self.feed.catch_up_to()
     }
 }
 
 impl Observer {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Duration {
+        self.plan.udp.clock.now()
     }
 
     fn finder(&self) -> MutexGuard<'_, MemberFinder> {
@@ -226,15 +219,15 @@ impl Observer {
             service: self.plan.group.service.clone(),
             cluster_id: state.cluster_id.map(|id| format!("{id:016x}")),
             applied: state.applied,
-            lag: state.source_applied.saturating_sub(state.applied),
+            lag: state.feed.announced().saturating_sub(state.applied),
             connected: state.hops() < CUT_OFF,
-            source: state.source.map(|(address, _)| address),
+            source: state.feed.source(),
             problem: state.problem.clone().or_else(|| state.stall()),
             stalled: state.stall().is_some(),
             stopped: state.stopped.clone(),
             data_dir: self.options.data_dir.as_ref().map(|path| path.display().to_string()),
             has_replayed_change: state.has_replayed_change,
-            connections: state.connections,
+            connections: state.feed.connections(),
             snapshots_received: state.snapshots_received,
             version: env!("CARGO_PKG_VERSION"),
         }
@@ -250,7 +243,9 @@ impl Observer {
             Check { name: "service", trouble: state.stopped.clone() },
             Check::new("source", state.hops() < CUT_OFF, problem),
             Check::new("caught-up", state.has_caught_up(), || match state.cluster_id {
-                Some(_) => format!("it has applied {} of {}", state.applied, state.catch_up_to),
+                Some(_) => {
+                    format!("it has applied {} of {}", state.applied, state.feed.catch_up_to())
+                }
                 None => "it has no state yet".to_owned(),
             }),
             Check { name: "progress", trouble: state.stall() },
@@ -272,12 +267,8 @@ impl Source for Arc<Observer> {
     fn position(&self) -> Result<Position, String> {
         let state = self.state();
         let cluster_id = state.cluster_id.ok_or(NO_STATE)?;
-        Ok(Position {
-            cluster_id,
-            applied: state.applied,
-            hops: if state.stall().is_some() { CUT_OFF } else { state.hops() },
-            ..Position::default()
-        })
+        let hops = if state.stall().is_some() { CUT_OFF } else { state.hops() };
+        Ok(Position::new(cluster_id, state.applied, hops))
     }
 
     fn replay_floor(&self) -> Result<u64, String> {

@@ -1,27 +1,22 @@
-//! The receiver thread: it follows one source at a time, checks what arrives, and passes it to the executor.
+//! The receiver thread: it performs the steps of the observer's feed, checks what arrives, and passes it to the executor.
 
+use core::net::SocketAddr;
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 use std::thread;
-use std::time::Instant;
 
 use crossbeam::channel::{self, Sender};
 use hovercraft::snapshot::{self, Built, Front, SnapshotError};
+use hovercraft_health::observer::Step;
 use r2p2::service::{Service, Snapshot};
 use tracing::{info, warn};
 
 use super::Observer;
 use super::connection::{Connection, describe, is_timeout};
-use super::sources::{Candidate, NOT_CURRENT, Prober, is_useful};
+use super::sources::probe;
 use crate::service::Make;
-use crate::shipping::HEARTBEAT;
-use crate::shipping::frames::{Frame, Position, Record, invalid};
-
-/// The first read timeout during a snapshot. It doubles each time that it expires, up to the maximum, because a source
-/// may send nothing until its dump is complete.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
-const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
+use crate::shipping::frames::{Frame, Record, invalid};
 
 /// The limit on the bytes of entries that arrive while a snapshot is received or stored.
 const HELD_BYTES_MAX: usize = 1 << 30;
@@ -29,8 +24,7 @@ const HELD_BYTES_MAX: usize = 1 << 30;
 /// The limit on the bytes of entries that wait for the executor.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// The longest pause between rounds in which sources answer but their streams fail. Each attempt may cost a snapshot.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const STOPPED: &str = "the observer has stopped";
 
 /// What the executor applies, in log order.
 pub(super) enum Input {
@@ -55,64 +49,25 @@ pub(super) struct Receiver<S> {
     /// The bytes of entries that the executor has not returned.
     queued: usize,
     returned: (Sender<usize>, channel::Receiver<usize>),
-    /// The last entry that was passed on, or 0 without a state.
-    received: u64,
     /// The index of the last snapshot that was passed on.
     snapshot: u64,
-    snapshot_timeout: Duration,
-    /// Whether the state must be replaced before it takes another entry. See `State::has_replayed_change`.
-    needs_snapshot: bool,
 }
 
 impl<S: Service + Send + 'static> Receiver<S> {
-    /// Continues after the observer's applied index.
     pub(super) fn new(observer: Arc<Observer>, make: Make<S>) -> (Self, channel::Receiver<Input>) {
         let (inputs, outputs) = channel::unbounded();
-        let received = observer.state().applied;
-        observer.state().received = received;
-        let needs_snapshot = observer.state().has_replayed_change;
-        (
-            Self {
-                observer,
-                make,
-                inputs,
-                queued: 0,
-                returned: channel::unbounded(),
-                received,
-                snapshot: 0,
-                snapshot_timeout: SNAPSHOT_TIMEOUT,
-                needs_snapshot,
-            },
-            outputs,
-        )
+        let returned = channel::unbounded();
+        (Self { observer, make, inputs, queued: 0, returned, snapshot: 0 }, outputs)
     }
 
+    /// Continues after the observer's applied index.
     pub(super) fn run(mut self) {
-        let (mut prober, mut pause) = (Prober::new(), HEARTBEAT);
+        let mut state = self.observer.state();
+        let (applied, needs_snapshot) = (state.applied, state.has_replayed_change);
+        let mut step = state.feed.start(applied, needs_snapshot);
+        drop(state);
         while !self.observer.is_stopped() {
-            let (candidates, mut reasons) = prober.probe(&self.observer);
-            let has_followed = candidates.iter().any(|candidate| {
-                let (before, began) = (self.received, Instant::now());
-                let reason = self.follow(candidate);
-                reasons.push(format!("{}: {reason}", candidate.address));
-                let was_connected = self.observer.state().source.take().is_some();
-                let has_lasted = was_connected && began.elapsed() > candidate.timeout;
-                let has_followed = self.received > before || has_lasted;
-                if has_followed {
-                    info!(source = %candidate.address, reason, "the stream has ended");
-                }
-                has_followed || self.observer.is_stopped()
-            });
-            let has_failed = !has_followed && !candidates.is_empty();
-            pause = if has_failed { PAUSE_MAX.min(2 * pause) } else { HEARTBEAT };
-            if !has_followed {
-                let problem = format!("no source is available. {}", reasons.join("; "));
-                if self.observer.state().problem.replace(problem.clone()).as_ref() != Some(&problem)
-                {
-                    warn!("{problem}");
-                }
-                thread::sleep(pause);
-            }
+            step = self.perform(step);
         }
         // The executor keeps answering queries only while its input is open.
         loop {
@@ -120,49 +75,67 @@ impl<S: Service + Send + 'static> Receiver<S> {
         }
     }
 
+    fn perform(&mut self, step: Step) -> Step {
+        match step {
+            Step::Probe { timeout } => {
+                let survey = probe(&self.observer, timeout);
+                self.observer.state().feed.on_survey(&survey)
+            }
+            Step::Retry { problem, after, timeout } => {
+                if self.observer.state().problem.replace(problem.clone()).as_ref() != Some(&problem)
+                {
+                    warn!("{problem}");
+                }
+                thread::sleep(after);
+                Step::Probe { timeout }
+            }
+            Step::Follow { source, from, timeout } => {
+                let reason = self.follow(source, from, timeout);
+                let next = self.observer.state().feed.on_end(self.observer.now(), &reason);
+                if matches!(next, Step::Probe { .. }) {
+                    info!(%source, reason, "the stream has ended");
+                }
+                next
+            }
+            other => unreachable!("{other:?} is not implemented"),
+        }
+    }
+
     /// Follows one source. Returns why that has ended.
-    fn follow(&mut self, candidate: &Candidate) -> String {
-        let Candidate { address, timeout, .. } = *candidate;
-        let from = if self.wants_snapshot() { 0 } else { self.received + 1 };
-        let opened = Connection::open(&self.observer, address, &format!("&from={from}"), timeout);
+    fn follow(&mut self, source: SocketAddr, from: u64, timeout: Duration) -> String {
+        let opened = Connection::open(&self.observer, source, &format!("&from={from}"), timeout);
         let mut connection = match opened {
             Ok(connection) => connection,
             Err(why) => return why,
         };
-        info!(source = %address, from, "following");
+        info!(%source, from, "following");
         let mut state = self.observer.state();
-        (state.source, state.problem) = (Some((address, connection.position)), None);
-        (state.catch_up_to, state.ready_follower) = (connection.position.applied, None);
-        state.source_applied = state.source_applied.max(connection.position.applied);
-        state.connections += 1;
+        state.problem = None;
+        if let Err(departure) = state.feed.on_connected(self.observer.now(), connection.position) {
+            return departure.to_string();
+        }
         drop(state);
-        while from == 0 || !self.wants_snapshot() {
+        loop {
             if let Err(error) = self.receive(&mut connection, timeout) {
                 return describe(&error);
             }
         }
-        drop(connection);
-        self.follow(candidate)
-    }
-
-    /// Only a snapshot that is ahead of the state can replace it.
-    fn wants_snapshot(&self) -> bool {
-        self.received == 0
-            || (self.needs_snapshot && self.observer.state().source_applied > self.received)
     }
 
     /// Handles one frame, or a whole snapshot.
     fn receive(&mut self, connection: &mut Connection, timeout: Duration) -> io::Result<()> {
         match connection.frames.read()? {
-            Frame::Position(position) => self.note(position),
-            // The next position leads to a snapshot.
-            Frame::Entries(_) if self.needs_snapshot => Ok(()),
+            Frame::Position(_) if self.observer.is_stopped() => Err(io::Error::other(STOPPED)),
+            Frame::Position(position) => {
+                self.observer.state().feed.on_position(position).map_err(io::Error::other)
+            }
+            Frame::Entries(_) if !self.observer.state().feed.takes_entries() => Ok(()),
             Frame::Entries(records) => self.pass_entries(records.to_vec()),
             Frame::Snapshot([]) => {
-                connection.set_timeout(self.snapshot_timeout + timeout)?;
+                connection.set_timeout(self.observer.state().feed.snapshot_timeout() + timeout)?;
                 self.receive_snapshot(connection).inspect_err(|error| {
                     if is_timeout(error) {
-                        self.snapshot_timeout = SNAPSHOT_TIMEOUT_MAX.min(2 * self.snapshot_timeout);
+                        self.observer.state().feed.on_snapshot_timeout();
                     }
                 })?;
                 connection.set_timeout(timeout)
@@ -172,25 +145,10 @@ impl<S: Service + Send + 'static> Receiver<S> {
         }
     }
 
-    /// Records the source's position. Returns an error if the observer should leave the source.
-    fn note(&self, position: Position) -> io::Result<()> {
-        let mut state = self.observer.state();
-        state.source = state.source.map(|(address, _)| (address, position));
-        state.source_applied = state.source_applied.max(position.applied);
-        if state.stopped.is_some() {
-            Err(io::Error::other("the observer has stopped"))
-        } else if !is_useful(&position, self.received) {
-            Err(io::Error::other(NOT_CURRENT))
-        } else if position.leads && state.ready_follower.is_some() {
-            Err(io::Error::other("it is the leader, and a follower can take over"))
-        } else {
-            Ok(())
-        }
-    }
-
     /// Waits while too much is queued. TCP then slows the source down.
     fn pass_entries(&mut self, records: Vec<u8>) -> io::Result<()> {
-        let end = Record::end_of(&records, self.received + 1).filter(|_| self.received > 0);
+        let received = self.observer.state().feed.received();
+        let end = Record::end_of(&records, received + 1).filter(|_| received > 0);
         let end = end.ok_or_else(|| invalid("the entries do not continue the log"))?; // V1
         self.queued -= self.returned.1.try_iter().sum::<usize>();
         // Waiting for the disk could overrun the source's backlog, which would need another snapshot.
@@ -200,13 +158,12 @@ impl<S: Service + Send + 'static> Receiver<S> {
         }
         self.queued += records.len();
         let credit = Credit(records.len(), self.returned.0.clone());
-        self.pass(Input::Entries(records, credit), end - 1)
+        self.observer.state().feed.on_entries(end - 1);
+        self.pass(Input::Entries(records, credit))
     }
 
-    fn pass(&mut self, input: Input, last: u64) -> io::Result<()> {
-        self.received = last;
-        self.observer.state().received = last;
-        self.inputs.send(input).map_err(|_| io::Error::other("the observer has stopped"))
+    fn pass(&self, input: Input) -> io::Result<()> {
+        self.inputs.send(input).map_err(|_| io::Error::other(STOPPED))
     }
 
     fn receive_snapshot(&mut self, connection: &mut Connection) -> io::Result<()> {
@@ -228,14 +185,16 @@ impl<S: Service + Send + 'static> Receiver<S> {
         })?;
         let head = &built.network.head;
         let index = head.point.index.to_wire();
-        if is_longer || head.cluster_id != cluster_id || index <= self.received {
+        let received = observer.state().feed.received();
+        if is_longer || head.cluster_id != cluster_id || index <= received {
             return Err(invalid("the snapshot does not continue this observer's state")); // V1, V2
         }
         info!(index, "received a snapshot");
         observer.state().snapshots_received += 1;
         observer.state().bound_to = Some(cluster_id);
-        (self.snapshot, self.needs_snapshot) = (index, false);
-        self.pass(Input::Snapshot(Box::new(built)), index)?;
+        observer.state().feed.on_snapshot(index);
+        self.snapshot = index;
+        self.pass(Input::Snapshot(Box::new(built)))?;
         held.into_iter().try_for_each(|records| self.pass_entries(records))
     }
 }

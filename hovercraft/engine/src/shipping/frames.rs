@@ -17,12 +17,10 @@ use std::io::{self, ErrorKind, Read, Write};
 
 use hovercraft::entry::ENTRY_LEN;
 use hovercraft::wire::{MAC_LEN, MacKey};
+use hovercraft_health::observer::Position;
 
 /// The limit on a payload. It holds the longest entry.
 pub(crate) const PAYLOAD_MAX: usize = 17 << 20;
-
-/// A source this many hops from a member counts as cut off. That also breaks a cycle of observers.
-pub(crate) const CUT_OFF: u8 = 16;
 
 /// No message between nodes and no admin command has this prefix.
 const LABEL: &[u8] = b"hovercraft log stream\0";
@@ -32,18 +30,6 @@ const START: usize = LABEL.len() + MAC_LEN;
 
 /// The length of a frame's kind and length.
 const HEAD_LEN: usize = 5;
-
-/// Where a source is in the log.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Position {
-    pub(crate) cluster_id: u64,
-    pub(crate) applied: u64,
-    /// The oldest entry that the source can send without a snapshot.
-    pub(crate) oldest: u64,
-    /// 0 for a member that follows a leader or leads, 1 for its observer, and so on. Otherwise [`CUT_OFF`].
-    pub(crate) hops: u8,
-    pub(crate) leads: bool,
-}
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Frame<'a> {
@@ -87,18 +73,14 @@ impl<'a> Record<'a> {
     }
 }
 
-impl Position {
-    /// Whether the source receives the cluster's new entries.
-    pub(crate) fn is_current(&self) -> bool {
-        self.hops < CUT_OFF
-    }
-
-    fn parse(bytes: &[u8]) -> Option<Self> {
-        let (numbers, &[hops, leads, ..]) = bytes.split_first_chunk::<24>()? else { return None };
-        let &[cluster_id, applied, oldest] = numbers.as_chunks().0 else { return None };
-        let [cluster_id, applied, oldest] = [cluster_id, applied, oldest].map(u64::from_be_bytes);
-        Some(Self { cluster_id, applied, oldest, hops, leads: leads != 0 })
-    }
+fn parse_position(bytes: &[u8]) -> Option<Position> {
+    let (numbers, &[hops, leads, ..]) = bytes.split_first_chunk::<24>()? else { return None };
+    let &[cluster_id, applied, oldest] = numbers.as_chunks().0 else { return None };
+    let [cluster_id, applied, oldest] = [cluster_id, applied, oldest].map(u64::from_be_bytes);
+    let mut position = Position::new(cluster_id, applied, hops);
+    position.oldest = oldest;
+    position.leads = leads != 0;
+    Some(position)
 }
 
 /// The label, the previous MAC and the current frame.
@@ -136,7 +118,7 @@ impl<W: Write> FrameWriter<W> {
 
     pub(crate) fn write(&mut self, frame: Frame<'_>) -> io::Result<()> {
         match frame {
-            Frame::Position(Position { cluster_id, applied, oldest, hops, leads }) => {
+            Frame::Position(Position { cluster_id, applied, oldest, hops, leads, .. }) => {
                 let numbers = [cluster_id, applied, oldest].map(u64::to_be_bytes);
                 self.write_parts(1, [numbers.as_flattened(), &[hops, leads.into()]])
             }
@@ -212,7 +194,7 @@ impl<R: Read> FrameReader<R> {
         self.chain.advance(&mac);
         let payload = &self.chain.buffer[START + HEAD_LEN..];
         let frame = match kind {
-            1 => Position::parse(payload).map(Frame::Position),
+            1 => parse_position(payload).map(Frame::Position),
             2 => Some(Frame::Entries(payload)),
             3 => Some(Frame::Snapshot(payload)),
             4 => Some(Frame::SnapshotEnd),
@@ -259,7 +241,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_position_has_the_documented_layout() {
-        let position = Position { cluster_id: 7, applied: 258, oldest: 3, hops: 1, leads: true };
+        let mut position = Position::new(7, 258, 1);
+        position.oldest = 3;
+        position.leads = true;
         let number = |high, low| [0, 0, 0, 0, 0, 0, high, low];
         let payload = [&number(0, 7)[..], &number(1, 2), &number(0, 3), &[1, 1]].concat();
         let bytes = written(&[Frame::Position(position)]);

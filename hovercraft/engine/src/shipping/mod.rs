@@ -35,17 +35,15 @@ use std::time::Instant;
 
 use hovercraft::snapshot::{BLOCK_LEN, Taken};
 use hovercraft::wire::ClusterKeys;
+use hovercraft_health::observer::{HEARTBEAT, Position};
 use tracing::info;
 
 use self::backlog::{Backlog, Unavailable};
-use self::frames::{Frame, FrameWriter, Position};
+use self::frames::{Frame, FrameWriter};
 use self::observer_keys::KeyReports;
 use self::stale::StaleObservers;
 use self::tap::{Tap, TapReader};
 use crate::service::snapshot_faults;
-
-/// How often a stream reports its source's position.
-pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// How long the backlog is kept up to date after the last request, so that an outage needs no snapshot.
 const LINGER: Duration = Duration::from_secs(300);

@@ -51,6 +51,8 @@ const STATES: &[&str] = &[
     "listeners_moved",
     "listeners_of_closed_streams",
     "observer_entries",
+    "observer_leaves_leader",
+    "observer_resumes",
     "observer_snapshots",
     "programs_replaced",
     "restores",
@@ -64,7 +66,7 @@ const STATES: &[&str] = &[
 /// The indexes that a restore skips, as a node does at least.
 const RESTORE_GAP: u64 = 100_000_000_000;
 
-/// The bytes of applied entries that a member keeps for the observer. It is small, so that the observer falls behind.
+/// The bytes of applied entries that a member's tap holds. It is small, so that the observer falls behind.
 const TAP_BYTES: usize = 4 << 10;
 
 /// The requests of one service, and what must hold for it beyond equal replies, states and events.

@@ -42,7 +42,7 @@ struct Watched {
 
 /// What a segment to a node's admin port meets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Port {
+pub(crate) enum Port {
     Unreachable,
     Closed,
     /// This run of the node's process has it open.

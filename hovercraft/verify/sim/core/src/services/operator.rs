@@ -180,10 +180,13 @@ impl Cluster<Services> {
         })
     }
 
-    /// The observer and every listener must reach the last call.
+    /// The observer and every listener must reach the last call. The observer must then report no problem.
     pub(super) fn finish_delivery(&mut self) -> Found {
         Services::expect_delivery(self);
         self.wait_in_calm("complete delivery", Services::is_delivered)?;
+        self.wait_in_calm("ready observer", |cluster| {
+            cluster.workload.observer.as_ref().is_some_and(|it| it.is_ready())
+        })?;
         let cluster = self.leader().map_or(0, |leader| self.status(leader).cluster_id);
         let Services { observer, ledger, origin, .. } = &mut self.workload;
         observer.iter().for_each(|it| ledger.sample_state(None, &it.node.application));

@@ -44,7 +44,7 @@ impl<W: Workload> Cluster<W> {
     }
 
     /// What a node's `/readyz` rests on.
-    pub(super) fn vitals(&self, id: u8) -> Vitals {
+    pub(crate) fn vitals(&self, id: u8) -> Vitals {
         let node = self.node(id);
         let mut vitals = Vitals::default();
         vitals.gauges = node.replica.gauges();
