@@ -12,6 +12,12 @@ pub mod comparison;
 #[doc(hidden)]
 pub mod provenance;
 #[doc(hidden)]
+pub mod repair;
+#[doc(hidden)]
+pub mod round;
+#[doc(hidden)]
 pub mod round_trip;
+#[doc(hidden)]
+pub mod schedule;
 #[doc(hidden)]
 pub mod snapshot_faults;

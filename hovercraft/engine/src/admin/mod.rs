@@ -90,7 +90,6 @@ mod progress_metrics;
 mod rdma;
 mod reconfigure;
 mod routes;
-mod schedule;
 mod service;
 pub(crate) mod snapshot;
 mod snapshot_probe;

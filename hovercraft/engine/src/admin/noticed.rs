@@ -13,15 +13,15 @@ use std::time::Instant;
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use hovercraft_health::of_replica;
+use hovercraft_integrity::schedule::Schedule;
 use tracing::info;
 
 use super::checker;
 use super::dns::Resolver;
 use super::joining::JoinDiagnosis;
 use super::neighbours::Neighbours;
-use super::schedule::Schedule;
 use super::upkeep::Upkeep;
-use crate::admin_client::compare::{Comparison, HASHING_SHARE, compare};
+use crate::admin_client::compare::{Comparison, compare};
 use crate::admin_client::responses::{Bootstrap, Compared, Noticed, Problem, encryption_word};
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
@@ -63,6 +63,7 @@ impl Notices {
             handle,
             notes: Arc::clone(&notes),
             births: 0,
+            started: Instant::now(),
             schedule: None,
             names: Resolver::default(),
             neighbours: Neighbours::default(),
@@ -140,6 +141,8 @@ struct Monitor {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
+    /// The zero of the schedule's clock.
+    started: Instant,
     /// `None` unless this node is the leader.
     schedule: Option<Schedule>,
     waiting: JoinDiagnosis,
@@ -188,22 +191,16 @@ impl Monitor {
     }
 
     fn compare_if_due(&mut self) {
-        let begin = Instant::now();
+        let (began, divergence) = (self.started.elapsed(), &self.handle.boards().divergence);
         let mut schedule = self.schedule.take().unwrap_or_else(|| {
-            let left = last_complete(&self.handle)
-                .map(|(at, last)| pause_after(&last).saturating_sub(at.elapsed()));
-            Schedule::new(begin, left.unwrap_or_default())
+            let last = divergence.last_comparison();
+            Schedule::new(began, last.as_ref().map(|(at, last)| (at.elapsed(), last)))
         });
-        if schedule.is_due(begin, self.handle.boards().divergence.open().is_some()) {
+        if schedule.is_due(began, divergence.open().is_some()) {
             let (compared, end) = (self.compare(), Instant::now());
-            let pause = compared.as_ref().map(pause_after).unwrap_or_default();
-            let failure = compared.as_ref().map_or_else(|why| Some(why.clone()), failure_of);
-            match &failure {
-                None => schedule.succeeded(end, pause),
-                Some(why) => {
-                    info!("the comparison of states is incomplete, and will be retried: {why}");
-                    schedule.failed(end, pause.max((end - begin) * HASHING_SHARE));
-                }
+            let failure = schedule.on_result(began, self.started.elapsed(), compared.as_ref());
+            if let Some(why) = &failure {
+                info!("the comparison of states is incomplete, and will be retried: {why}");
             }
             let mut notes = self.note();
             notes.failure = failure.map(|why| (end, why));
@@ -224,15 +221,4 @@ impl Monitor {
 
 fn last_complete(handle: &Handle) -> Option<(Instant, Comparison)> {
     handle.boards().divergence.last_comparison().filter(|(_, last)| last.missing.is_empty())
-}
-
-fn pause_after(comparison: &Comparison) -> Duration {
-    Duration::from_millis(comparison.pause_ms)
-}
-
-/// A member that is down is no reason to stall the others again, if they were compared.
-fn failure_of(comparison: &Comparison) -> Option<String> {
-    let missing =
-        comparison.missing.iter().find(|it| !(it.is_down && comparison.has_compared_states()))?;
-    Some(format!("node {}: {}", missing.node, missing.why))
 }

@@ -1,13 +1,8 @@
 //! Compares the states of all members at one log index. `hovercraft-ctl compare` does this on demand. The leader also
 //! does it periodically (`admin/noticed.rs`), and `health` reports the result.
 //!
-//! All members are asked for their state hash at an index slightly in the future, chosen by the log's growth rate. If a
-//! member has already passed that index, or the log does not reach it, all are asked again for another one.
-//!
-//! The leader also compares a service's output hash every second (`admin/checker.rs`). Members remember its recent
-//! values, so that comparison names an index that is already committed.
-
-mod index;
+//! The leader also compares a service's output hash every second (`admin/checker.rs`). This file sends the requests, and
+//! a [`Round`] makes the decisions.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -17,8 +12,9 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft::wire::ClusterKeys;
+pub(crate) use hovercraft_integrity::comparison::STALL_SHARE;
 pub use hovercraft_integrity::comparison::{Comparison, Missing, SharedState, Verdict};
-pub(crate) use hovercraft_integrity::comparison::{HASHING_SHARE, STALL_SHARE};
+use hovercraft_integrity::round::{Answer, Obstacle, Outcome, Round, Step};
 
 use super::auth::command;
 use super::responses::StateHash;
@@ -33,9 +29,6 @@ pub const REPAIRING: &str = "it is restoring its state from the majority";
 
 /// The node ID that stands for the observer in [`compare_observer`].
 pub const OBSERVER: u8 = 0;
-
-/// The maximum number of attempts.
-const TRIES: u32 = 6;
 
 /// The start of a node's response when its wait for the index has ended.
 pub(crate) const NOT_REACHED: &str = "this node did not reach that index";
@@ -66,13 +59,10 @@ pub fn compare(
     (timeout, hashing): (Duration, Duration),
     keys: Option<&ClusterKeys>,
 ) -> Result<Comparison, AdminError> {
-    let (voters, mut members) = (voters(members), addresses(members));
-    let (comparison, cluster_id) = collect(leader, &members, &voters, more, (timeout, hashing))?;
-    let path = result_path(&comparison, &cluster_id);
-    // Earlier releases and unreachable members miss the result. The leader will compare again.
-    members.retain(|(id, _)| !comparison.missing.iter().any(|it| it.node == *id && it.is_down));
-    ask_each(&members, |&(_, admin)| command(admin, timeout, keys, &path));
-    Ok(comparison)
+    let (voters, members) = (voters(members), addresses(members));
+    let (outcome, cluster_id) = collect(leader, &members, voters, more, (timeout, hashing))?;
+    send_result(&outcome, &cluster_id, &members, timeout, keys);
+    Ok(outcome.comparison)
 }
 
 /// Compares an observer's state with those of the members. They do not get the result.
@@ -88,17 +78,17 @@ pub fn compare_observer(
 ) -> Result<Comparison, AdminError> {
     let mut nodes = addresses(members);
     nodes.push((OBSERVER, observer));
-    collect(leader, &nodes, &voters(members), "", timeouts).map(|(comparison, _)| comparison)
+    collect(leader, &nodes, voters(members), "", timeouts).map(|(outcome, _)| outcome.comparison)
 }
 
 /// Asks for the hashes at one index. Also returns the leader's cluster ID.
 fn collect(
     leader: SocketAddr,
     members: &[(u8, SocketAddr)],
-    voters: &[u8],
+    voters: Vec<u8>,
     more: &str,
     (timeout, hashing): (Duration, Duration),
-) -> Result<(Comparison, String), AdminError> {
+) -> Result<(Outcome, String), AdminError> {
     let status = || -> Result<NodeStatus, AdminError> {
         serde_json::from_slice(&get(leader, "/status", timeout)?)
             .map_err(|_| AdminError::Strange("the status has an unknown format"))
@@ -112,40 +102,33 @@ fn collect(
     let silent: Vec<Option<ErrorKind>> = silent.into_iter().map(|one| one.ok().flatten()).collect();
     let asked: Vec<_> = members.iter().zip(silent).collect();
     let (cluster_id, start) = (status()?.cluster_id, Instant::now());
-    let mut times_late = 0;
-    for tried in 1.. {
-        let index = index::choose(times_late, &mut |wait| {
-            thread::sleep(wait);
-            Ok(index::Sample { commit: committed()?, time: start.elapsed() })
-        })?;
+    let ask = |index| {
         let path = format!("/hash?index={index}{more}");
-        let answers = ask_each(&asked, |&(&(_, admin), silent)| {
-            if let Some(kind) = silent {
-                return Err(AdminError::Silent(kind.into()));
-            }
-            ask_hash(admin, &path, &cluster_id, hashing)
+        let responses = ask_each(&asked, |&(&(_, admin), silent)| match silent {
+            Some(kind) => Err(AdminError::Silent(kind.into())),
+            None => ask_hash(admin, &path, &cluster_id, hashing),
         });
-        let late = |answer: &Result<_, AdminError>| {
-            matches!(answer, Err(AdminError::Refused { status: 409, .. }))
-        };
-        let early = |answer: &Result<_, AdminError>| matches!(answer, Err(AdminError::Refused { text, .. }) if text.contains(NOT_REACHED));
-        // The log did not reach the index in time.
-        let is_beyond = answers.iter().all(Result::is_err)
-            && (answers.iter().any(early) || committed().is_ok_and(|now| now < index));
-        if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
-            let mut comparison = judge(index, members, voters, answers);
-            for missing in &mut comparison.missing {
-                missing.is_down =
-                    asked.iter().any(|((id, _), silent)| *id == missing.node && silent.is_some());
+        let answers = asked.iter().zip(responses);
+        Vec::from_iter(
+            answers.map(|(&(&(node, _), silent), it)| answer(node, it, silent.is_some())),
+        )
+    };
+    let (mut round, mut step) = (Round::new(voters), Round::FIRST_STEP);
+    loop {
+        step = match step {
+            Step::Sample { after } => {
+                thread::sleep(after);
+                let commit = committed()?;
+                round.on_commit(start.elapsed(), commit)
             }
-            return Ok((comparison, cluster_id));
-        }
-        times_late += u32::from(answers.iter().any(late));
+            Step::Ask { index } => round.on_answers(&ask(index), || committed().ok()),
+            Step::Finish(outcome) => return Ok((outcome, cluster_id)),
+            other => unreachable!("{other:?} is not implemented"),
+        };
     }
-    unreachable!("the last try returns")
 }
 
-/// Compares the members' output hashes at a committed index. Sends them the result if it raises or may clear an alarm.
+/// Compares the members' output hashes at a committed index.
 pub(crate) fn compare_outputs(
     (cluster_id, index): (&str, u64),
     members: &[MemberReport],
@@ -154,22 +137,29 @@ pub(crate) fn compare_outputs(
 ) -> Comparison {
     let (voters, members) = (voters(members), &addresses(members));
     let path = format!("/output-hash?index={index}");
-    let answers = ask_each(members, |&(_, admin)| ask_hash(admin, &path, cluster_id, timeout));
-    // A repaired node waits for its confirmation too (HC18f).
-    let is_awaited =
-        answers.iter().flatten().any(|it| it.has_alarm || (it.is_copy && it.repaired_at > Some(0)));
-    let reached = members
-        .iter()
-        .zip(&answers)
-        .filter(|(_, answer)| !matches!(answer, Err(AdminError::Silent(_))));
-    let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
-    let mut comparison = judge(index, members, &voters, answers);
-    comparison.of_output = true;
-    if is_awaited || comparison.verdict == Verdict::Different {
-        let path = result_path(&comparison, cluster_id);
-        ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
-    }
-    comparison
+    let responses = ask_each(members, |&(_, admin)| ask_hash(admin, &path, cluster_id, timeout));
+    let answers = members.iter().zip(responses).map(|(&(node, _), response)| {
+        let is_down = matches!(response, Err(AdminError::Silent(_)));
+        answer(node, response, is_down)
+    });
+    let outcome = Outcome::of_outputs(index, &Vec::from_iter(answers), &voters);
+    send_result(&outcome, cluster_id, members, timeout, keys);
+    outcome.comparison
+}
+
+/// Earlier releases refuse the result, which needs no action.
+fn send_result(
+    outcome: &Outcome,
+    cluster_id: &str,
+    members: &[(u8, SocketAddr)],
+    timeout: Duration,
+    keys: Option<&ClusterKeys>,
+) {
+    let path = result_path(&outcome.comparison, cluster_id);
+    ask_each(&outcome.recipients, |&place| {
+        let (_, admin) = members[place];
+        command(admin, timeout, keys, &path)
+    });
 }
 
 fn ask_hash(
@@ -184,27 +174,22 @@ fn ask_hash(
     is_ours.then_some(hash).ok_or(AdminError::Strange("it is in another cluster"))
 }
 
-fn judge(
-    index: u64,
-    members: &[(u8, SocketAddr)],
-    voters: &[u8],
-    answers: Vec<Result<StateHash, AdminError>>,
-) -> Comparison {
-    let (mut hashes, mut missing) = (Vec::new(), Vec::new());
-    for (&(node, _), answer) in members.iter().zip(answers) {
-        let mut miss = |why| missing.push(Missing::new(node, why));
-        match answer {
-            Ok(mut hash) => {
-                hash.node = node;
-                hashes.push(hash);
-            }
-            Err(AdminError::Refused { status: 404, .. }) => {
-                miss("its release does not support state comparison".to_owned());
-            }
-            Err(error) => miss(error.to_string()),
+fn answer(node: u8, response: Result<StateHash, AdminError>, is_down: bool) -> Answer {
+    let error = match response {
+        Ok(hash) => return Answer::hash(node, hash),
+        Err(error) => error,
+    };
+    let obstacle = match &error {
+        _ if is_down => Obstacle::Down,
+        AdminError::Refused { status: 404, .. } => {
+            let why = "its release does not support state comparison".to_owned();
+            return Answer::missing(node, Obstacle::Other, why);
         }
-    }
-    Comparison::judge(index, &hashes, missing, voters)
+        AdminError::Refused { status: 409, .. } => Obstacle::Passed,
+        AdminError::Refused { text, .. } if text.contains(NOT_REACHED) => Obstacle::NotReached,
+        _ => Obstacle::Other,
+    };
+    Answer::missing(node, obstacle, error.to_string())
 }
 
 /// The path of the command that sends a result to a member.
@@ -234,7 +219,7 @@ mod tests {
     #[test]
     fn an_earlier_release_is_named_and_counts_no_undecided_result() {
         let refused = AdminError::Refused { status: 404, text: "no such path".to_owned() };
-        let mut judged = judge(7, &[(4, "127.0.0.1:1".parse().unwrap())], &[4], vec![Err(refused)]);
+        let mut judged = Outcome::of_outputs(7, &[answer(4, Err(refused), false)], &[4]).comparison;
         assert!(judged.text(false).contains("node 4: not compared: its release does not support"));
         judged.undecided = Some(Doubt::Copied);
         assert!(result_path(&judged, "1").contains("&undecided="));

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `bank.rs` | the service, which knows whether its own state is correct |
 //! | `process.rs` | creates a node's instances, and restores snapshots on trial |
-//! | `control.rs` | drives the rules of `hovercraft-integrity` in place of the engine's threads |
+//! | `control.rs` | runs the rules of `hovercraft-integrity` in place of the engine's threads |
+//! | `rounds.rs` | performs the steps of the leader's comparisons |
 //! | `checks.rs` | [`UNREPORTED`] and [`DESTROYED`] |
 //! | `scenarios.rs` | shows that these checks fail without each [`Rule`] |
 
@@ -29,6 +30,7 @@ mod bank;
 mod checks;
 mod control;
 mod process;
+mod rounds;
 mod scenarios;
 
 use bank::Bank;

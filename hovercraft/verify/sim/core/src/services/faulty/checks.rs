@@ -24,6 +24,7 @@ pub const DESTROYED: &str = "the last correct state is kept";
 const PATIENCE: Duration = Duration::from_secs(3);
 
 pub(super) const STATES: &[&str] = &[
+    "comparisons_retried",
     "defects_reported",
     "disputed_states_saved",
     "disputes_undecided",

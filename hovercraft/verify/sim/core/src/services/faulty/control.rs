@@ -1,5 +1,5 @@
-//! The nodes' comparisons, repairs and probes. This file only schedules them and carries their data, at a much higher
-//! rate than the engine. `hovercraft-integrity` and the replica make the decisions.
+//! The nodes' control planes. This file only performs actions and carries data. `hovercraft-integrity` and the replica
+//! make the decisions.
 
 use core::time::Duration;
 
@@ -8,14 +8,17 @@ use hovercraft::replica::Role;
 use hovercraft::ring;
 use hovercraft_integrity::alarms::Alarms;
 use hovercraft_integrity::checksum::Checksums;
-use hovercraft_integrity::comparison::{Comparison, Missing, StateHash};
+use hovercraft_integrity::comparison::{Comparison, StateHash};
 use hovercraft_integrity::provenance::Provenance;
+use hovercraft_integrity::repair::{Action, Facts, Repairer};
+use hovercraft_integrity::schedule::{OutputSchedule, Schedule};
 use hovercraft_integrity::snapshot_faults::caught;
 use r2p2::service::{Service as _, Snapshot, SnapshotBytes};
 use raft_core::ids::{LogIndex, NodeId};
 
 use super::bank::Deviation;
 use super::checks::{STATES, Truth, check_comparison};
+use super::rounds::{Comparing, Question};
 use super::{Bank, Callback, Case, Defect, Process, Rule};
 use crate::checks::Found;
 use crate::cluster::Cluster;
@@ -23,8 +26,8 @@ use crate::node::Node;
 use crate::services::Services;
 use crate::steps::ms;
 
-/// A member that takes longer to reach the index of a comparison is missing from it.
-const TIMEOUT: Duration = ms(40);
+/// The control planes' clock runs so many times faster than the cluster's, so that a run has many comparisons.
+pub(super) const SPEED: u32 = 500;
 
 /// The control planes of all nodes.
 pub(crate) struct Control {
@@ -33,26 +36,23 @@ pub(crate) struct Control {
     /// A script can suspend comparisons and repairs.
     pub(super) compares: bool,
     pub(super) repairs: bool,
-    round: Option<Round>,
-    /// The highest index that a comparison has named.
-    index: LogIndex,
+    pub(super) comparing: Option<Comparing>,
+    /// What the members are working on.
+    pub(super) question: Option<Question>,
 }
 
 /// The control plane of one process.
 pub(super) struct Plane {
     pub(super) process: Process,
-    pub(super) alarms: Alarms<()>,
+    pub(super) alarms: Alarms<Duration>,
+    /// `None` unless the node is the leader.
+    pub(super) schedule: Option<Schedule>,
+    pub(super) output_schedule: OutputSchedule,
+    repairer: Repairer,
     provenance: Provenance,
     /// Its last state at or before the index of the comparison.
     sample: Option<Sample>,
     pub(super) truth: Truth,
-}
-
-/// A comparison in progress.
-#[derive(Clone, Copy)]
-struct Round {
-    of_output: bool,
-    ends_at: Duration,
 }
 
 struct Sample {
@@ -70,8 +70,16 @@ fn installs(node: &Node<Services>) -> u64 {
 
 impl Plane {
     fn new(node: u8, case: Case, provenance: Provenance) -> Self {
-        let (alarms, sample, truth) = Default::default();
-        Self { process: Process::new(node, case), alarms, provenance, sample, truth }
+        Self {
+            process: Process::new(node, case),
+            alarms: Alarms::default(),
+            schedule: None,
+            output_schedule: OutputSchedule::default(),
+            repairer: Repairer::default(),
+            provenance,
+            sample: None,
+            truth: Truth::default(),
+        }
     }
 }
 
@@ -79,7 +87,7 @@ impl Control {
     pub(super) fn new(case: Case, nodes: u8) -> Self {
         let planes = (1..=nodes).map(|id| Plane::new(id, case, Provenance::default())).collect();
         let (compares, repairs) = (case.has(Rule::Comparisons), case.has_output_hash);
-        Self { case, planes, compares, repairs, round: None, index: LogIndex::ZERO }
+        Self { case, planes, compares, repairs, comparing: None, question: None }
     }
 
     pub(crate) fn process(&self, node: NodeId) -> &Process {
@@ -120,8 +128,8 @@ impl Control {
         if plane.truth.follow(node) {
             plane.sample = None;
         }
-        if let Some(round) = self.round.filter(|_| node.application.started() <= self.index) {
-            let snapshot = match output.filter(|_| round.of_output) {
+        if let Some(question) = self.question.filter(|it| node.application.started() <= it.index) {
+            let snapshot = match output.filter(|_| question.of_output) {
                 Some(hash) => Box::new(SnapshotBytes::new(hash.to_be_bytes().to_vec())),
                 None => node.application.service().snapshot(),
             };
@@ -130,19 +138,23 @@ impl Control {
     }
 
     /// A member's response to a comparison.
-    fn answer(&mut self, node: &Node<Services>, round: Round) -> Option<(StateHash, Deviation)> {
+    pub(super) fn answer(
+        &mut self,
+        node: &Node<Services>,
+        question: Question,
+    ) -> Option<(StateHash, Deviation)> {
         let (case, plane, repair) =
             (self.case, &mut self.planes[place(node.id)], node.replica.repair_status());
         let is_able = node.alive && !node.application.is_stopped() && !repair.is_active;
         let sample = plane
             .sample
             .take()
-            .filter(|_| is_able && node.replica.status().applied >= self.index)?;
+            .filter(|_| is_able && node.replica.status().applied >= question.index)?;
         let Checksums { hash, letters, .. } = caught(|| Checksums::of(sample.snapshot)).ok()?;
         let mut answer = StateHash::default();
-        answer.node = node.id.number();
+        answer.has_alarm = plane.alarms.all().next().is_some();
         answer.state_hash = hash.to_string();
-        answer.letters = if round.of_output { hash } else { letters }.to_string();
+        answer.letters = if question.of_output { hash } else { letters }.to_string();
         answer.repaired_at = case.has_output_hash.then_some(repair.index.to_wire());
         answer.is_unordered = !case.has(Rule::OrderMatters);
         answer.is_copy = plane.provenance.is_copy() && case.has(Rule::CopiesAbstain);
@@ -176,57 +188,39 @@ impl Control {
             client.close(cluster.now, &mut cluster.network);
         }
         self.check_panics(cluster)?;
-        match self.round {
-            Some(round) => self.end_comparison(cluster, round)?,
-            None => self.begin_comparison(cluster),
-        }
-        for (node, plane) in cluster.nodes.iter_mut().zip(&self.planes).filter(|it| it.0.alive) {
-            if self.repairs && cluster.random.chance(30) {
-                repair(node, plane, cluster.now);
+        self.step_comparison(cluster)?;
+        let now = cluster.now;
+        for (node, plane) in cluster.nodes.iter_mut().zip(&mut self.planes).filter(|it| it.0.alive)
+        {
+            if self.repairs {
+                repair(node, plane, now, cluster.is_calm || cluster.random.chance(90));
             }
             probe(node, plane, cluster.random.chance(3));
         }
         Ok(())
     }
 
-    fn begin_comparison(&mut self, cluster: &mut Cluster<Services>) {
-        let is_due = self.compares && cluster.random.chance(30);
-        let Some(leader) = cluster.leader().filter(|_| is_due) else { return };
-        let of_output = self.case.has_output_hash && cluster.random.chance(60);
-        self.index = self.index.max(cluster.status(leader).commit);
-        self.round = Some(Round { of_output, ends_at: cluster.now + TIMEOUT });
-        cluster.nodes.iter_mut().filter(|it| it.alive).for_each(|node| self.follow(node));
+    /// A member gets the result of a comparison of states with these deviations.
+    pub(super) fn record(
+        &mut self,
+        node: &mut Node<Services>,
+        now: Duration,
+        comparison: &Comparison,
+        deviations: &[Deviation],
+    ) -> Found {
+        let voters = self.voters();
+        let plane = &mut self.planes[place(node.id)];
+        let mut confirmation = comparison.clone();
+        confirmation.is_unordered |= !self.case.has(Rule::ExactConfirmation);
+        plane.provenance.record(&confirmation, node.id.number(), &voters);
+        plane.alarms.record_and_report(now, comparison, &voters);
+        node.replica.set_diverged(plane.alarms.outvoted());
+        node.touched = true;
+        check_comparison(plane, comparison, deviations)
     }
 
-    fn end_comparison(&mut self, cluster: &mut Cluster<Services>, round: Round) -> Found {
-        let lags = |node: &Node<Services>| node.alive && node.replica.status().applied < self.index;
-        if cluster.now < round.ends_at && cluster.nodes.iter().any(lags) {
-            return Ok(());
-        }
-        self.round = None;
-        let mut arrives = || cluster.is_calm || cluster.random.chance(95);
-        let answers = cluster.nodes.iter().filter_map(|node| self.answer(node, round));
-        let (hashes, deviations): (Vec<_>, Vec<_>) = answers.filter(|_| arrives()).unzip();
-        let voters = Vec::from_iter(1..=cluster.knobs.nodes);
-        let missing = voters.iter().filter(|&&id| hashes.iter().all(|it| it.node != id));
-        let missing = missing.map(|&node| Missing::new(node, String::new()));
-        let mut comparison =
-            Comparison::judge(self.index.to_wire(), &hashes, missing.collect(), &voters);
-        comparison.of_output = round.of_output;
-        cluster.checks.coverage.add("disputes_undecided", comparison.undecided.is_some().into());
-        let is_unordered = comparison.is_unordered || !self.case.has(Rule::ExactConfirmation);
-        let mut confirmation = comparison.clone();
-        confirmation.is_unordered = is_unordered;
-        for (node, plane) in cluster.nodes.iter_mut().zip(&mut self.planes) {
-            if node.alive && arrives() {
-                plane.provenance.record(&confirmation, node.id.number(), &voters);
-                plane.alarms.record_and_report((), &comparison, &voters);
-                node.replica.set_diverged(plane.alarms.outvoted());
-                node.touched = true;
-                check_comparison(plane, &comparison, &deviations)?;
-            }
-        }
-        Ok(())
+    pub(super) fn voters(&self) -> Vec<u8> {
+        (1..).take(self.planes.len()).collect()
     }
 }
 
@@ -236,16 +230,30 @@ fn announce_batch(node: &mut Node<Services>) {
     }
 }
 
-fn repair(node: &mut Node<Services>, plane: &Plane, now: Duration) {
-    let status = node.replica.repair_status();
-    match plane.alarms.repair_sources(node.id.number(), status.index.to_wire()) {
-        Some(sources) if !status.is_active => {
-            _ = node.replica.repair_from(node.clock.own(now), sources)
-        }
-        None if status.is_active => node.replica.cancel_repair(),
-        _ => return,
+fn repair(node: &mut Node<Services>, plane: &mut Plane, now: Duration, can_save: bool) {
+    let Plane { alarms, repairer, .. } = plane;
+    if !repairer.on_verdict(alarms.outvoted().contains(node.id)) {
+        return;
     }
+    let status = node.replica.repair_status();
+    let mut facts = Facts::default();
+    facts.sources = alarms.repair_sources(node.id.number(), status.index.to_wire());
+    facts.is_active = status.is_active;
+    facts.completed = status.completed;
+    let Some(action) = repairer.poll(now * SPEED, facts) else { return };
     node.touched = true;
+    match action {
+        Action::Save if can_save => repairer.on_saved(),
+        Action::Save => _ = repairer.on_save_failed(now * SPEED),
+        Action::Start(sources) => {
+            if node.replica.repair_from(node.clock.own(now), sources) {
+                repairer.on_started(facts);
+            }
+        }
+        Action::Cancel => node.replica.cancel_repair(),
+        Action::Complete | Action::ReportFailure { .. } => {}
+        other => unreachable!("{other:?} is not simulated"),
+    }
 }
 
 /// A follower without a disk has no checkpoints, and tries a snapshot now and then.

@@ -72,6 +72,9 @@ fn finish(cluster: &mut Cluster<Services>) -> Found {
     let visible_from = cluster.control().case.visible_from;
     cluster.wait_for("the defect to show", |it| Bank::of(it.node(1)).writes > visible_from)?;
     cluster.run_for(ms(500))?;
+    cluster.wait_for("the end of all repairs", |it| {
+        it.nodes.iter().all(|node| !node.replica.repair_status().is_active)
+    })?;
     cluster.finish_faulty()
 }
 
