@@ -35,6 +35,8 @@ pub mod drain;
 #[doc(hidden)]
 pub mod facts;
 #[doc(hidden)]
+pub mod failed_checks;
+#[doc(hidden)]
 pub mod fixtures;
 #[doc(hidden)]
 pub mod keys;

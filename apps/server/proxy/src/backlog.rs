@@ -8,6 +8,10 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
+use hovercraft_health::check::Check;
+use hovercraft_health::failed_checks;
+use hovercraft_health::readiness::Fault;
+
 /// The time without an answer after which the nodes are asked, and the interval between two questions.
 const ASK_AFTER: Duration = Duration::from_millis(500);
 
@@ -36,13 +40,11 @@ impl fmt::Display for Cause {
 
 impl Cause {
     fn parse(readiness: &str) -> Option<Self> {
-        if readiness.starts_with("[-]replay ") {
+        let faults = failed_checks::parse(readiness);
+        if faults.iter().any(|fault| fault.check() == Check::Replay) {
             return Some(Self::Replay);
         }
-        readiness
-            .lines()
-            .find_map(|it| it.rsplit_once("executing entry ")?.1.parse().ok())
-            .map(Self::Entry)
+        faults.iter().find_map(Fault::entry).map(Self::Entry)
     }
 
     /// A minority that is busy does not explain the silence of the others.
@@ -53,11 +55,12 @@ impl Cause {
 
     /// Asks all voters at once. It blocks.
     pub(crate) fn find(voters: &[SocketAddr]) -> Option<Self> {
-        let ask =
-            |admin| match hovercraft_http::Request::new(admin, "GET", "/readyz", TIMEOUT).send() {
-                Err(hovercraft_http::Error::Status { text, .. }) => Self::parse(&text),
-                _ => None,
-            };
+        let ask = |admin| match hovercraft_http::Request::new(admin, "GET", "/readyz?json", TIMEOUT)
+            .send()
+        {
+            Err(hovercraft_http::Error::Status { text, .. }) => Self::parse(&text),
+            _ => None,
+        };
         let answers: Vec<_> = thread::scope(|scope| {
             let spawn = |&admin| thread::Builder::new().spawn_scoped(scope, move || ask(admin));
             let threads: Vec<_> = voters.iter().map(spawn).collect();
@@ -126,5 +129,17 @@ mod tests {
         assert_eq!(Cause::of_majority(&[slow, None, replays]), Some(Cause::Entry(71)));
         assert_eq!(Cause::of_majority(&[replays, replays, None]), Some(Cause::Replay));
         assert_eq!(Cause::of_majority(&[slow, leaderless, None]), None);
+    }
+
+    #[test]
+    fn the_cause_does_not_depend_on_the_wording() {
+        let parse = |fault| {
+            Cause::parse(&format!(r#"{{"failed":[{{"check":"","trouble":"","fault":{fault}}}]}}"#))
+        };
+        let slow = r#"{"application-thread-stuck":{"stalled_ms":2000,"work":{"entry":71}}}"#;
+        let replays = r#"{"starting":{"elapsed_ms":3000,"replay_end":90,"entry":5}}"#;
+        assert_eq!(parse(slow), Some(Cause::Entry(71)));
+        assert_eq!(parse(replays), Some(Cause::Replay));
+        assert_eq!(parse(r#""no-leader""#), None);
     }
 }

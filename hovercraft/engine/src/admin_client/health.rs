@@ -8,42 +8,16 @@ use std::time::Instant;
 
 use hovercraft::wire::MemberAddress;
 use hovercraft_config::{Durability, Group, Member};
-use hovercraft_health::compat;
 use hovercraft_health::diagnosis::{Health, ServiceCheck, diagnose};
 use hovercraft_health::facts::{ClusterFile, Facts, MemberFacts};
+use hovercraft_health::failed_checks;
 use hovercraft_health::probe::{CHARGED_MAX, Measurement, Probe};
 use hovercraft_health::readiness::Fault;
 use hovercraft_health::survey::RequestError as _;
-use serde::{Deserialize, Serialize};
 
 use super::limits::difference;
 use super::survey::Survey;
 use super::{AdminError, ask_each, get, get_json};
-
-/// A member's response to `GET /readyz?json` and `GET /livez?json`.
-#[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct FailedChecks {
-    failed: Vec<FailedCheck>,
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-struct FailedCheck {
-    check: String,
-    trouble: String,
-    /// A [`Fault`], which may be one of a later release.
-    fault: serde_json::Value,
-}
-
-impl FailedChecks {
-    pub(crate) fn new<'a>(faults: impl Iterator<Item = &'a Fault>) -> Self {
-        let failed = faults.map(|fault| FailedCheck {
-            check: fault.name().to_owned(),
-            trouble: fault.to_string(),
-            fault: serde_json::to_value(fault).unwrap_or_default(),
-        });
-        Self { failed: failed.collect() }
-    }
-}
 
 /// Queries all members, and sends a probe through the log. Renews `seen` if a member delays that.
 pub fn gather(group: &Group, timeout: Duration, seen: &mut Survey) -> Facts {
@@ -101,16 +75,10 @@ fn ask(id: u8, admin: SocketAddr, timeout: Duration) -> MemberFacts {
     member
 }
 
-/// The failed checks in a response of `/livez` or `/readyz`. Earlier releases ignore `?json`.
+/// The failed checks in a response of `/livez?json` or `/readyz?json`.
 fn faults(response: &Result<Vec<u8>, AdminError>) -> Vec<Fault> {
     let Err(AdminError::Refused { text, .. }) = response else { return Vec::new() };
-    let Ok(FailedChecks { failed }) = serde_json::from_str(text) else {
-        return compat::faults(text);
-    };
-    let typed = |FailedCheck { check, trouble, fault }| {
-        serde_json::from_value(fault).unwrap_or_else(|_| compat::described(&check, &trouble))
-    };
-    failed.into_iter().map(typed).collect()
+    failed_checks::parse(text)
 }
 
 /// `timeout` applies to each request.
@@ -132,25 +100,6 @@ fn measure(mut probe: Probe, timeout: Duration) -> Measurement {
 #[cfg(test)]
 mod tests {
     use hovercraft_health::advice;
-    use hovercraft_health::readiness::Work;
-
-    use super::*;
-
-    fn faults_in(text: &str) -> Vec<Fault> {
-        faults(&Err(AdminError::Refused { status: 503, text: text.to_owned() }))
-    }
-
-    #[test]
-    fn failed_checks_of_earlier_and_later_releases_are_understood() {
-        let own = r#"{"failed":[{"check":"leader","trouble":"","fault":"no-leader"},
-            {"check":"","trouble":"","fault":{"inline-thread-stuck":{"stalled_ms":9,"work":{"entry":7}}}}]}"#;
-        let stuck = Fault::InlineThreadStuck { stalled_ms: 9, work: Some(Work::Entry(7)) };
-        assert_eq!(faults_in(own), [Fault::NoLeader, stuck]);
-        let described = [compat::described("room", "it is full")];
-        assert_eq!(faults_in("[-]room failed: it is full\nreadyz check failed"), described);
-        let later = r#"{"failed":[{"check":"room","trouble":"it is full","fault":{"new":{}}}]}"#;
-        assert_eq!(faults_in(later), described);
-    }
 
     #[test]
     fn health_and_clients_give_the_same_advice_on_networks() {

@@ -1,10 +1,10 @@
 //! The responses to `GET /livez` and `GET /readyz`.
 
 use hovercraft_health::check;
+use hovercraft_health::failed_checks::FailedChecks;
 use hovercraft_health::readiness::Fault;
 
 use super::{Answer, Request, Status, json};
-use crate::admin_client::health::FailedChecks;
 
 /// The result of one check.
 #[derive(Clone, Debug, Eq, PartialEq)]

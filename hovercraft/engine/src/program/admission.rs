@@ -13,6 +13,9 @@ use std::net::UdpSocket;
 
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{Durability, Encryption};
+use hovercraft_health::check::Check;
+use hovercraft_health::failed_checks;
+use hovercraft_health::readiness::Fault;
 use hovercraft_tls::Refusal;
 
 use crate::admin_client::auth::get_under;
@@ -99,12 +102,20 @@ fn ask(admin: SocketAddr, keys: Option<&ClusterKeys>) -> Result<Peer, AdminError
 
 /// Every release serves `/readyz` in clear text and without a key.
 fn has_joined(admin: SocketAddr) -> Result<bool, AdminError> {
-    match get_under(&[], admin, "/readyz?verbose", TIMEOUT) {
+    match get_under(&[], admin, "/readyz?json", TIMEOUT) {
         Ok(_) => Ok(true),
-        Err(AdminError::Refused { text, .. }) => Ok(text.contains("[+]born ok")),
+        Err(AdminError::Refused { text, .. }) => {
+            Ok(is_joined_despite(&failed_checks::parse(&text)))
+        }
         Err(AdminError::Silent(error)) if error.kind() == ErrorKind::ConnectionRefused => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// A refusal without a failed check does not come from a member's `/readyz`.
+fn is_joined_despite(faults: &[Fault]) -> bool {
+    let is_outside = |fault: &Fault| matches!(fault.check(), Check::Born | Check::Replay);
+    !faults.is_empty() && !faults.iter().any(is_outside)
 }
 
 /// Each side must accept what the other one sends.
@@ -130,4 +141,23 @@ fn compare(admin: SocketAddr, keys: Option<&ClusterKeys>) -> Result<Peer, AdminE
         return Ok(Peer::Compatible);
     };
     Ok(Peer::Incompatible(why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a1_only_a_member_counts_whichever_its_release() {
+        for (body, has_joined) in [
+            (r#"{"failed":[{"check":"leader","trouble":"","fault":"no-leader"}]}"#, true),
+            (r#"{"failed":[{"check":"born","trouble":"","fault":"not-joined"}]}"#, false),
+            ("[-]leader failed: no leader is known\nreadyz check failed", true),
+            ("[-]born failed: not yet\n[-]leader failed: none\nreadyz check failed", false),
+            ("[-]replay failed: starting for 3.0 s\nreadyz check failed", false),
+            ("no such path", false),
+        ] {
+            assert_eq!(is_joined_despite(&failed_checks::parse(body)), has_joined, "{body}");
+        }
+    }
 }
