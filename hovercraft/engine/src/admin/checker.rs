@@ -12,6 +12,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError};
 use hovercraft::replica::{RepairStatus, Role};
 use hovercraft_integrity::repair::{Action, Facts, Repairer};
 use hovercraft_integrity::schedule::OutputSchedule;
+use raft_core::ids::NodeSet;
 use tracing::{info, warn};
 
 use super::hashes::OUTPUT_TIMEOUT;
@@ -74,13 +75,7 @@ impl Checker {
         match self.repairer.poll(self.started.elapsed(), facts) {
             None => {}
             Some(Action::Save) => self.save_image(),
-            Some(Action::Start(sources)) => {
-                // A leader refuses until it has transferred leadership. A request without a reply may still take effect.
-                if self.handle.ask_network(|to| NetworkQuestion::Repair(sources, to)) != Ok(false) {
-                    info!("restoring this node's state from a snapshot of the majority");
-                    self.repairer.on_started(facts);
-                }
-            }
+            Some(Action::Start(sources)) => self.start_repair(sources, facts),
             Some(Action::Cancel) => self.handle.tell_network(NetworkQuestion::CancelRepair),
             Some(Action::Complete) => self.complete(view.repair),
             Some(Action::ReportFailure { pause }) => warn!(
@@ -88,6 +83,14 @@ impl Checker {
                 "could not restore this node's state. It tries again while a majority outvotes it"
             ),
             Some(other) => unreachable!("{other:?} is not implemented"),
+        }
+    }
+
+    fn start_repair(&mut self, sources: NodeSet, facts: Facts) {
+        // A leader refuses until it has transferred leadership. A request without a reply may still take effect.
+        if self.handle.ask_network(|to| NetworkQuestion::Repair(sources, to)) != Ok(false) {
+            info!("restoring this node's state from a snapshot of the majority");
+            self.repairer.on_started(facts);
         }
     }
 

@@ -168,7 +168,8 @@ impl<W: Workload> Cluster<W> {
                 stop.next = Next::Begins(now + stop.back)
             }
             Next::Waits(ref mut shutdown) => {
-                if self.step_shutdown(stop.node, shutdown)? {
+                let stops_threads = self.step_shutdown(stop.node, shutdown)?;
+                if stops_threads {
                     stop.next = Next::Ends(now + self.random.time_below(ENDS_WITHIN));
                 }
             }
