@@ -21,6 +21,9 @@ pub struct Divergence {
     /// The members that formed that majority. Empty once two of them have differed.
     #[serde(skip)]
     pub majority: Vec<u8>,
+    /// The index at which they were outvoted. A later comparison that lacks members keeps that vote.
+    #[serde(skip)]
+    outvoted_at: u64,
 }
 
 impl Divergence {
@@ -33,7 +36,17 @@ impl Divergence {
             .filter(|it| most.is_some_and(|most| most.letters != it.letters));
         let outvoted = others.flat_map(|state| state.nodes.clone());
         let majority = most.map(|state| state.nodes.clone()).unwrap_or_default();
-        Self { comparison: comparison.clone(), outvoted: outvoted.collect(), majority }
+        Self {
+            comparison: comparison.clone(),
+            outvoted: outvoted.collect(),
+            majority,
+            outvoted_at: comparison.index,
+        }
+    }
+
+    /// Whether the state that this member has had since its last repair was outvoted.
+    fn outvotes(&self, node: u8, repaired_at: u64) -> bool {
+        self.outvoted.contains(&node) && self.outvoted_at > repaired_at
     }
 
     /// Whether this member may have a wrong state.
@@ -96,6 +109,7 @@ impl<T: Copy> Alarm<T> {
                     && let Some((_, open)) = self.open.take()
                 {
                     new.outvoted = open.outvoted;
+                    new.outvoted_at = open.outvoted_at;
                     let states = comparison.states.iter();
                     if states
                         .filter(|it| it.nodes.iter().any(|id| open.majority.contains(id)))
@@ -144,7 +158,10 @@ impl<T: Copy> Alarms<T> {
                 _ => &mut alarms.states,
             };
             alarm.index = open.comparison.index;
-            alarm.open = Some((now, Divergence { majority: Vec::new(), ..open.clone() }));
+            alarm.open = Some((
+                now,
+                Divergence { majority: Vec::new(), outvoted_at: alarm.index, ..open.clone() },
+            ));
         }
         alarms
     }
@@ -211,12 +228,14 @@ impl<T: Copy> Alarms<T> {
         }
     }
 
+    /// Whether `node` was outvoted since `repaired_at`. An earlier vote is about a state that it no longer has.
+    pub fn is_wrong(&self, node: u8, repaired_at: u64) -> bool {
+        self.all().any(|(_, open)| open.outvotes(node, repaired_at))
+    }
+
     /// The members from which `node` may restore its state. `None` unless they have outvoted it since `repaired_at`.
     pub fn repair_sources(&self, node: u8, repaired_at: u64) -> Option<NodeSet> {
-        let is_new = |open: &&Divergence| {
-            open.outvoted.contains(&node) && open.comparison.index > repaired_at
-        };
-        let open = self.all().map(|(_, open)| open).find(is_new)?;
+        let open = self.all().map(|(_, open)| open).find(|it| it.outvotes(node, repaired_at))?;
         let is_disputed = self.all().any(|(_, open)| open.majority.is_empty());
         Some(node_set(&open.majority).without(self.outvoted()))
             .filter(|it| !it.is_empty() && !is_disputed)
@@ -227,6 +246,19 @@ impl<T: Copy> Alarms<T> {
 mod tests {
     use super::*;
     use crate::comparison::fixtures::{compared, outputs, reordered};
+
+    /// Node 3 diverges after it has helped to outvote node 2. Node 2 may then have the last correct state.
+    #[test]
+    fn hc18f_a_vote_does_not_count_against_the_state_after_a_repair() {
+        let (mut alarms, voters) = (Alarms::default(), [1, 2, 3]);
+        alarms.record((), &outputs(10, &[&[1, 3], &[2]], &[]), &voters);
+        alarms.record((), &outputs(30, &[&[2], &[3]], &[1]), &voters);
+        assert!(alarms.is_wrong(2, 0) && alarms.repair_sources(2, 0).is_some());
+        assert!(!alarms.is_wrong(2, 20) && alarms.repair_sources(2, 20).is_none());
+        assert_eq!(alarms.outvoted(), node_set(&[2]));
+        alarms.record((), &outputs(40, &[&[1, 3], &[2]], &[]), &voters);
+        assert!(alarms.is_wrong(2, 20) && alarms.repair_sources(2, 20).is_some());
+    }
 
     #[test]
     fn another_order_keeps_an_alarm_but_mutes_and_repairs_no_node() {

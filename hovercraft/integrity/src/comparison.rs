@@ -124,7 +124,7 @@ pub struct StateHash {
     /// The index of the last snapshot that it has loaded, or 0. Absent if the service's snapshots are complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<u64>,
-    /// Whether it is already outvoted, or its service knows that its state is wrong.
+    /// Whether its present state is already outvoted, or its service knows that its state is wrong.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_wrong: bool,
 }

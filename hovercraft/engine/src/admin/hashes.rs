@@ -125,6 +125,7 @@ impl Routes {
         let profile = self.handle.plan().profile;
         let wrong_state =
             profile.wrong_state_metric.and_then(|name| self.handle.service_view()?.count(name));
+        let is_outvoted = divergence.is_wrong(view.status.id.number(), view.repair.index.to_wire());
         let (has_alarm, provenance) = (divergence.open().is_some(), divergence.provenance());
         let mut answer = StateHash::default();
         answer.node = view.status.id.number();
@@ -135,7 +136,7 @@ impl Routes {
         answer.is_unordered = profile.has_unordered_snapshot;
         answer.is_copy = provenance.is_copy();
         answer.restored_at = (!profile.has_complete_snapshot).then(|| provenance.restored_at(view));
-        answer.is_wrong = divergence.is_muted() || wrong_state > Some(0);
+        answer.is_wrong = is_outvoted || wrong_state > Some(0);
         answer
     }
 }

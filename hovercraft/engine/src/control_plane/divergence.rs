@@ -99,6 +99,11 @@ impl Divergences {
         self.repairs.is_some()
     }
 
+    /// See [`Alarms::is_wrong`].
+    pub(crate) fn is_wrong(&self, node: u8, repaired_at: u64) -> bool {
+        self.alarms().is_wrong(node, repaired_at)
+    }
+
     /// See [`Alarms::repair_sources`].
     pub(crate) fn repair_sources(&self, node: u8, repaired_at: u64) -> Option<NodeSet> {
         self.alarms().repair_sources(node, repaired_at)

@@ -160,7 +160,7 @@ impl Control {
         answer.is_copy = plane.provenance.is_copy() && case.has(Rule::CopiesAbstain);
         answer.restored_at =
             case.has(Rule::RestoredAbstain).then(|| plane.provenance.restored_at(installs(node)));
-        answer.is_wrong = plane.alarms.outvoted().contains(node.id);
+        answer.is_wrong = plane.alarms.is_wrong(node.id.number(), repair.index.to_wire());
         Some((answer, sample.deviation))
     }
 
