@@ -40,11 +40,10 @@ fn machines_keep_their_rules_and_planted_bugs_are_found() {
         (planted::Bug::RetentionOutsideLog, &["exact gaps"]),
         (planted::Bug::CursorAcrossRestore, &["cursors"]),
     ] {
-        let found = bug.during(|| seeds.clone().find_map(|seed| run(seed).err()));
+        // In some seeds, another rule notices the bug first.
+        let mut failures = seeds.clone().filter_map(|seed| run(seed).err());
+        let found = bug.during(|| failures.find(|found| rules.contains(&found.rule)));
         println!("{bug:?}: {:?}", found.as_ref().map(|found| found.rule));
-        assert!(
-            found.as_ref().is_some_and(|found| rules.contains(&found.rule)),
-            "{bug:?}: {found:?}"
-        );
+        assert!(found.is_some(), "{bug:?} breaks none of {rules:?}");
     }
 }
