@@ -61,7 +61,9 @@ pub enum Departure {
 impl fmt::Display for Departure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotCurrent => "it has no leader or is not up to date, and has no newer entries",
+            Self::NotCurrent => {
+                "it has no newer entries, and has no leader, lags or has a busy service"
+            }
             Self::FollowerIsReady => "it is the leader, and a follower can take over",
             Self::NeedsSnapshot => "a snapshot must replace the state",
         })

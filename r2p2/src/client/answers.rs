@@ -332,6 +332,7 @@ impl Client {
         self.counters.backed_off += 1;
         let open = self.requests.get_mut(place);
         open.refusals = open.refusals.saturating_add(1);
+        open.refused_first += u32::from(open.refused_first + 1 == open.tries);
         let is_first = !core::mem::replace(&mut open.refused, true);
         let (refusals, sent_to, sent_at) = (open.refusals, open.sent_to, open.sent_at);
         if refusal.reason == Reason::NoLeader {

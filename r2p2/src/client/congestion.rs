@@ -25,7 +25,9 @@ use crate::header::Policy;
 use crate::refusal::Refusal;
 use crate::table::Place;
 
-/// In units of the retry time that refusals name: without a refusal for so long, the window doubles and G2 ends.
+/// The time unit of the window is the retry time that refusals name, up to this. A longer one is only a request's turn.
+const UNIT_MAX: Duration = Duration::from_millis(50);
+/// In that unit: without a refusal for so long, the window doubles and G2 ends.
 const QUIET: u32 = 50;
 /// In the same units: how long an unsent request waits under G2.
 const BRIEFLY: u32 = 4;
@@ -38,7 +40,7 @@ const DERIVED_US: (u32, u32) = (1_000, 10_000);
 #[derive(Clone, Debug)]
 pub(super) struct Congestion {
     pub(super) window: u64,
-    /// The retry time of the last refusal.
+    /// The retry time of the last refusal, up to [`UNIT_MAX`].
     pause: Duration,
     /// When the window last shrank.
     shrunk_at: Instant,
@@ -103,7 +105,7 @@ impl Client {
             released: u64::MAX,
             cancels: None,
         });
-        congestion.pause = pause.min(self.config.retry_max);
+        congestion.pause = pause.min(self.config.retry_max).min(UNIT_MAX);
         if open.sent_at >= congestion.shrunk_at {
             let admitted = congestion.window.min(open.number - self.numbers.floor() + 1);
             congestion.window = (admitted * 3 / 4).max(1);

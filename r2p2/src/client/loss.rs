@@ -84,8 +84,8 @@ pub(super) struct Loss {
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     sent: Sent,
+    /// The attempts that it may belong to.
     tries: u32,
-    refusals: u32,
     is_long: bool,
 }
 
@@ -121,7 +121,9 @@ impl Loss {
     #[inline(always)]
     pub(super) fn answered(&mut self, now: Instant, open: &Open) {
         let (sent, is_long) = ((open.sent_at, open.number), open.heard_at.is_some());
-        self.answer = Some(Answer { sent, tries: open.tries, refusals: open.refusals, is_long });
+        // A refused attempt gets no reply, so it neither makes the sample ambiguous nor shows a timer that is too short.
+        let tries = (open.tries - open.refused_first).max(1);
+        self.answer = Some(Answer { sent, tries, is_long });
         self.answered_at = now;
     }
 
@@ -259,9 +261,7 @@ impl Client {
         Ok(())
     }
 
-    fn measure(&mut self, Answer { sent, tries, refusals, is_long }: Answer) {
-        // A refused attempt gets no reply, so it neither makes the sample ambiguous nor shows a timer that is too short.
-        let tries = tries.saturating_sub(refusals).max(1);
+    fn measure(&mut self, Answer { sent, tries, is_long }: Answer) {
         let answered = self.ordered_answers();
         let pauses = is_long && !self.recent_pause().is_zero();
         let loss = &mut self.loss;

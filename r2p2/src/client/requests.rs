@@ -62,6 +62,8 @@ pub(super) struct Open {
     pub(super) cancellation: Option<u64>,
     /// How often it was refused.
     pub(super) refusals: u32,
+    /// How many of its first attempts in a row were refused. After any other attempt, a reply may be on its way.
+    pub(super) refused_first: u32,
     /// The last attempt was refused. The request waits for a retry, and no server counts as unresponsive.
     pub(super) refused: bool,
     /// When it was last sent.
@@ -124,6 +126,7 @@ impl Open {
             is_held: false,
             cancellation: None,
             refusals: 0,
+            refused_first: 0,
             refused: false,
             sent_at: Instant::ZERO,
             sent_to: None,

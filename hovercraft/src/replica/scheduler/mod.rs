@@ -187,6 +187,10 @@ impl Replica {
         let Some(Payload::Command(request)) = self.core.entry(index).map(|it| it.payload) else {
             return false;
         };
+        if request.id.session == 0 {
+            // Such a reply expires while it waits (HC3).
+            return false;
+        }
         if request.replier == self.settings.me {
             let link = &self.scheduler.link;
             return index > self.dispatch.applied()
