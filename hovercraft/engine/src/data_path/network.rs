@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use dataplane::backend::{ArrivedAt, Instant, Queue};
 use dataplane::udp::Waker;
+use hovercraft::command::Completion;
 use hovercraft::outbox::Output;
 use hovercraft::replica::{AddressesVersion, Arrival, Replica};
 use hovercraft::ring::Command;
@@ -183,15 +184,7 @@ impl<Q: Queue> Network<Q> {
         );
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
-            if let Some(status) = &self.machine_status {
-                self.replica.set_machine_status(status.load());
-            }
-            self.replica.completed(now, completion);
-            let long_bytes = self.shared.long_reply_bytes();
-            let short = long_bytes == 0;
-            self.replica.set_long_reply_bytes(long_bytes);
-            self.replica.set_short_replies(short);
-            self.replica.set_answers_hold_up(!short && !self.apart);
+            self.take_completion(now, completion);
         }
         let link_bytes = self.shared.link_bytes();
         if link_bytes != self.link_bytes {
@@ -251,6 +244,20 @@ impl<Q: Queue> Network<Q> {
         );
         let before = core::mem::replace(&mut self.traffic, self.replica.traffic());
         Turn { now, busy, requests: synced || before != self.traffic, stop }
+    }
+
+    /// Tells the replica what the application half has executed, and how long its replies are.
+    #[inline(always)]
+    fn take_completion(&mut self, now: Instant, completion: Completion) {
+        if let Some(status) = &self.machine_status {
+            self.replica.set_machine_status(status.load());
+        }
+        self.replica.completed(now, completion);
+        let long_bytes = self.shared.long_reply_bytes();
+        let short = long_bytes == 0;
+        self.replica.set_long_reply_bytes(long_bytes);
+        self.replica.set_short_replies(short);
+        self.replica.set_answers_hold_up(!short && !self.apart);
     }
 
     #[cold]
