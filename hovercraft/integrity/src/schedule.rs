@@ -1,8 +1,8 @@
 //! When a leader compares the members.
 //!
-//! It compares their states [`SOON`] after its election, and then [`EVERY`] minute. While states differ, the interval is
-//! [`SOON`]. An expensive comparison lengthens these intervals, but not the first retries of a failed one. Output hashes
-//! cost almost nothing, so it compares them every second.
+//! It compares their states 10 s after its election, and then every minute. While states differ, the interval is 10 s.
+//! An expensive comparison lengthens these intervals, but not the first retries of a failed one. Output hashes cost almost
+//! nothing, so it compares them every second.
 
 use core::time::Duration;
 
