@@ -153,10 +153,13 @@ impl Link {
     }
 
     /// Connects, sends and receives, without blocking.
-    pub(super) fn turn(
-        &mut self,
-        mut on_record: impl FnMut(&Record<'_>),
-    ) -> Result<(), ListenError> {
+    pub(super) fn turn(&mut self, on_record: impl FnMut(&Record<'_>)) -> Result<(), ListenError> {
+        let result = self.try_node(on_record);
+        self.resolve_names();
+        result
+    }
+
+    fn try_node(&mut self, mut on_record: impl FnMut(&Record<'_>)) -> Result<(), ListenError> {
         if self.process.has_forked() {
             self.epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(setup)?;
             (self.process, self.connection) = (Process::current(), None);
@@ -249,7 +252,6 @@ impl Link {
         if self.attempts < self.nodes.len() {
             return Ok(());
         }
-        self.resolve_names();
         self.connect_at = Instant::now() + self.pause.mul_f64(rand::random_range(0.5..1.0));
         (self.attempts, self.pause) = (0, (2 * self.pause).min(self.pause_max));
         let refusal = |(node, (end, text)): &(SocketAddr, Failure)| match end {
@@ -261,14 +263,24 @@ impl Link {
         self.failures.iter().find_map(refusal).map_or(Ok(()), Err)
     }
 
-    /// Every node has failed, so the members may have moved. The next round starts at a new address, if there is one.
+    /// Whether a node has failed and no other has accepted the request since, so that the members may have moved.
+    fn seeks_addresses(&self) -> bool {
+        !self.failures.is_empty() && self.finder.as_ref().is_some_and(MemberFinder::has_names)
+    }
+
+    /// Tries a new address at once, because an old one may stay silent for many seconds.
     fn resolve_names(&mut self) {
-        let Some(finder) = &mut self.finder else { return };
-        if let Some(moved) = finder.poll(self.clock.now(), false).first() {
-            self.nodes = finder.addresses();
-            self.place = self.nodes.iter().position(|&it| it == moved.to).unwrap_or(0);
-            self.failures.retain(|(node, _)| self.nodes.contains(node));
-        }
+        let is_needed = self.seeks_addresses();
+        let Some(finder) = self.finder.as_mut().filter(|_| is_needed) else { return };
+        let Some(&moved) = finder.poll(self.clock.now(), false).first() else { return };
+        self.nodes = finder.addresses();
+        self.place = self.nodes.iter().position(|&it| it == moved.to).unwrap_or(0);
+        self.failures.retain(|(node, _)| self.nodes.contains(node));
+        self.disconnect();
+        self.request = None;
+        self.connect_at = Instant::now();
+        // The timeouts of the old addresses say nothing about the link.
+        self.backoff.0 = Duration::ZERO;
     }
 
     /// Fails once for each `patience` without a node.
@@ -295,7 +307,8 @@ impl Link {
         };
         let left =
             self.outage.map_or(Duration::MAX, |since| patience.saturating_sub(since.elapsed()));
-        due.saturating_duration_since(Instant::now()).min(left)
+        let lookup = if self.seeks_addresses() { self.heartbeat } else { Duration::MAX };
+        due.saturating_duration_since(Instant::now()).min(left).min(lookup)
     }
 
     pub(super) fn wait(&self, timeout: Duration) {
