@@ -169,7 +169,7 @@ impl Display for DiskTrouble {
         match *self {
             Self::Filling { free_bytes, wanted_bytes } => write!(
                 f,
-                "is filling: {} are free, and the next snapshot with its log needs {}",
+                "is filling: {} are free, and the next snapshot with its log needs {}. Keep three times that free",
                 size(free_bytes),
                 size(wanted_bytes)
             ),

@@ -80,8 +80,8 @@ fn rerouted_hosts(facts: &Facts) -> Option<String> {
     let hosts =
         facts.noticed().map(|(_, it)| it.rerouted_hosts).max().filter(|&hosts| hosts > 0)?;
     Some(format!(
-        "client hosts that are served through other nodes: {hosts}. Check the routes and firewalls between them and \
-         the nodes, above all the leader (docs/operations/networks.md)"
+        "client hosts that are served through other nodes: {hosts}. Unless a node has just stopped or stalled, \
+         check the routes and firewalls between the clients and each node (docs/operations/networks.md)"
     ))
 }
 

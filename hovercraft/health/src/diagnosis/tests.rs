@@ -210,7 +210,8 @@ fn a_disk_is_named_before_it_is_full() {
     assert_eq!(
         troubles(Some(2 << 30), Some(80)),
         [
-            "the disk of node 2 (/d) is filling: 2.0 GiB are free, and the next snapshot with its log needs 1.0 GiB",
+            "the disk of node 2 (/d) is filling: 2.0 GiB are free, and the next snapshot with its log needs 1.0 GiB. \
+             Keep three times that free",
             "the disk of node 2 (/d) is slow: syncs took up to 80 ms in the last minute"
         ]
     );

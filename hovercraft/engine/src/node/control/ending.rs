@@ -87,7 +87,9 @@ fn log(handle: &Handle, event: &Event) {
             info!(node = id.number(), "waiting until that node is a voter again")
         }
         Event::SteppedDown => info!("leadership transferred"),
-        Event::Granted { took } => info!(took_ms = took.as_millis(), "this node can stop safely"),
+        Event::Granted { took } => {
+            info!(took_ms = took.as_millis(), "this node need not wait any longer, and stops")
+        }
         Event::Expired { missing } => warn!(
             missing = missing.map(NodeId::number),
             "`stop_wait` expired: this node stops although the cluster still needs it. If a majority has now lost \
