@@ -22,7 +22,7 @@ use chunks::Chunks;
 /// Maximum number of chunks in flight or buffered.
 pub(crate) const WINDOW: usize = 512;
 /// The initial and the maximum timeout for a source. A busy source may need a long time to take a snapshot.
-const PATIENCE: Instant = Instant::from_secs(1);
+pub(crate) const PATIENCE: Instant = Instant::from_secs(1);
 const PATIENCE_MAX: Instant = Instant::from_secs(8);
 /// F4: the most that the time already spent adds to that.
 const INVESTED_MAX: Instant = Instant::from_secs(30);
@@ -251,18 +251,17 @@ impl Fetch {
         matches!(self.state, State::Building(_))
     }
 
-    /// F5. `time` is what a source may need for its first answer. `reports` says whether it would report preparing.
+    /// F5. `answers_within` is the time that a source may need for its first answer, if it reports its preparation.
     pub(crate) fn skip_unreachable(
         &mut self,
         now: Instant,
-        time: Instant,
-        reports: impl Fn(NodeId) -> bool,
+        answers_within: impl Fn(NodeId) -> Option<Instant>,
     ) {
         if let State::Getting(getting) = &mut self.state
             && !getting.has_answered()
-            && now >= getting.began + time.max(PATIENCE)
         {
-            getting.refused |= reports(getting.from);
+            let time = answers_within(getting.from);
+            getting.refused |= time.is_some_and(|time| now >= getting.began + time);
         }
     }
 

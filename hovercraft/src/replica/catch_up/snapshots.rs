@@ -7,7 +7,7 @@ use raft_core::progress::Progress;
 use crate::disk::CHECKPOINT;
 use crate::replica::{Replica, is_leader};
 use crate::snapshot::serve::Admitted;
-use crate::snapshot::{Part, Unwanted};
+use crate::snapshot::{Part, Unwanted, fetch};
 use crate::wire::{NoSnapshot, NodeMessage, Notice, PACKET_MAX, SnapshotChunk, SnapshotRequest};
 
 /// Chunks sent per turn. The bound keeps a snapshot from delaying requests.
@@ -15,6 +15,9 @@ const BATCH: usize = 64;
 /// Receivers of earlier releases have no congestion window. They get this many chunks at a time, followed by a pause.
 const PACED_BATCH: usize = 16;
 const PAUSE: Instant = Instant::from_micros(200);
+
+/// The protocol level from which a source confirms a request before it takes its snapshot (HC27f).
+const PROMPT_SOURCES: u16 = 7;
 
 impl Replica {
     /// The stream number of the snapshot that this node sends, and whether the replica can accept another block of it.
@@ -137,7 +140,9 @@ impl Replica {
                 Ok(()) => {
                     self.counters.snapshots_given += 1;
                     self.catch_up.served_at = self.dispatch.dispatched();
-                    return self.catch_up.serve.begin(now, from, request);
+                    self.catch_up.serve.begin(now, from, request);
+                    // HC27f: this leaves before the service is called, which may block the thread.
+                    return self.send_notice(now, from.id, Notice::SnapshotPending(request.stream));
                 }
                 Err(refusal) => refusal,
             },
@@ -207,10 +212,13 @@ impl Replica {
         let leader = core.leader();
         let peers = sources.unwrap_or(self.others().1);
         let uncounted = self.monitor.uncounted(core.configuration().electorate());
-        let time = 2 * self.settings.election_timeout_max;
-        self.catch_up
-            .fetch
-            .skip_unreachable(now, time, |id| self.membership.understands_notices(id));
+        let (membership, timeout) = (&self.membership, self.settings.election_timeout_max);
+        self.catch_up.fetch.skip_unreachable(now, |id| {
+            if membership.that_understand(PROMPT_SOURCES, NodeSet::only(id)).contains(id) {
+                return Some(timeout / 2);
+            }
+            membership.understands_notices(id).then(|| (2 * timeout).max(fetch::PATIENCE))
+        });
         let head = self.head(now);
         let mut packet = [0; PACKET_MAX];
         while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, (leader, uncounted)) {

@@ -9,7 +9,10 @@ use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
 
 /// An application has stalled if it applies none of its pending entries for this many maximum election timeouts.
-const STALL_MAX: u32 = 10;
+const STALL_MAX: u32 = 2;
+
+/// A leader whose application is only overloaded leads for at least this many such timeouts.
+const OVERLOADED_TERM: u32 = 10;
 
 /// How long the application has made no progress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,7 +78,7 @@ impl Replica {
         // A new leader first has to answer the members that want to stop (HC11e). Otherwise it could return leadership
         // to such a member forever.
         // An overload fills the queue of every leader, so one whose service keeps up stays for longer.
-        let timeouts = if self.own_peer().executes { STALL_MAX } else { 1 };
+        let timeouts = if self.own_peer().executes { OVERLOADED_TERM } else { 1 };
         if now < self.ordering.elected_at() + self.settings.election_timeout_max * timeouts {
             return;
         }

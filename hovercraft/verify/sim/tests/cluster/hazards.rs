@@ -109,7 +109,7 @@ fn hc12_a_leader_whose_application_stands_still_hands_over_under_little_load() {
         let forever = cluster.now + Duration::from_secs(3_600);
         cluster.nodes[usize::from(leader - 1)].application_paused_until = forever;
         let leads = |cluster: &Cluster| cluster.status(leader).role == Role::Leader;
-        let left = cluster.run_while(Duration::from_secs(10), leads).unwrap();
+        let left = cluster.run_while(3 * hovercraft_sim::node::ELECTION_TIMEOUT.1, leads).unwrap();
         assert!(left, "{mode:?}, {limit:?}: it leads, and answers nobody");
         cluster.put_one_by_one(5).unwrap();
     }

@@ -45,6 +45,18 @@ fn a_node_behind_the_log_goes_on_from_a_snapshot() {
     }
 }
 
+#[test]
+fn hc27f_a_dead_source_costs_less_than_an_election_timeout() {
+    let (mut cluster, laggard) = behind(1, Mode::Hovercraft, Weather::CALM);
+    let leader = cluster.leader().unwrap();
+    cluster.crash(6 - leader - laggard);
+    cluster.node_mut(laggard).paused_until = cluster.now;
+    cluster.network.set_paused(cluster.endpoint(laggard), false);
+    let lacks =
+        |cluster: &Cluster| cluster.node(laggard).replica.counters().snapshots_installed == 0;
+    assert!(cluster.run_while(hovercraft_sim::node::ELECTION_TIMEOUT.1, lacks).unwrap());
+}
+
 /// The client's copy takes at most 17 ms, and a fetched one at least 20 ms.
 #[test]
 fn answers_that_come_after_the_clients_copy_are_no_sign_of_a_small_mtu() {
