@@ -57,12 +57,17 @@ impl Replica {
     pub(super) fn defer_commit_notification(&mut self, now: Instant, before: LogIndex) {
         // A sessionless ID may be reused at once, and its last use should be applied on every node by then (HC7c).
         let is_own = |one: &Request| one.replier == self.settings.me && one.id.session != 0;
-        if self.ordering.may_be_light
+        // On a full link, a notification of its own would take the place of replies (HC20e).
+        let delay = match self.ordering.may_be_light {
+            true => NOTIFY_WITHIN,
+            false => 3 * self.scheduler.batching_interval(now),
+        };
+        if !delay.is_zero()
             && before < self.core.last_index()
             && self.are_all_behind(before, is_own)
             && !(self.machine.exists() && self.membership.others_have_listeners())
         {
-            self.core.tell_commit_late(before, now + NOTIFY_WITHIN);
+            self.core.tell_commit_late(before, now + delay);
         }
     }
 

@@ -9,8 +9,8 @@
 //! - L2. The rate at most doubles per echo. A token bucket passes its first bytes at any rate.
 //! - L3. A delay is the difference to that of a probe on the empty link, so the two clocks need not agree. The link is
 //!   drained for that measurement: at first, and when a delay has lasted for long.
-//! - L4. If no member answers for an election timeout, replies have no limit until one does. No consensus traffic is
-//!   left to protect.
+//! - L4. If no member answers for several election timeouts, replies have no limit until one does. No consensus traffic
+//!   is left to protect.
 //! - L5. Every voter gets each probe, and only the first echo counts. One slow member therefore delays no reply.
 
 use core::time::Duration;
@@ -28,6 +28,9 @@ const TARGETS_PER_TIMEOUT: u32 = 10;
 
 /// L3, in maximum election timeouts.
 const REMEASURED_AFTER: u32 = 32;
+
+/// L4, in maximum election timeouts. A burst of appends or requests can delay an echo by more than one.
+const UNLIMITED_AFTER: u32 = 3;
 
 /// The bounds of the rate, in bytes per second.
 const RATE_MIN: u64 = 1_000;
@@ -186,7 +189,7 @@ impl Link {
             self.note_full(now);
         }
         self.drain_model(now);
-        let patience = self.election_timeout.max(4 * self.round_trip);
+        let patience = (self.election_timeout * UNLIMITED_AFTER).max(4 * self.round_trip);
         if self.unanswered_since.is_some_and(|since| now >= since + patience) {
             self.remove_limit();
         }
