@@ -1,7 +1,8 @@
 //! Member discovery: a client's query and a node's reply (wire.md 6).
 //!
 //! ```text
-//! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros, BYPASS_PAYLOAD or LEADER_PAYLOAD
+//! question  REQUEST, flag 16, number = nonce, 199 bytes:
+//!   0  flags       1        1  silent members, if the flags have REPORTS_SILENT  2
 //! answer    RESPONSE, number = nonce, then:
 //!   0  cluster id  8        8  epoch    8
 //!  16  leader      1       17  members  1       18  flags  2
@@ -54,8 +55,14 @@ pub(crate) const LEADER_PAYLOAD: [u8; QUESTION_PAYLOAD.len()] = {
     payload
 };
 
+/// The flag of a query whose next two bytes name the members that its client does not hear. Earlier releases ignore it.
+const REPORTS_SILENT: u8 = 4;
+
 /// The flag with which a leader answers [`LEADER_PAYLOAD`]. Earlier clients reject a list with any flag.
 const TAKES_SHORT_REQUESTS: u16 = 1;
+
+/// The flag with which a node answers a report while long replies fill its link.
+const HAS_FULL_LINK: u16 = 2;
 
 /// The longest request, in bytes, that a client sends only to a leader that [offers that](MemberList::takes_short_requests).
 /// An append has space for four.
@@ -138,6 +145,21 @@ pub fn reports_bypass(question: &Packet<'_>) -> bool {
     question.payload.first().is_some_and(|flags| flags & BYPASS_PAYLOAD[0] != 0)
 }
 
+/// Replaces [`QUESTION_PAYLOAD`] to report the members that the client does not hear.
+pub(crate) fn reporting_silent(members: u16) -> [u8; QUESTION_PAYLOAD.len()] {
+    let mut payload = QUESTION_PAYLOAD;
+    payload[0] = REPORTS_SILENT;
+    payload[1..3].copy_from_slice(&members.to_be_bytes());
+    payload
+}
+
+/// The members that a query's client does not hear, if it reports them. Bit `n` stands for the member with ID `n`.
+#[must_use]
+pub fn reported_silent(question: &Packet<'_>) -> Option<u16> {
+    let &[flags, high, low] = question.payload.first_chunk()?;
+    (flags & REPORTS_SILENT != 0).then(|| u16::from_be_bytes([high, low]))
+}
+
 impl MemberList {
     /// A list; `None` when it could not be sent (Q2).
     #[must_use]
@@ -180,6 +202,18 @@ impl MemberList {
         Self { flags: if asks { TAKES_SHORT_REQUESTS } else { 0 }, ..self }
     }
 
+    /// Whether the sender asks for a pause in the client's checks, because its link is full.
+    pub(crate) fn has_full_link(&self) -> bool {
+        self.flags & HAS_FULL_LINK != 0
+    }
+
+    /// The list of a node whose link is full. It says so only if `question` [is a report](reported_silent).
+    #[must_use]
+    pub fn with_full_link(self, question: &Packet<'_>) -> Self {
+        let flag = if reported_silent(question).is_some() { HAS_FULL_LINK } else { 0 };
+        Self { flags: self.flags | flag, ..self }
+    }
+
     /// Reads the payload of an answer.
     ///
     /// # Errors
@@ -190,7 +224,9 @@ impl MemberList {
         let (front, rest) = RawFront::read_from_prefix(payload).map_err(|_| bad)?;
         let members = <[RawMember]>::ref_from_bytes(rest).map_err(|_| bad)?;
         let flags = front.flags.get();
-        if flags & !TAKES_SHORT_REQUESTS != 0 || members.len() != usize::from(front.members) {
+        if flags & !(TAKES_SHORT_REQUESTS | HAS_FULL_LINK) != 0
+            || members.len() != usize::from(front.members)
+        {
             return Err(bad);
         }
         let contacts = members.iter().map(|raw| Contact {

@@ -25,6 +25,11 @@ impl Random {
         self.next().max(1)
     }
 
+    /// Any time that is shorter than `limit`.
+    pub(crate) fn below(&mut self, limit: Duration) -> Duration {
+        limit / 1_024 * u32::try_from(self.next() % 1_024).unwrap_or(0)
+    }
+
     /// At least `hint`, at most half as long again.
     pub(crate) fn at_least(&mut self, hint: Duration) -> Duration {
         let parts = u32::try_from(self.next() % 513).unwrap_or(0);

@@ -103,6 +103,16 @@ fn refusals_for_overload_do_not_make_a_client_leave_the_multicast_group() {
 }
 
 #[test]
+fn several_refusals_of_one_attempt_delay_its_retry_only_once() {
+    let mut world = world(false, 0);
+    let number = world.client.submit(world.now, Policy::Replicated, b"x", 0).unwrap();
+    world.weather.loss = 1_000;
+    assert!(world.run(world.now + ms(10), |world| world.trace.len() == 1));
+    (0..4).for_each(|_| refuse(&mut world, number, OVERLOAD));
+    assert!(world.run(world.now + ms(25), |world| world.trace.len() == 2));
+}
+
+#[test]
 fn a_silent_server_is_probed_with_one_request() {
     let mut world = world(true, 0);
     world.weather.loss = 1_000;

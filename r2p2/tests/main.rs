@@ -7,6 +7,7 @@ mod long_messages;
 mod lossy_channel;
 mod plain_ids;
 mod published;
+mod reachability;
 mod reference_packets;
 mod repeated_reads;
 mod round_trips;

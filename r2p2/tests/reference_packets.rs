@@ -247,7 +247,7 @@ fn a_list_of_members_that_contradicts_itself_is_refused() {
         ("fewer than it says", format!("02 0000 {one}")),
         ("more than it says", format!("01 0000 {one} {two}")),
         ("nobody", "00 0000".to_owned()),
-        ("an unknown flag", format!("01 0002 {one}")),
+        ("an unknown flag", format!("01 0004 {one}")),
         ("out of order", format!("02 0000 {two} {one}")),
         ("one twice", format!("02 0000 {one} {one}")),
         ("number 0", format!("01 0000 00{}", &one[2..])),

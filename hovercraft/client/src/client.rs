@@ -107,6 +107,7 @@ impl<Q: Queue> Client<Q> {
         if builder.retry == Retry::Adaptive {
             endpoint.enable_loss_detection();
         }
+        endpoint.set_reachability_checks(true);
         if builder.ordered {
             endpoint.set_ordered();
         }

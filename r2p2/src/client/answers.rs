@@ -65,6 +65,12 @@ impl Client {
         let bypasses_route = self.read_index.is_some() && packet.as_ref().is_ok_and(is_read_index);
         let taken = match packet {
             Ok(packet) if self.stale.are_used() && self.take_stale(from, &packet) => return,
+            Ok(packet) if self.answers_check(&packet) => {
+                match self.on_check_answer(from, &packet) {
+                    Ok(()) => return,
+                    dropped => dropped,
+                }
+            }
             Ok(packet) => match packet.header.kind {
                 MessageKind::Response => self.on_response(from, &packet),
                 MessageKind::Ack => self.on_ack(from, &packet),
@@ -331,9 +337,10 @@ impl Client {
     fn back_off(&mut self, place: Place, mut refusal: Refusal) {
         self.counters.backed_off += 1;
         let open = self.requests.get_mut(place);
-        open.refusals = open.refusals.saturating_add(1);
-        open.refused_first += u32::from(open.refused_first + 1 == open.tries);
+        // Each forwarded copy of an attempt can get its own refusal.
         let is_first = !core::mem::replace(&mut open.refused, true);
+        open.refusals = open.refusals.saturating_add(is_first.into());
+        open.refused_first += u32::from(is_first && open.refused_first + 1 == open.tries);
         let (refusals, sent_to, sent_at) = (open.refusals, open.sent_to, open.sent_at);
         if refusal.reason == Reason::NoLeader {
             self.try_another(sent_to, sent_at);
@@ -341,7 +348,9 @@ impl Client {
         if refusal.reason == Reason::Overload {
             refusal = self.on_overload(place, refusal);
             let is_turned_away = is_first && refusal.retry_after().is_some();
-            self.requests.get_mut(place).turned_away += u32::from(is_turned_away);
+            let open = self.requests.get_mut(place);
+            open.turned_away += u32::from(is_turned_away);
+            open.awaits_turn |= is_turned_away;
         }
         self.stop_sending(place);
         let mut pause = self.pause_after(refusal, refusals);

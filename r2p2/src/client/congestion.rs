@@ -25,13 +25,13 @@ use crate::header::Policy;
 use crate::refusal::Refusal;
 use crate::table::Place;
 
-/// The time unit of the window is the retry time that refusals name, up to this. A longer one is only a request's turn.
+/// The unit of the next two times is the retry time that refusals name, up to this. A longer one is only a request's turn.
 const UNIT_MAX: Duration = Duration::from_millis(50);
-/// In that unit: without a refusal for so long, the window doubles and G2 ends.
+/// Without a refusal for so long, the window doubles and G2 ends.
 const QUIET: u32 = 50;
-/// In the same units: how long an unsent request waits under G2.
+/// How long an unsent request waits under G2.
 const BRIEFLY: u32 = 4;
-/// In the same units: the time that G1 and G3 keep in reserve.
+/// In retry times: the time that G1 and G3 keep in reserve.
 const RESERVE: u32 = 20;
 /// The retry time after a middlebox's refusal, in microseconds: from the timer's resolution to a leader's default.
 const DERIVED_US: (u32, u32) = (1_000, 10_000);
@@ -40,7 +40,7 @@ const DERIVED_US: (u32, u32) = (1_000, 10_000);
 #[derive(Clone, Debug)]
 pub(super) struct Congestion {
     pub(super) window: u64,
-    /// The retry time of the last refusal, up to [`UNIT_MAX`].
+    /// The retry time of the last refusal.
     pause: Duration,
     /// When the window last shrank.
     shrunk_at: Instant,
@@ -56,6 +56,12 @@ pub(super) struct Congestion {
     released: u64,
     /// The request whose cancellation is to be sent.
     cancels: Option<u64>,
+}
+
+impl Congestion {
+    fn unit(&self) -> Duration {
+        self.pause.min(UNIT_MAX)
+    }
 }
 
 impl Client {
@@ -84,6 +90,9 @@ impl Client {
         }
         if let Some(pause) = refusal.retry_after() {
             self.on_congestion(place, pause);
+            if pause >= UNIT_MAX {
+                self.suspend_checks();
+            }
         }
         refusal
     }
@@ -105,7 +114,7 @@ impl Client {
             released: u64::MAX,
             cancels: None,
         });
-        congestion.pause = pause.min(self.config.retry_max).min(UNIT_MAX);
+        congestion.pause = pause.min(self.config.retry_max);
         if open.sent_at >= congestion.shrunk_at {
             let admitted = congestion.window.min(open.number - self.numbers.floor() + 1);
             congestion.window = (admitted * 3 / 4).max(1);
@@ -165,7 +174,7 @@ impl Client {
             self.congestion.iter_mut().for_each(|congestion| congestion.shed_at = Some(self.now));
         }
         let Some(congestion) = &mut self.congestion else { return };
-        let quiet = congestion.pause * QUIET;
+        let quiet = congestion.unit() * QUIET;
         let is_quiet = self.now >= congestion.shrunk_at + quiet;
         if answered - congestion.answered >= congestion.window {
             congestion.answered = answered;
@@ -211,7 +220,7 @@ impl Client {
     pub(super) fn congestion_deadline(&self) -> Option<Instant> {
         let period_end = self.reply_window.as_ref().map(|window| window.ends_at);
         let Some(congestion) = &self.congestion else { return period_end };
-        self.shed_deadline().map(|due| due + congestion.pause).into_iter().chain(period_end).min()
+        self.shed_deadline().map(|due| due + congestion.unit()).into_iter().chain(period_end).min()
     }
 
     /// From when the oldest unsent request is dropped (G1, G2).
@@ -220,8 +229,8 @@ impl Client {
         let open = self.requests.get(self.requests.oldest_fresh()?);
         let late = open.give_up_at.saturating_sub(self.reserve());
         let submitted = open.give_up_at.saturating_sub(self.config.give_up_after);
-        let sheds = congestion.shed_at.filter(|&at| submitted < at + congestion.pause * QUIET);
-        let brief = sheds.map(|_| submitted + congestion.pause * BRIEFLY);
+        let sheds = congestion.shed_at.filter(|&at| submitted < at + congestion.unit() * QUIET);
+        let brief = sheds.map(|_| submitted + congestion.unit() * BRIEFLY);
         (!open.closes).then(|| brief.map_or(late, |brief| brief.min(late)))
     }
 

@@ -30,6 +30,10 @@ use super::Client;
 use super::config::{ClientConfig, Mode};
 use super::link::Link;
 
+mod reachability;
+
+use reachability::Reachability;
+
 /// The known members, and the state of the membership query.
 #[derive(Clone, Debug)]
 pub(super) struct Contacts {
@@ -53,6 +57,7 @@ pub(super) struct Contacts {
     pub(super) left_server_at: Option<Instant>,
     /// Queries report a bypass of the middleboxes, until one is answered.
     pub(super) reports_bypass: bool,
+    pub(super) reachability: Reachability,
 }
 
 impl Contacts {
@@ -74,12 +79,13 @@ impl Contacts {
             due: now,
             left_server_at: None,
             reports_bypass: false,
+            reachability: Reachability::default(),
         }
     }
 
     /// When the next question is due.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.every.map(|_| self.due)
+        self.every.map(|_| self.due.min(self.reachability.due))
     }
 
     /// A server is silent: the list may be old.
@@ -200,6 +206,7 @@ impl Client {
         // Places in the old list, which open requests remember, mean nothing from now on.
         self.preferred_since = self.now;
         self.stale.servers.clear();
+        self.contacts.reachability.cancel();
         self.leader.server = None;
         self.read_index.iter_mut().for_each(|it| it.servers.clear());
         self.config.servers.clear();

@@ -23,7 +23,7 @@ use core::time::Duration;
 
 use super::link::Link;
 use super::requests::Open;
-use super::{Client, Mode, SHORT_MAX};
+use super::{Client, ClientConfig, Mode, SHORT_MAX};
 use crate::Instant;
 use crate::drops::DropReason;
 use crate::rtt::Rtt;
@@ -145,6 +145,22 @@ impl Loss {
     /// Whether a reply of several packets came within the last round trip.
     pub(super) fn has_long_replies(&self, now: Instant) -> bool {
         self.long_reply_at.is_some_and(|at| now < at + self.overdue_after())
+    }
+
+    /// Forgets the doublings, whose cause was a fault and not a long round trip.
+    pub(super) fn restart_backoff(&mut self, config: &ClientConfig) {
+        if self.is_adaptive {
+            self.backoff = 0;
+            self.update_timeout(config);
+        }
+    }
+
+    #[inline(always)]
+    fn update_timeout(&mut self, config: &ClientConfig) {
+        // Without a sample, the fallback timer itself has to back off until an answer comes before it.
+        let unmeasured = || config.retry_after.saturating_mul(1 << self.backoff);
+        let timeout = self.probe_timeout(1).unwrap_or_else(unmeasured);
+        self.timeout = timeout.clamp(config.retry_after, config.retry_max);
     }
 
     /// D3.
@@ -292,10 +308,7 @@ impl Client {
         loss.credit = loss.credit.saturating_add_unsigned(answers).min(CREDIT_MAX);
         let decay = loss.margin * answers.min(MARGIN_DECAY / 2) / MARGIN_DECAY;
         loss.margin = (loss.margin - decay).max(MARGIN_MIN);
-        // Without a sample, the fallback timer itself has to back off until an answer comes before it.
-        let unmeasured = || self.config.retry_after.saturating_mul(1 << loss.backoff);
-        let timeout = loss.probe_timeout(1).unwrap_or_else(unmeasured);
-        loss.timeout = timeout.clamp(self.config.retry_after, self.config.retry_max);
+        loss.update_timeout(&self.config);
     }
 
     #[inline]

@@ -262,7 +262,7 @@ impl Client {
     fn restart_read(&mut self, place: Place) {
         let open = self.requests.get_mut(place);
         if open.cancellation.is_none() {
-            (open.tries, open.early, open.turned_away, open.refusals) = (0, 0, 0, 0);
+            open.forget_tries();
             (open.heard_at, open.is_early) = (None, false);
             self.requests.repeat(place);
         }

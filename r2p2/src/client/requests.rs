@@ -52,6 +52,10 @@ pub(super) struct Open {
     pub(super) early: u32,
     /// How many of its tries the leader refused for overload.
     pub(super) turned_away: u32,
+    /// Its timed tries before the last restart of its backoff.
+    earlier_tries: u32,
+    /// The last attempt was refused with a retry time.
+    pub(super) awaits_turn: bool,
     /// It is in the list of those to be sent again.
     pub(super) is_queued: bool,
     /// It is there for an early retry.
@@ -121,6 +125,8 @@ impl Open {
             tries: 0,
             early: 0,
             turned_away: 0,
+            earlier_tries: 0,
+            awaits_turn: false,
             is_queued: false,
             is_early: false,
             is_held: false,
@@ -138,9 +144,25 @@ impl Open {
         }
     }
 
+    /// Makes it a request that has not been sent.
+    pub(super) fn forget_tries(&mut self) {
+        self.tries = 0;
+        self.early = 0;
+        self.earlier_tries = 0;
+        self.turned_away = 0;
+        self.refusals = 0;
+        self.refused_first = 0;
+        self.awaits_turn = false;
+    }
+
     /// Its tries without the early retries.
     pub(super) fn timed_tries(&self) -> u32 {
         self.tries - self.early
+    }
+
+    /// How often its retry timer has doubled.
+    pub(super) fn backoffs(&self) -> u32 {
+        self.timed_tries().saturating_sub(self.earlier_tries)
     }
 
     /// Its timed tries that may not have arrived. A try that was refused for overload did arrive.
@@ -237,6 +259,15 @@ impl Requests {
     /// It waits for its timer as it did before an early retry.
     pub(super) fn wait_on(&mut self, place: Place) {
         self.wait_until(place, self.get(place).due);
+    }
+
+    /// Restarts the backoff of a request that waits for its retry timer. It comes due at `at`, or earlier.
+    pub(super) fn restart_backoff(&mut self, place: Place, at: Instant) {
+        let open = self.table.value_mut(place);
+        assert!(open.tries > 0 && !open.is_queued, "the request has no retry timer");
+        (open.earlier_tries, open.refusals) = (open.timed_tries(), 0);
+        let at = at.min(open.due);
+        self.wait_until(place, at);
     }
 
     /// It comes due at `at`, or when it is given up, if that is earlier.

@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use super::link::Link;
 use super::{Client, Event};
 use crate::Instant;
 use crate::reassembly::{self, MessageKey};
@@ -82,6 +83,27 @@ impl Client {
         let doubled = 1u32.checked_shl(tries.saturating_sub(1)).unwrap_or(u32::MAX);
         let pause = self.loss.timeout.saturating_mul(doubled).min(self.config.retry_max);
         self.random.jitter(pause)
+    }
+
+    /// Lets the opening and all requests be retried as if they had been sent once.
+    pub(super) fn restart_backoff(&mut self) {
+        self.loss.restart_backoff(&self.config);
+        let timeout = self.loss.timeout;
+        if let Link::Opening(opening) = &mut self.link
+            && opening.tries > 0
+        {
+            opening.tries = 1;
+            opening.due = opening.due.min(opening.sent_at + timeout);
+        }
+        let mut next = self.numbers.open_from(0);
+        while let Some(number) = next {
+            next = self.numbers.open_from(number + 1);
+            let Some(place) = self.requests.find(number) else { continue };
+            let open = self.requests.get(place);
+            if open.tries > 0 && !open.is_queued && !open.is_held {
+                self.requests.restart_backoff(place, open.sent_at + timeout);
+            }
+        }
     }
 
     /// A server did not answer what was sent to it at `sent_at`: the next one is asked, unless another try did that.

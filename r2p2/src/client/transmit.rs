@@ -8,7 +8,7 @@ use crate::answer;
 use crate::extension::{FLAG_REPEATS, FLAGS_AT, Flags};
 use crate::fragment::{Form, low_16};
 use crate::header::Policy;
-use crate::members::{BYPASS_PAYLOAD, LEADER_PAYLOAD, QUESTION_PAYLOAD};
+use crate::members::{self, BYPASS_PAYLOAD, LEADER_PAYLOAD, QUESTION_PAYLOAD};
 use crate::read_index::unmark;
 use crate::table::Place;
 
@@ -42,6 +42,7 @@ enum Tail {
     Opening,
     Empty,
     Question,
+    Report,
     Cancellation,
     Asked(usize),
     Request(Place, usize),
@@ -57,6 +58,11 @@ impl Client {
                 Tail::Question if self.contacts.reports_bypass => &BYPASS_PAYLOAD,
                 Tail::Question if self.leader.is_wanted => &LEADER_PAYLOAD,
                 Tail::Question => &QUESTION_PAYLOAD,
+                Tail::Report => {
+                    let payload = members::reporting_silent(self.contacts.reachability.reported());
+                    self.asked[..payload.len()].copy_from_slice(&payload);
+                    &self.asked[..payload.len()]
+                }
                 Tail::Cancellation => &crate::cancel::BODY,
                 Tail::Asked(len) => &self.asked[..len],
                 Tail::Request(place, len) => &self.requests.get(place).body[..len],
@@ -103,6 +109,10 @@ impl Client {
 
     fn next_short(&mut self) -> Option<(SocketAddr, Tail)> {
         self.return_to_first_route();
+        // A report precedes the retries that it is meant to help.
+        if let Some(to) = self.send_check() {
+            return Some((to, Tail::Report));
+        }
         if matches!(self.link, Link::Opening(_)) {
             if let Some(to) = self.send_unwanted_close() {
                 return Some((to, Tail::Empty));
@@ -182,6 +192,9 @@ impl Client {
                 None => Instant::MAX,
             };
         }
+        if tries > 0 {
+            self.note_retry();
+        }
         Some(to)
     }
 
@@ -216,7 +229,7 @@ impl Client {
         let silent = open.sent_to.filter(|_| !open.refused);
         let (timed_tries, (to, server)) = match open.stale_attempt {
             None if open.tries == 0 => (0, self.first_destination(open)),
-            None => (open.timed_tries(), self.destination(open.policy, open.silent_tries())),
+            None => (open.backoffs(), self.destination(open.policy, open.silent_tries())),
             Some(_) => (self.stale_rounds(open), self.stale_destination(place)),
         };
         self.note_missed_by(silent.filter(|_| server.is_none()));
@@ -247,10 +260,15 @@ impl Client {
         open.tries += 1;
         (open.sent_at, open.sent_to, open.refused) = (now, server, false);
         open.wants_ack = long && plain;
+        let is_unexplained =
+            !core::mem::take(&mut open.awaits_turn) && open.stale_attempt.is_none();
         if keeps_timer {
             self.requests.wait_on(place);
         } else {
             self.requests.wait_until(place, now + pause);
+        }
+        if tries > 0 && is_unexplained {
+            self.note_retry();
         }
         if tries == 0 && self.order.is_some() {
             self.note_first_attempt(place);

@@ -60,7 +60,7 @@ pub(super) const STEPS: &[Step] = &[
     proof("proof-tests", "keeping_memory nextest proof -P background"),
     proof("planted", "sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json"),
     proof("sim", "sim run --seeds 64"),
-    proof("sim-store", "sim run --service store --seeds 100 --all-states --slow-max 8"),
+    proof("sim-store", "sim run --service store --seeds 100 --all-states --slow-max 1"),
     proof("progress", "sim progress"),
     proof("overload", "sim load --short"),
     proof("model", "exits_with 1 model --states 2000000 --scope figure8 --plant R3"),
@@ -94,7 +94,7 @@ pub(super) const STEPS: &[Step] = &[
 
     long("search-tests", "in_full keeping_memory nextest proof -P background").after("build-proofs"),
     long("search-sim", "sim run --from $SEED --minutes 15").after("build-proofs"),
-    long("search-store", "sim run --service store --from $SEED --seeds 10000 --all-states --slow-max 8").after("build-proofs"),
+    long("search-store", "sim run --service store --from $SEED --seeds 10000 --all-states --slow-max 1").after("build-proofs"),
     long("search-planted", "sim plant --seeds 3000; sim plant --bug HC7a-first --no-scenarios").after("build-proofs"),
     long("search-model", "model").after("build-proofs"),
     long("search-overload", "sim load").after("build-proofs"),

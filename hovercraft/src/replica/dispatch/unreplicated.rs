@@ -103,7 +103,7 @@ impl Replica {
         if let Some(kind) = session_kind {
             return self.admit_in_session(now, request, kind, &asker);
         }
-        if self.refuses_for_delay(now, &asker, &request.body, request.flags.repeats) {
+        if self.refuses_for_delay(now, &asker, &request) {
             return self.pool.give_back(request.body);
         }
         // HC8: a request that waited while this process was paused may duplicate one that has since left the window.

@@ -44,11 +44,11 @@ impl Replica {
         kind: EntryKind,
         asker: &AnswerTo,
     ) {
-        let Incoming { id, client, above_floor, age_from, body, flags, .. } = request;
         let costs = matches!(kind, EntryKind::Write | EntryKind::Read);
-        if costs && self.refuses_for_delay(now, asker, &body, flags.repeats) {
-            return self.pool.give_back(body);
+        if costs && self.refuses_for_delay(now, asker, &request) {
+            return self.pool.give_back(request.body);
         }
+        let Incoming { id, client, above_floor, age_from, body, .. } = request;
         let key = BodyKey { id, hash: self.keys.hasher().fast_hash(&body) };
         let origin = Origin { client, plain: false, kind, above_floor, age_from, age_log_us: 0 };
         self.decide_or_hold(now, Held { key, origin, body });

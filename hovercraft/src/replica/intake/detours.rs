@@ -1,8 +1,9 @@
 //! Serves a client host that the leader or a replier cannot exchange packets with (design HC27c).
 //!
-//! The evidence is a request that its client keeps retrying. If the replies of a node do not arrive, the leader stops
-//! choosing that node as the host's replier. If the request does not reach the leader, a follower forwards it, and the
-//! leader then asks that follower to relay all requests of the host.
+//! The leader chooses no replier that the host does not hear. A client reports those nodes itself (`reports.rs`).
+//! Otherwise the evidence is a request that its client keeps retrying. That covers clients of earlier releases, paths
+//! that lose only long replies, and services that hang. If such a request does not reach the leader, a follower forwards
+//! it, and the leader then asks that follower to relay all requests of the host.
 //!
 //! Invariants:
 //! - D1. A retry still causes at most one reply, so a congested link gets no more traffic.
@@ -13,15 +14,11 @@
 //! - D4. Detours expire, and their tables are bounded. They are hints: losing one costs a few retries.
 //! - D5. All attempts of one client to open a session count as one request. The client changes that request's ID twice
 //!   per `plain_window` (HC7c), so a client that has backed off never repeats an ID.
-//! - D6. If a retried write reaches only a follower and the leader's reply was lost, that follower answers. It tells the
-//!   leader when it has done so for a run of [`RETRIES`] requests of a session. A client may retry at each follower in
-//!   turn, so a run may skip the requests that the other followers have answered. If a follower's reply was lost, the
-//!   retry is forwarded instead, because only the leader can choose another replier.
-//! - D7. On full links, a detour would overload the remaining ones. The retries then count only from the first lost
+//! - D6. On full links, a detour would overload the remaining ones. The retries then count only from the first lost
 //!   reply, and must continue for four election timeouts. A replier that lags only waits for its link.
-//! - D8. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
+//! - D7. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
 //!   single retry after an election timeout suffices. A client that has backed off may not send a second one.
-//! - D9. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
+//! - D8. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
 
 use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
@@ -35,16 +32,15 @@ use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use super::deaf_leader;
 use super::packets::Source;
-use crate::command::AnswerTo;
 use crate::replica::{Mode, Replica, Settings};
 use crate::wire::Notice;
 
-mod blame;
+mod reports;
 
 /// D3.
 const RETRIES: u32 = 3;
 
-/// D7, in sample intervals.
+/// D6, in sample intervals.
 const CONGESTED_PATIENCE: u32 = 16;
 
 /// A detour lasts for this many maximum election timeouts. One slow request then renews it, if it is still needed.
@@ -83,33 +79,32 @@ struct Retried {
     is_heard: bool,
     /// The node that was last told to reply, and the entry that it has to apply first.
     replier: Option<(NodeId, LogIndex)>,
-    /// Whether `first_at` is when the request was ordered (D8).
+    /// Whether `first_at` is when the request was ordered (D7).
     is_timed: bool,
     /// Whether the request opens a session. Even its first attempt here may be a retry (D5).
     is_opening: bool,
     /// The nodes whose replies were lost.
     failed: NodeSet,
-    /// In the record of a session: the last request that this follower has answered (D6). In that of an opening: its
-    /// last ID.
+    /// In the record of an opening: its last ID.
     number: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Host {
     key: u64,
-    /// The nodes that are not chosen as its repliers.
+    /// The nodes that its clients report as silent, and those that its retries point at. Neither are its repliers.
+    silent: NodeSet,
     avoided: NodeSet,
     /// The term in which this follower relays its requests.
     relayed_in: Option<Term>,
     until: Instant,
     /// When this follower may next forward an overdue retry of any host in this slot.
     forward_at: Instant,
-    blame: blame::Blame,
 }
 
 impl Host {
     fn has_detour(&self) -> bool {
-        !self.avoided.is_empty() || self.relayed_in.is_some()
+        !self.silent.or(self.avoided).is_empty() || self.relayed_in.is_some()
     }
 }
 
@@ -219,7 +214,7 @@ impl Detours {
         Some((retried, is_known))
     }
 
-    /// Records the replier of a request on a detour, unless that would replace the record of a retry (D8).
+    /// Records the replier of a request on a detour, unless that would replace the record of a retry (D7).
     fn time_request(
         &mut self,
         now: Instant,
@@ -241,6 +236,10 @@ impl Detours {
             *place =
                 Retried { key, first_at, last_at, replier, is_timed: true, ..Retried::default() };
         }
+    }
+
+    pub(super) fn is_retried(&mut self, id: &RequestId) -> bool {
+        self.find(request_key(id)).is_some_and(|it| it.count > 0)
     }
 
     /// Notes an attempt to open a session, and returns whether the client has just made another one (D5).
@@ -289,27 +288,6 @@ impl Detours {
             self.change_host(key, until, |host| host.relayed_in = Some(term));
         }
     }
-
-    /// Notes a retry that this follower answers. Returns whether the leader should be told (D6).
-    fn answers_again(
-        &mut self,
-        now: Instant,
-        id: &RequestId,
-        followers: u64,
-        interval: Duration,
-    ) -> bool {
-        let Some((run, _)) = self.record(now, key_of(id.session), interval) else { return false };
-        match id.number.wrapping_sub(core::mem::replace(&mut run.number, id.number)) {
-            0 => return false,
-            step if step <= followers => run.count = run.count.saturating_add(1),
-            _ => (run.count, run.first_at) = (1, now),
-        }
-        let is_due = run.count >= RETRIES && now >= run.first_at + interval;
-        if is_due {
-            run.first_at = now;
-        }
-        is_due
-    }
 }
 
 impl Replica {
@@ -356,7 +334,7 @@ impl Replica {
         let Some(retried) = detours.count_retry(now, request, interval) else { return };
         retried.is_heard |= via.is_none();
         let is_write = request.policy != Policy::ReplicatedRead;
-        let furthest = (!is_congested).then(|| repliers.furthest()); // D7
+        let furthest = (!is_congested).then(|| repliers.furthest()); // D6
         let is_executed = |&mut (node, index): &mut (NodeId, LogIndex)| {
             (if node == me { Some(applied) } else { repliers.applied(node) }) >= Some(index)
                 || ((is_write || lagging.contains(node)) && furthest >= Some(index))
@@ -364,7 +342,7 @@ impl Replica {
         let failed = retried.replier.take_if(is_executed).map(|(node, _)| NodeSet::only(node));
         retried.failed = retried.failed.or(failed.unwrap_or(NodeSet::EMPTY));
         if is_congested && retried.failed.is_empty() {
-            (retried.count, retried.first_at) = (1, now); // D7
+            (retried.count, retried.first_at) = (1, now); // D6
         }
         let is_overdue =
             retried.is_overdue(if is_congested { CONGESTED_PATIENCE * interval } else { interval });
@@ -374,6 +352,7 @@ impl Replica {
         if let Some(failed) = failed.filter(|_| is_overdue && !Bug::SameReplier.is_planted()) {
             retried.failed = NodeSet::EMPTY;
             detours.change_host(host, until, |host| {
+                let eligible = eligible.without(host.silent);
                 let avoided = host.avoided.or(all_failed);
                 // The follower that has forwarded the request probably reaches the client too.
                 let avoided = match via.filter(|&it| eligible.without(avoided).contains(it)) {
@@ -401,7 +380,7 @@ impl Replica {
     }
 
     /// Notes that a request was ordered at `index`, with the replier `node`. This matters only after retries, and on a
-    /// detour (D8).
+    /// detour (D7).
     pub(in crate::replica) fn note_ordered(
         &mut self,
         now: Instant,
@@ -430,6 +409,21 @@ impl Replica {
         }
     }
 
+    /// The repliers that a detour may be left with. A node whose service hangs and whose queue is full is never chosen,
+    /// so it would never be found to fail.
+    fn dependable_repliers(&mut self) -> NodeSet {
+        let all = self.detour_repliers();
+        all.and(self.executing()).or(self.ordering.repliers().with_room(all))
+    }
+
+    /// The repliers whose services do not keep up, if the client's host has a detour (D8).
+    fn lagging_on_detour(&mut self, client: ClientAddress) -> NodeSet {
+        if self.avoided_for(client).is_empty() {
+            return NodeSet::EMPTY;
+        }
+        self.detour_repliers().without(self.executing())
+    }
+
     /// The repliers that a detour can use. A voter that does not count would only cost the client another retry.
     pub(in crate::replica) fn detour_repliers(&mut self) -> NodeSet {
         self.eligible().and(self.counted(LogIndex::ZERO))
@@ -444,28 +438,7 @@ impl Replica {
     /// The nodes whose replies do not reach this client.
     #[inline]
     pub(in crate::replica) fn avoided_for(&self, client: ClientAddress) -> NodeSet {
-        self.intake.detours.host(client).map_or(NodeSet::EMPTY, |host| host.avoided)
-    }
-
-    /// Notes that this follower answers a retry whose first reply was the leader's job (D6).
-    pub(super) fn note_answer_for_leader(&mut self, now: Instant, asker: &AnswerTo) {
-        let interval = self.sample_interval();
-        let followers = self.core.configuration().electorate().len().saturating_sub(1).into();
-        if self.intake.detours.answers_again(now, &asker.id(), followers, interval)
-            && let Some(leader) = self.core.leader()
-        {
-            self.send_notice(now, leader, Notice::Relay(self.core.term(), host_of(asker.client)));
-        }
-    }
-
-    /// Handles the leader's request to relay the requests of a host, or a follower's request to reply to it (D6).
-    pub(in crate::replica) fn on_relay(&mut self, now: Instant, host: u64) {
-        let (term, until, me) = (self.core.term(), self.detour_end(now), self.settings.me);
-        if self.leads() {
-            self.intake.detours.change_host(host, until, |host| host.avoided.insert(me));
-        } else {
-            self.intake.detours.start_relay(host, term, until);
-        }
+        self.intake.detours.host(client).map_or(NodeSet::EMPTY, |host| host.silent.or(host.avoided))
     }
 
     pub(super) fn detour_end(&self, now: Instant) -> Instant {
@@ -480,16 +453,18 @@ impl Replica {
 
     /// D4.
     pub(in crate::replica) fn expire_detours(&mut self, now: Instant) {
-        let (detours, term) = (&mut self.intake.detours, self.core.term());
-        detours.awaits_entry = false;
-        if detours.active == 0 {
+        self.intake.detours.awaits_entry = false;
+        if self.intake.detours.active == 0 {
             return;
         }
+        let repliers = if self.leads() { self.detour_repliers() } else { NodeSet::EMPTY };
+        let (detours, term) = (&mut self.intake.detours, self.core.term());
         detours.active = 0;
         for host in &mut detours.hosts {
             host.relayed_in = host.relayed_in.filter(|&it| it == term && now < host.until);
+            host.silent = host.silent.and(repliers);
             if now >= host.until {
-                host.avoided = NodeSet::EMPTY;
+                (host.silent, host.avoided) = (NodeSet::EMPTY, NodeSet::EMPTY);
             }
             detours.active += u32::from(host.has_detour());
         }

@@ -12,7 +12,7 @@ use r2p2::Instant;
 use r2p2::members::{self, Contact, MEMBERS_MAX, MemberList};
 use r2p2::packet::Packet;
 use r2p2::request_id::ClientAddress;
-use raft_core::ids::NodeId;
+use raft_core::ids::{NodeId, NodeSet};
 
 use super::packets::Arrival;
 use crate::members::VOTERS_MAX;
@@ -39,7 +39,9 @@ impl Replica {
             self.counters.not_standing += 1;
             return;
         };
-        if !arrival.group && self.settings.mode == Mode::Hovercraft {
+        if let Some(silent) = members::reported_silent(packet) {
+            self.on_silent_members(now, arrival.from.into(), NodeSet::from_wire(silent));
+        } else if !arrival.group && self.settings.mode == Mode::Hovercraft {
             self.multicast_watch.asked(now);
         }
         if members::reports_bypass(packet) {
@@ -47,6 +49,8 @@ impl Replica {
         }
         let is_offered = self.leads() && self.inlining.is_on();
         let list = if is_offered { list.offering_short_requests(packet) } else { list };
+        let list =
+            if self.scheduler.are_links_full(now) { list.with_full_link(packet) } else { list };
         self.counters.members_told += 1;
         self.outbox.to_client(arrival.from, &[&list.emit(nonce)]);
     }

@@ -34,15 +34,6 @@ enum Judged {
     Full,
 }
 
-/// How a client has sent a request.
-#[derive(Clone, Copy)]
-struct Sent {
-    /// To all nodes.
-    group: bool,
-    /// As a retry.
-    repeats: bool,
-}
-
 /// How a request relates to a log entry with the same ID and body.
 enum Named {
     /// The client has retried the entry's request.
@@ -114,8 +105,7 @@ impl Replica {
                 return;
             }
         }
-        let sent = Sent { group, repeats: request.flags.repeats };
-        if kind != EntryKind::Read && self.answers_duplicate(now, &key, &origin, asker, sent) {
+        if kind != EntryKind::Read && self.answers_duplicate(now, &key, &origin, asker, group) {
             self.pool.give_back(request.body);
             return;
         }
@@ -123,7 +113,7 @@ impl Replica {
             return self.forward(now, request, &key, asker);
         }
         let costs = matches!(kind, EntryKind::Write | EntryKind::Read) && self.leads();
-        if costs && self.refuses_for_delay(now, &asker, &request.body, request.flags.repeats) {
+        if costs && self.refuses_for_delay(now, &asker, &request) {
             return self.pool.give_back(request.body);
         }
         if let Some(at) = found {
@@ -176,7 +166,7 @@ impl Replica {
         key: &BodyKey,
         origin: &Origin,
         asker: AnswerTo,
-        Sent { group, repeats }: Sent,
+        group: bool,
     ) -> bool {
         let alone = self.has_alone(group);
         match self.judge(now, key, origin) {
@@ -186,14 +176,8 @@ impl Replica {
             Judged::Copy => self.intake.copies_dropped += 1,
             Judged::Applied(kept) => {
                 let own_session = key.id.session != 0 && !group;
-                let is_evidence = repeats && self.was_replier_a_follower(kept.index);
-                if !self.leads() && (!own_session || is_evidence) {
+                if !self.leads() && !own_session {
                     return !alone;
-                }
-                if self.leads() {
-                    self.blame_replier(now, origin.client, kept.index);
-                } else {
-                    self.note_answer_for_leader(now, &asker);
                 }
                 self.answer_from_kept(kept, asker);
             }
@@ -244,7 +228,8 @@ impl Replica {
 
     /// Sends the kept reply, if the ring to the application half has a free slot. Otherwise the client retries (HC7d).
     fn answer_from_kept(&mut self, kept: Kept, asker: AnswerTo) {
-        self.note_replier(&asker.id(), self.settings.me, kept.index);
+        // The reply waits behind all dispatched entries, which takes long on a full link.
+        self.note_replier(&asker.id(), self.settings.me, self.dispatch.dispatched());
         if self.dispatch.outstanding() < self.settings.commands_max {
             self.counters.repetitions_answered += 1;
             self.command(Command::Kept { slot: kept.slot, index: kept.index, to: asker });

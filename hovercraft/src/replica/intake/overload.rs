@@ -11,11 +11,13 @@ use core::time::Duration;
 
 use planted::Bug;
 use r2p2::answer::AnswerForm;
+use r2p2::reassembly::Request as Incoming;
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::request_id::RequestId;
 use r2p2::{Instant, cancel};
 use raft_core::ids::LogIndex;
 
+use super::packets::{RESERVE_PART, is_starved};
 use crate::command::AnswerTo;
 use crate::entry::Request;
 use crate::log_time::micros;
@@ -180,15 +182,23 @@ impl Replica {
         &mut self,
         now: Instant,
         asker: &AnswerTo,
-        body: &[u8],
-        repeats: bool,
+        request: &Incoming,
     ) -> bool {
+        let Incoming { id, body, flags, above_floor, .. } = request;
         let is_spared = || now < self.intake.overload.since + self.delay_target() * PLAIN_GRACE;
-        if !self.is_at_delay_limit() || body == cancel::BODY || (asker.plain && is_spared()) {
+        if !self.is_at_delay_limit() || body[..] == cancel::BODY || (asker.plain && is_spared()) {
             return false;
         }
         let Overload { limit, are_links_full, .. } = self.intake.overload;
-        if are_links_full && repeats && limit.is_some_and(|limit| self.load().1 < 2 * limit) {
+        let limit = limit.expect("the queue is at its limit");
+        let reserve = if are_links_full && flags.repeats {
+            limit
+        } else if is_starved(id.session, *flags, *above_floor) {
+            limit.div_ceil(RESERVE_PART) // HC20f
+        } else {
+            0
+        };
+        if self.load().1 < limit + reserve {
             return false;
         }
         let pause = self.intake.overload.next_pause(now, self.delay_target());

@@ -22,8 +22,8 @@ use crate::spans::Span;
 use crate::strangers;
 use crate::trace::Phase;
 
-/// The reserve for starved clients is `in_system_max` divided by this.
-const RESERVE_PART: u64 = 8;
+/// The reserve for starved clients is the limit on admitted requests divided by this.
+pub(super) const RESERVE_PART: u64 = 8;
 
 /// A received packet, as the back end delivers it.
 #[derive(Clone, Copy, Debug)]
@@ -186,9 +186,8 @@ impl Replica {
     /// many requests in flight would otherwise take every free place.
     #[cold]
     pub(super) fn fits_reserve(&self, session: u64, flags: Flags, above_floor: u16) -> bool {
-        let is_starved = flags.opens || (session != 0 && flags.repeats && above_floor == 0);
         let most = u64::from(self.settings.in_system_max);
-        is_starved
+        is_starved(session, flags, above_floor)
             && self.membership.stage() == Stage::Member
             && self.in_system() < most + most.div_ceil(RESERVE_PART)
     }
@@ -294,6 +293,11 @@ impl Replica {
         self.trace.record_more(Phase::Refused, LogIndex::ZERO, &id, nobody, detail);
         self.outbox.to_client(to, &[&form.refusal(refusal)]);
     }
+}
+
+/// Whether a request opens a session, or retries the oldest one of its session (HC20f).
+pub(super) fn is_starved(session: u64, flags: Flags, above_floor: u16) -> bool {
+    flags.opens || (session != 0 && flags.repeats && above_floor == 0)
 }
 
 fn is_retried_read(request: &Incoming) -> bool {

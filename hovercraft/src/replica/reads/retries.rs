@@ -172,9 +172,7 @@ impl Replica {
             return self.store.keep_from_ordering(&key); // T4
         }
         // An overload must not cause checks as well.
-        if found.is_none()
-            && self.refuses_for_delay(now, &asker, &request.body, request.flags.repeats)
-        {
+        if found.is_none() && self.refuses_for_delay(now, &asker, &request) {
             return self.pool.give_back(request.body);
         }
         let (name, unaware) = (ReadName::of(&key.id, hash), self.unaware_replier(now, &key));

@@ -83,7 +83,7 @@ impl Replica {
             }
             Notice::Echo { number, is_long } => self.on_echo(now, from, number, is_long),
             Notice::Relay(term, host) if is_recent && term == self.core.term() => {
-                self.on_relay(now, host);
+                self.on_relay(now, from, host);
             }
             Notice::RolledBack(notice) => return self.on_rolled_back(now, head.sender, notice),
             Notice::ReadQuery(number) => self.on_read_query(now, from, number),

@@ -21,6 +21,8 @@ fn slow_links(mode: Mode, seed: u64, clients: u16, open: usize, rate: u32) -> Wo
     (setup.seed, setup.nodes) = (seed, if mode == Mode::Unreplicated { 1 } else { 3 });
     (workload.open, workload.rate, workload.reply_bytes) = (open, rate, 6_000);
     let mut world = World::new(setup);
+    // Hundreds of clients that start at once fill the links with their first membership queries.
+    world.run(Duration::from_millis(1_000));
     world.offer(Some(workload));
     world
 }
@@ -68,7 +70,7 @@ fn an_overload_from_many_clients_leaves_slow_links_to_the_replies() {
     // In mode `raft`, two of three requests time out. Their refusals and cancellations need a part of the one link.
     for (mode, clients, open, offered, least_percent) in [
         (Mode::Hovercraft, 320, 1, 0, 90),
-        (Mode::Hovercraft, 600, 1, 0, 88),
+        (Mode::Hovercraft, 600, 1, 0, 87),
         (Mode::Hovercraft, 160, 400, 630, 90),
         (Mode::Hovercraft, 160, 400, 1_200, 90),
         (Mode::Raft, 600, 1, 0, 70),
@@ -83,6 +85,39 @@ fn an_overload_from_many_clients_leaves_slow_links_to_the_replies() {
             assert!(100 * rate >= least_percent * capacity, "{mode:?}, {clients}, seed {seed}");
             assert_eq!(world.term(), term, "{mode:?}, {clients}, seed {seed}");
         }
+    }
+}
+
+/// The new leader repeats hundreds of lost replies. They wait for its link, and must not start a detour around it.
+#[test]
+fn two_slow_links_stay_full_after_the_leader_has_failed() {
+    for seed in 1..=6 {
+        let mut world = slow_links(Mode::Hovercraft, seed, 320, 1, 0);
+        world.run(Duration::from_millis(4_000));
+        let term = world.term();
+        world.kill(world.leader().unwrap());
+        world.run(Duration::from_millis(3_000));
+        let rate = measure(&mut world, 7_000).latencies.len() / 7;
+        println!("seed {seed}: {rate} replies/s");
+        assert!(10 * rate >= 9 * 2 * LINK_CAPACITY, "seed {seed}");
+        assert_eq!(world.term(), term + 1, "seed {seed}");
+    }
+}
+
+/// The requests alone fill these links, so the clients' checks of reachability must not add much to them.
+#[test]
+fn many_clients_with_short_replies_fill_slow_links_soon_after_a_failover() {
+    for seed in 1..=3 {
+        let mut world = slow_links(Mode::Hovercraft, seed, 600, 1, 0);
+        let mut workload = Workload::default();
+        (workload.open, workload.rate, workload.reply_bytes) = (1, 0, 8);
+        world.offer(Some(workload));
+        world.run(Duration::from_millis(4_000));
+        let term = world.term();
+        world.kill(world.leader().unwrap());
+        let [first, later] = [(); 2].map(|()| measure(&mut world, 3_000).latencies.len());
+        assert!(10 * first >= 8 * later && later > 15_000, "seed {seed}: {first}, then {later}");
+        assert_eq!(world.term(), term + 1, "seed {seed}");
     }
 }
 

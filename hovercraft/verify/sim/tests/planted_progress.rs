@@ -9,12 +9,12 @@ fn hc27_planted_bugs_are_found() {
     let simulation = simulation();
     // Each search begins at the seed that found the bug last.
     for (bug, from, rule, text) in [
-        (Bug::SameReplier, 14, "liveness", "is not served"),
+        (Bug::SameReplier, 366, "liveness", "is not served"),
         (Bug::NoRelay, 74, "liveness", "is not served"),
-        (Bug::NoHalves, 22, "liveness", "is not served"),
+        (Bug::NoHalves, 40, "liveness", "is not served"),
         (Bug::StuckLeaderStays, 555, "liveness", "is not served"),
         (Bug::StallUnnoticed, 19, "verdict", "has lagged"),
-        (Bug::EveryVoterCounts, 10, "verdict", "a stop that drain approved"),
+        (Bug::EveryVoterCounts, 303, "verdict", "a stop that drain approved"),
         (Bug::IdleIsStall, 0, "verdict", "in a sound cluster"),
     ] {
         let is_found = |&seed: &u64| {

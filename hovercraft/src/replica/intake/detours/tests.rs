@@ -22,19 +22,6 @@ fn detours() -> Detours {
 }
 
 #[test]
-fn only_lasting_runs_of_lost_replies_are_reported_to_the_leader() {
-    let (mut detours, interval) = (detours(), Duration::from_millis(75));
-    let mut reports = |(millis, number)| {
-        let id = RequestId { session: 9, number, ..RequestId::default() };
-        detours.answers_again(Duration::from_millis(millis), &id, 2, interval)
-    };
-    let scattered = [(100, 5), (200, 6), (300, 6), (400, 9), (500, 10)];
-    assert_eq!(scattered.map(&mut reports), [false; 5]);
-    let run = [(600, 20), (601, 21), (602, 22), (700, 24), (701, 25)];
-    assert_eq!(run.map(reports), [false, false, false, true, false]);
-}
-
-#[test]
 fn attempts_to_open_a_session_belong_together_until_a_long_pause() {
     let client = ClientAddress::from(core::net::SocketAddr::from(([10, 0, 0, 1], 7)));
     let (mut detours, interval) = (detours(), Duration::from_millis(75));

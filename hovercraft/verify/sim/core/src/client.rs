@@ -56,6 +56,7 @@ pub struct SimClient<W> {
     pub(crate) ordered: Option<BTreeMap<u64, Submitted>>,
     /// Whether its processes send short requests only to the leader.
     seeks_leader: bool,
+    checks_reachability: bool,
     /// Whether the service has reported a failure in the last reply.
     pub is_last_failed: bool,
     /// The reason for the last refusal.
@@ -122,6 +123,7 @@ impl<W: Workload> SimClient<W> {
             paused_until: Duration::ZERO,
             ordered: None,
             seeks_leader: false,
+            checks_reachability: false,
             is_last_failed: false,
             last_refusal: None,
             workload: PhantomData,
@@ -144,6 +146,12 @@ impl<W: Workload> SimClient<W> {
     pub(crate) fn send_short_requests_to_leader(&mut self) {
         self.client.send_short_requests_to_leader();
         self.seeks_leader = true;
+    }
+
+    /// Sets whether its processes report the members that they do not hear. Clients of 0.3.0 do not.
+    pub fn set_reachability_checks(&mut self, is_enabled: bool) {
+        self.client.set_reachability_checks(is_enabled);
+        self.checks_reachability = is_enabled;
     }
 
     /// All its processes send ReadIndex reads.
@@ -304,6 +312,7 @@ impl<W: Workload> SimClient<W> {
         if uses_read_index {
             self.enable_read_index();
         }
+        self.client.set_reachability_checks(self.checks_reachability);
         if self.seeks_leader {
             self.client.send_short_requests_to_leader();
         }
@@ -356,11 +365,6 @@ impl<W: Workload> SimClient<W> {
 
     /// Submits the next request of its habits.
     pub(crate) fn ask(&mut self, now: Duration, workload: &mut W) {
-        self.ask_up_to(now, workload, usize::MAX);
-    }
-
-    /// The same, but replaces a request of more than `len_max` bytes with a short one.
-    pub(crate) fn ask_up_to(&mut self, now: Duration, workload: &mut W, len_max: usize) {
         let pause = if self.burst > 0 {
             self.burst -= 1;
             Duration::ZERO
@@ -369,10 +373,7 @@ impl<W: Workload> SimClient<W> {
         };
         self.next_at = now + pause.max(Duration::from_micros(1));
         let asker = Asker { habits: &self.habits, name: self.name, count: self.next_tag };
-        let mut request = workload.request(asker, &mut self.random);
-        if request.body.len() > len_max {
-            request = workload.probe(&format!("{}.{}", self.name, self.next_tag), &mut self.random);
-        }
+        let request = workload.request(asker, &mut self.random);
         self.submit(now, request);
     }
 

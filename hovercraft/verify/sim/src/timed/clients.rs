@@ -102,6 +102,7 @@ impl Clients {
             open_max: 4_096.min(65_536 / usize::from(setup.clients)),
             retry_after: Duration::from_millis(50),
             give_up_after: TIMEOUT,
+            members_every: Some(Duration::from_secs(5)),
             ..ClientConfig::new(mode, (1..=setup.nodes).map(address).collect())
         };
         let once = ClientConfig { tries_max: 1, give_up_after: GIVE_UP, ..config.clone() };
@@ -114,6 +115,7 @@ impl Clients {
             let mut client = client.expect("a configuration that makes a client");
             if setup.load.is_none() {
                 client.enable_loss_detection();
+                client.set_reachability_checks(true);
             }
             if setup.read_index && mode == ClientMode::Session {
                 client.enable_read_index();
@@ -150,6 +152,7 @@ impl Clients {
         let client = Client::new(self.config.clone(), self.random.draw(), now);
         self.hosts[at].client = client.expect("a configuration that makes a client");
         self.hosts[at].client.enable_loss_detection();
+        self.hosts[at].client.set_reachability_checks(true);
         self.wake(at, now);
     }
 

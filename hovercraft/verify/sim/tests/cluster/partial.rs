@@ -58,7 +58,8 @@ fn hc27c_a_client_that_the_leader_cannot_reach_is_served_by_the_followers() {
             (term, 1)
         );
         cluster.clients[1].stopping = true;
-        cluster.run_for(33 * ELECTION_TIMEOUT.1).unwrap();
+        // The client's report may follow its retries by 19 times its retry timeout.
+        cluster.run_for(19 * Habits::USUAL.retry_after + 33 * ELECTION_TIMEOUT.1).unwrap();
         assert!((1..=3).all(|node| progress(&cluster, node).rerouted_hosts == 0));
     }
 }
@@ -72,15 +73,13 @@ fn hc27c_a_follower_whose_replies_are_lost_stops_being_chosen() {
     cluster.add_scripted_client(Habits::USUAL).unwrap();
     let [leader, follower, _] = cluster.roles().unwrap();
     cluster.network.block(cluster.endpoint(follower), cluster.clients[0].endpoint);
-    let put = |client: &mut SimClient, now| client.put(now, b"key", b"value");
-    let mut slow = |count| (0..count).filter(|_| time(&mut cluster, put) > ms(5)).count();
-    let (first, later) = (slow(300), slow(30));
+    let [first, later] = [300, 30].map(|count| retries_of_writes(&mut cluster, count));
     assert!(first > 0 && later == 0, "{first}, {later}");
     assert_eq!(progress(&cluster, leader).rerouted_hosts, 1);
 }
 
 #[test]
-fn hc27c_a_retry_at_a_follower_shows_the_leader_whose_reply_was_lost() {
+fn hc27c_a_client_that_sends_to_one_node_reports_a_follower_too() {
     let mut knobs = Knobs::usual(1, 3, Mode::Hovercraft);
     knobs.replier = ReplierPolicy::JbsqRotating;
     let mut cluster = Cluster::new(knobs, Weather::CALM);
@@ -88,10 +87,110 @@ fn hc27c_a_retry_at_a_follower_shows_the_leader_whose_reply_was_lost() {
     cluster.add_scripted_client(Habits { at_nodes: true, ..Habits::USUAL }).unwrap();
     let [_, follower, _] = cluster.roles().unwrap();
     cluster.network.block(cluster.endpoint(follower), cluster.clients[0].endpoint);
-    let put = |client: &mut SimClient, now| client.put(now, b"key", b"value");
-    let mut slow = |count| (0..count).filter(|_| time(&mut cluster, put) > ms(15)).count();
-    let (first, later) = (slow(300), slow(30));
+    let [first, later] = [300, 30].map(|count| retries_of_writes(&mut cluster, count));
     assert!(first > 0 && later == 0, "{first}, {later}");
+}
+
+#[test]
+fn hc27c_a_client_that_only_reads_reports_a_follower() {
+    let knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    let knobs = Knobs { replier: ReplierPolicy::JbsqRotating, ..knobs };
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    let [leader, follower, _] = cluster.roles().unwrap();
+    cluster.network.block(cluster.endpoint(follower), cluster.clients[0].endpoint);
+    let [first, later] = [60, 600].map(|count| retries_of_reads(&mut cluster, count));
+    assert!(first > 0 && later == 0, "{first}, {later}");
+    assert_eq!(progress(&cluster, leader).rerouted_hosts, 1);
+}
+
+fn retries_of_writes(cluster: &mut Cluster, count: u32) -> u64 {
+    let before = cluster.clients[0].counters().repeated;
+    for _ in 0..count {
+        time(cluster, |client, now| client.put(now, b"key", b"value"));
+    }
+    cluster.clients[0].counters().repeated - before
+}
+
+/// Sends reads, 10 ms apart.
+fn retries_of_reads(cluster: &mut Cluster, count: u32) -> u64 {
+    let before = cluster.clients[0].counters().repeated;
+    for _ in 0..count {
+        time(cluster, SimClient::scan);
+        pass(cluster, 10);
+    }
+    cluster.clients[0].counters().repeated - before
+}
+
+#[test]
+fn hc27c_a_client_finds_the_one_node_of_five_that_it_reaches() {
+    for place in 1..5 {
+        let mut cluster = calm(1, Mode::Raft, 5);
+        cluster.settle().unwrap();
+        cluster.add_scripted_client(Habits::USUAL).unwrap();
+        let nodes = cluster.roles::<5>().unwrap();
+        for node in nodes.into_iter().filter(|&node| node != nodes[place]) {
+            cluster.network.partition(cluster.endpoint(node), cluster.clients[0].endpoint);
+        }
+        let first = time(&mut cluster, SimClient::scan);
+        assert!(first <= AIM, "{first:?} to n{}", nodes[place]);
+        assert_eq!(retries_of_reads(&mut cluster, 20), 0);
+    }
+}
+
+#[test]
+fn hc27c_a_leader_that_long_relayed_requests_do_not_reach_is_replaced() {
+    for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
+        let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);
+        cluster.start_load().unwrap();
+        cluster.network.partition(cluster.endpoint(leader), cluster.clients[0].endpoint);
+        for from in followers.map(|node| cluster.endpoint(node)) {
+            cluster.network.limit_size(from, cluster.endpoint(leader), 700);
+        }
+        let took = time(&mut cluster, |client, now| client.put(now, b"key", &[7; 3_000]));
+        assert!(took <= 2 * AIM && cluster.leader() != Some(leader), "{mode:?}: {took:?}");
+    }
+}
+
+#[test]
+fn hc27c_a_dead_voter_leaves_no_detour() {
+    let (mut cluster, [leader, follower, _]) = serving(1, Mode::Hovercraft);
+    cluster.crash(follower);
+    pass(&mut cluster, 1_000);
+    // These retries make the client report the dead voter.
+    let until = cluster.now + ms(500);
+    (1..=3).for_each(|node| cluster.node_mut(node).application_paused_until = until);
+    let before = cluster.node(leader).replica.counters().members_told;
+    assert!(retries_of_writes(&mut cluster, 1) > 3);
+    assert!(cluster.node(leader).replica.counters().members_told >= before + 2);
+    for _ in 0..20 {
+        retries_of_reads(&mut cluster, 10);
+        assert_eq!(progress(&cluster, leader).rerouted_hosts, 0);
+    }
+}
+
+#[test]
+fn hc27c_a_client_of_an_earlier_release_gets_a_detour_from_its_retries() {
+    for (seed, (mode, is_two_way)) in
+        (1..).zip([(Mode::Hovercraft, false), (Mode::Hovercraft, true), (Mode::Raft, false)])
+    {
+        let (mut cluster, [leader, ..]) = serving(seed, mode);
+        cluster.clients[0].set_reachability_checks(false);
+        cluster.start_load().unwrap();
+        let (node, client) = (cluster.endpoint(leader), cluster.clients[0].endpoint);
+        cluster.network.block(node, client);
+        if is_two_way {
+            cluster.network.block(client, node);
+        }
+        assert!(time(&mut cluster, SimClient::scan) <= AIM, "{mode:?}");
+        let [_, later] = [20, 20].map(|count| retries_of_writes(&mut cluster, count));
+        // In mode `raft`, a follower may answer the retries of writes without the leader.
+        assert!(later == 0 || mode == Mode::Raft, "{later} retries");
+        cluster.clients[1].stopping = true;
+        cluster.run_for(33 * ELECTION_TIMEOUT.1).unwrap();
+        assert!((1..=3).all(|node| progress(&cluster, node).rerouted_hosts == 0));
+    }
 }
 
 #[test]

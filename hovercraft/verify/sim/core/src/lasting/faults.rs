@@ -11,7 +11,7 @@ use crate::client::Habits;
 use crate::clock::TRUE_RATE;
 use crate::cluster::Cluster;
 use crate::disk::DiskFault;
-use crate::node::{LOOKS_EVERY, Node};
+use crate::node::Node;
 use crate::random::Random;
 use crate::steps::{links, ms};
 use crate::stops::has_quorum;
@@ -48,8 +48,6 @@ impl<W: Workload> Cluster<W> {
             return Ok(false);
         }
         self.is_calm = false;
-        // Without timestamps, a simulated node overestimates a packet's age by more than short limits let it forward.
-        self.knobs.stamps |= self.knobs.limits.packet_life / 2 <= LOOKS_EVERY;
         let mut random = Random::new(self.knobs.seed ^ 0x11FE);
         let core = self.choose_core(&mut random);
         let loss_ppm = random.one_of(&[0, 0, 10_000]);
@@ -61,7 +59,6 @@ impl<W: Workload> Cluster<W> {
             clients: clients.clone(),
             without_tcp: Vec::new(),
             without_udp: Vec::new(),
-            has_minimum_mtu: true,
             late_until: self.nodes.iter().map(|it| self.network.last_due(it.endpoint)).collect(),
             truth: super::verdict::Truth::new(self.nodes.len()),
             leaders: 0,
@@ -77,9 +74,6 @@ impl<W: Workload> Cluster<W> {
         }
         self.repair_core();
         self.add_faults_of_core();
-        if !self.lasting().has_minimum_mtu {
-            clients.iter().for_each(|&place| self.clients[place].habits.long_value = 0);
-        }
         Ok(true)
     }
 
@@ -209,6 +203,8 @@ impl<W: Workload> Cluster<W> {
         let (own, nodes, clients) =
             (self.endpoint(node), self.ends(&all, &[]), self.ends(&[], &served));
         let has_disk = self.knobs.disk.is_some();
+        // Only a client's report moves a leader that is cut off from it, and that long relayed requests do not reach.
+        let limit_min = if self.has_released_clients() { PATH_MIN } else { 0 };
         let Self { network, lasting: Some(lasting), .. } = self else { return };
         let random = &mut lasting.random;
         let what = match random.below(if has_disk { 14 } else { 11 }) {
@@ -233,8 +229,7 @@ impl<W: Workload> Cluster<W> {
                 "is cut off from those clients".to_owned()
             }
             6 | 7 => {
-                let limit = random.one_of(&[300, 700, PATH_MIN, 1_372]);
-                lasting.has_minimum_mtu &= limit >= PATH_MIN;
+                let limit = random.one_of(&[300, 700, PATH_MIN, 1_372]).max(limit_min);
                 let (sends, receives) =
                     random.one_of(&[(true, true), (true, false), (false, true)]);
                 for &other in nodes.iter().chain(&clients) {

@@ -28,9 +28,6 @@ impl<W: Workload> Cluster<W> {
         let lasting = self.lasting();
         let victim = lasting.random.one_of(&running);
         let client = Vec::from_iter(lasting.clients.last().copied());
-        if !lasting.has_minimum_mtu {
-            return Ok(());
-        }
         for attempt in 1.. {
             self.wait_for_service(&client, "lasting faults")?;
             let Err(refusal) = self.run_drain(victim)? else { break };
