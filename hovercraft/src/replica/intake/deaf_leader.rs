@@ -16,13 +16,11 @@
 //!   that were answered long ago. The follower must also be as fit to lead as the leader is.
 //! - N4. A node transfers at most once in the lifetime of a detour. If two client hosts reach different nodes, every
 //!   leader misses some requests. The followers then relay them (HC27c).
-//! - N5. A relay may be unable to carry long requests to a leader behind a narrow path. Such a leader transfers
-//!   leadership as soon as one client does not hear it.
 
 use core::time::Duration;
 
 use r2p2::Instant;
-use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 
 use crate::replica::{Mode, Replica, is_leader};
 use crate::store::BodyRef;
@@ -209,21 +207,11 @@ impl Replica {
         if !missed.read_on {
             self.intake.deaf_leader.missed = Some(Missed { read_on: true, ..missed });
         } else if self.intake.deaf_leader.group_heard == missed.heard {
-            self.transfer_from_deaf(now, missed.by);
-        }
-    }
-
-    /// Handles the notice of a follower that a client hears it, and not this leader (N5).
-    pub(super) fn leave_narrow_path(&mut self, now: Instant, follower: NodeId) {
-        if self.monitor.is_behind_narrow_path() && now >= self.intake.deaf_leader.next_transfer {
-            self.transfer_from_deaf(now, NodeSet::only(follower));
-        }
-    }
-
-    fn transfer_from_deaf(&mut self, now: Instant, successors: NodeSet) {
-        if self.step_aside(now, |peer| successors.contains(peer.member.id)) {
-            self.counters.handed_over_deaf += 1;
-            self.intake.deaf_leader.next_transfer = self.detour_end(now); // N4
+            let started = self.step_aside(now, |peer| missed.by.contains(peer.member.id));
+            if started {
+                self.counters.handed_over_deaf += 1;
+                self.intake.deaf_leader.next_transfer = self.detour_end(now);
+            }
         }
     }
 }

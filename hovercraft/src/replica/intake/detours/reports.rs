@@ -49,7 +49,6 @@ impl Replica {
         if self.scheduler.are_links_full(now) {
             return;
         }
-        self.leave_narrow_path(now, from);
         let repliers = self.detour_repliers();
         self.intake.detours.change_host(host, until, |host| {
             // Without the client's own report, only the followers that send a notice are known to be heard.

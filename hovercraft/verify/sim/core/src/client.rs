@@ -21,6 +21,7 @@ use crate::workload::{Asker, KeyValue, Request, Workload};
 mod habits;
 
 pub use habits::Habits;
+use habits::new_client;
 
 /// One client process after the other at one address.
 pub struct SimClient<W> {
@@ -365,6 +366,11 @@ impl<W: Workload> SimClient<W> {
 
     /// Submits the next request of its habits.
     pub(crate) fn ask(&mut self, now: Duration, workload: &mut W) {
+        self.ask_up_to(now, workload, usize::MAX);
+    }
+
+    /// The same, but replaces a request of more than `len_max` bytes with a short one.
+    pub(crate) fn ask_up_to(&mut self, now: Duration, workload: &mut W, len_max: usize) {
         let pause = if self.burst > 0 {
             self.burst -= 1;
             Duration::ZERO
@@ -373,7 +379,10 @@ impl<W: Workload> SimClient<W> {
         };
         self.next_at = now + pause.max(Duration::from_micros(1));
         let asker = Asker { habits: &self.habits, name: self.name, count: self.next_tag };
-        let request = workload.request(asker, &mut self.random);
+        let mut request = workload.request(asker, &mut self.random);
+        if request.body.len() > len_max {
+            request = workload.probe(&format!("{}.{}", self.name, self.next_tag), &mut self.random);
+        }
         self.submit(now, request);
     }
 
@@ -477,17 +486,4 @@ impl<W: Workload> SimClient<W> {
             reply: reply.to_vec(),
         });
     }
-}
-
-/// Every other client detects losses from round trips. The others have fixed timers.
-fn new_client(
-    config: ClientConfig,
-    seed: u64,
-    now: Duration,
-) -> Result<Client, r2p2::client::ConfigError> {
-    let mut client = Client::new(config, seed, now)?;
-    if seed.count_ones() % 2 == 1 {
-        client.enable_loss_detection();
-    }
-    Ok(client)
 }

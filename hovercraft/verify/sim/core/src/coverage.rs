@@ -114,6 +114,7 @@ const STATES: &[(&str, Option<&str>)] = &[
     ("session_clients", None),
     ("plain_ids_wrapped", None),
     ("lasting_faults", None),
+    ("lasting_recoveries_timed", None),
     ("lasting_served_in_3_timeouts", None),
     ("lasting_overloads", None),
     ("lasting_core_outvoted", None),

@@ -7,6 +7,7 @@ use crate::coverage::Coverage;
 /// The results of the liveness check in a batch of runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Recoveries {
+    /// The runs with the present client. Clients of earlier releases must be served, but may take longer.
     runs: u64,
     /// The runs in which some client needed over three election timeouts.
     slow: u64,
@@ -16,7 +17,7 @@ impl Recoveries {
     /// Counts them from a batch's coverage.
     #[must_use]
     pub fn of(coverage: &Coverage) -> Self {
-        let runs = coverage.of("lasting_faults");
+        let runs = coverage.of("lasting_recoveries_timed");
         Self { runs, slow: runs - coverage.of("lasting_served_in_3_timeouts") }
     }
 

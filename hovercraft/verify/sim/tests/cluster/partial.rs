@@ -140,20 +140,6 @@ fn hc27c_a_client_finds_the_one_node_of_five_that_it_reaches() {
 }
 
 #[test]
-fn hc27c_a_leader_that_long_relayed_requests_do_not_reach_is_replaced() {
-    for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
-        let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);
-        cluster.start_load().unwrap();
-        cluster.network.partition(cluster.endpoint(leader), cluster.clients[0].endpoint);
-        for from in followers.map(|node| cluster.endpoint(node)) {
-            cluster.network.limit_size(from, cluster.endpoint(leader), 700);
-        }
-        let took = time(&mut cluster, |client, now| client.put(now, b"key", &[7; 3_000]));
-        assert!(took <= 2 * AIM && cluster.leader() != Some(leader), "{mode:?}: {took:?}");
-    }
-}
-
-#[test]
 fn hc27c_a_dead_voter_leaves_no_detour() {
     let (mut cluster, [leader, follower, _]) = serving(1, Mode::Hovercraft);
     cluster.crash(follower);

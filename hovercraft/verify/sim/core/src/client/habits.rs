@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use r2p2::client::Mode;
+use r2p2::client::{Client, ClientConfig, Mode};
 
 /// What a client does all day.
 #[derive(Clone, Copy, Debug)]
@@ -50,4 +50,17 @@ impl Habits {
         same_ids: false,
         short_answers: false,
     };
+}
+
+/// Every other client detects losses from round trips. The others have fixed timers.
+pub(super) fn new_client(
+    config: ClientConfig,
+    seed: u64,
+    now: Duration,
+) -> Result<Client, r2p2::client::ConfigError> {
+    let mut client = Client::new(config, seed, now)?;
+    if seed.count_ones() % 2 == 1 {
+        client.enable_loss_detection();
+    }
+    Ok(client)
 }

@@ -59,6 +59,7 @@ impl<W: Workload> Cluster<W> {
             clients: clients.clone(),
             without_tcp: Vec::new(),
             without_udp: Vec::new(),
+            below_minimum_mtu: Vec::new(),
             late_until: self.nodes.iter().map(|it| self.network.last_due(it.endpoint)).collect(),
             truth: super::verdict::Truth::new(self.nodes.len()),
             leaders: 0,
@@ -203,8 +204,6 @@ impl<W: Workload> Cluster<W> {
         let (own, nodes, clients) =
             (self.endpoint(node), self.ends(&all, &[]), self.ends(&[], &served));
         let has_disk = self.knobs.disk.is_some();
-        // Only a client's report moves a leader that is cut off from it, and that long relayed requests do not reach.
-        let limit_min = if self.has_released_clients() { PATH_MIN } else { 0 };
         let Self { network, lasting: Some(lasting), .. } = self else { return };
         let random = &mut lasting.random;
         let what = match random.below(if has_disk { 14 } else { 11 }) {
@@ -229,7 +228,8 @@ impl<W: Workload> Cluster<W> {
                 "is cut off from those clients".to_owned()
             }
             6 | 7 => {
-                let limit = random.one_of(&[300, 700, PATH_MIN, 1_372]).max(limit_min);
+                let limit = random.one_of(&[300, 700, PATH_MIN, 1_372]);
+                lasting.below_minimum_mtu.extend((limit < PATH_MIN).then_some(node));
                 let (sends, receives) =
                     random.one_of(&[(true, true), (true, false), (false, true)]);
                 for &other in nodes.iter().chain(&clients) {
