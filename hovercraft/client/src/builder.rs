@@ -17,7 +17,7 @@ pub enum Retry {
     #[default]
     Adaptive,
     /// After this time without a reply, at least 1 ms. It doubles with each retry, up to [`ClientBuilder::retry_max`].
-    /// It starts again when the client finds another leader, or other members that it does not hear.
+    /// It starts again when a waiting client finds another leader, or other members that it does not hear.
     Fixed(Duration),
 }
 

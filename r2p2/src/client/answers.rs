@@ -375,7 +375,8 @@ impl Client {
         let refusal =
             if refusal.reason == Reason::Failed { Refusal::new(Reason::Failed) } else { refusal };
         let Link::Opening(opening) = &self.link else { return };
-        let (tries, sent_to, sent_at) = (opening.tries, opening.sent_to, opening.sent_at);
+        let tries = opening.tries.saturating_sub(opening.earlier_tries);
+        let (sent_to, sent_at) = (opening.sent_to, opening.sent_at);
         if refusal.reason == Reason::NoLeader {
             self.try_another(sent_to, sent_at);
         }

@@ -28,6 +28,8 @@ pub(super) struct Opening {
     pub(super) nonce: u64,
     pub(super) first_sent: Option<Instant>,
     pub(super) tries: u32,
+    /// Its tries before the last restart of its backoff.
+    pub(super) earlier_tries: u32,
     pub(super) sent_to: Option<usize>,
     pub(super) sent_at: Instant,
     /// When it is to be sent (again). `Instant::MAX` while the session is deferred.
@@ -58,6 +60,7 @@ impl Opening {
             nonce,
             first_sent: None,
             tries: 0,
+            earlier_tries: 0,
             sent_to: None,
             sent_at: now,
             due: now,

@@ -85,14 +85,15 @@ impl Client {
         self.random.jitter(pause)
     }
 
-    /// Lets the opening and all requests be retried as if they had been sent once.
+    /// Lets the opening and all requests be retried as if they had been sent once. That spares a request that
+    /// waits for its turn, or has a reply or a part of one.
     pub(super) fn restart_backoff(&mut self) {
         self.loss.restart_backoff(&self.config);
         let timeout = self.loss.timeout;
         if let Link::Opening(opening) = &mut self.link
             && opening.tries > 0
         {
-            opening.tries = 1;
+            opening.earlier_tries = opening.tries;
             opening.due = opening.due.min(opening.sent_at + timeout);
         }
         let mut next = self.numbers.open_from(0);
@@ -100,7 +101,8 @@ impl Client {
             next = self.numbers.open_from(number + 1);
             let Some(place) = self.requests.find(number) else { continue };
             let open = self.requests.get(place);
-            if open.tries > 0 && !open.is_queued && !open.is_held {
+            let has_timer = open.tries > 0 && !open.is_queued && !open.is_held;
+            if has_timer && !open.awaits_turn && open.heard_at.is_none() {
                 self.requests.restart_backoff(place, open.sent_at + timeout);
             }
         }

@@ -156,6 +156,7 @@ impl Client {
         }
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (tries, sent_to, sent_at) = (opening.tries, opening.sent_to, opening.sent_at);
+        let earlier_tries = opening.earlier_tries;
         let fallback_time = self.fallback_time().filter(|_| self.is_session_optional);
         if tries > 0 && fallback_time.is_some_and(|at| at <= self.now) {
             self.continue_without_session();
@@ -165,6 +166,7 @@ impl Client {
             // HC7c: the nonce may be forgotten by now. A session that it opened is left to expire.
             self.link = Link::Opening(Opening {
                 tries,
+                earlier_tries,
                 ..Opening::new(self.random.next_nonzero(), self.now)
             });
         }
@@ -173,7 +175,7 @@ impl Client {
             self.check_route(sent_at);
         }
         let (to, server) = self.destination(Policy::Replicated, tries);
-        let pause = self.pause(tries + 1);
+        let pause = self.pause(tries.saturating_sub(earlier_tries) + 1);
         let (now, signing) = (self.now, self.signing_options());
         let Link::Opening(opening) = &mut self.link else { return None };
         let mut form = opening.form(to == EVERY_SERVER);

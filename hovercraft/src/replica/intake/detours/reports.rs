@@ -24,7 +24,7 @@ impl Replica {
         let Some(leader) = self.core.leader() else { return };
         if !self.leads() {
             // The report itself may not reach that leader.
-            if silent.contains(leader) {
+            if silent.contains(leader) && !silent.contains(self.settings.me) {
                 self.send_notice(now, leader, Notice::Relay(self.core.term(), host));
             }
             return;

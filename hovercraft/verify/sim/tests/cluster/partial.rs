@@ -140,6 +140,21 @@ fn hc27c_a_client_finds_the_one_node_of_five_that_it_reaches() {
 }
 
 #[test]
+fn hc27c_a_follower_that_is_not_heard_does_not_offer_to_replace_the_leader() {
+    let knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    let knobs = Knobs { replier: ReplierPolicy::JbsqRotating, ..knobs };
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    let [leader, follower, _] = cluster.roles().unwrap();
+    for node in [leader, follower] {
+        cluster.network.block(cluster.endpoint(node), cluster.clients[0].endpoint);
+    }
+    let [first, later] = [60, 200].map(|count| retries_of_reads(&mut cluster, count));
+    assert!(first > 0 && later == 0, "{first}, {later}");
+}
+
+#[test]
 fn hc27c_a_dead_voter_leaves_no_detour() {
     let (mut cluster, [leader, follower, _]) = serving(1, Mode::Hovercraft);
     cluster.crash(follower);
