@@ -15,7 +15,8 @@
 //! - D5. All attempts of one client to open a session count as one request. The client changes that request's ID twice
 //!   per `plain_window` (HC7c), so a client that has backed off never repeats an ID.
 //! - D6. On full links, a detour would overload the remaining ones. The retries then count only from the first lost
-//!   reply, and must continue for four election timeouts. A replier that lags only waits for its link.
+//!   reply, and must continue for four election timeouts. A replier that lags only waits for its link. Shorter
+//!   runs of retries stop counting when the links become full, because the burst that fills them causes such runs.
 //! - D7. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
 //!   single retry after an election timeout suffices. A client that has backed off may not send a second one.
 //! - D8. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
@@ -95,6 +96,8 @@ struct Host {
     /// The nodes that its clients report as silent, and those that its retries point at. Neither are its repliers.
     silent: NodeSet,
     avoided: NodeSet,
+    /// Whether those retries have lasted for long enough to count on full links (D6).
+    has_long_evidence: bool,
     /// The term in which this follower relays its requests.
     relayed_in: Option<Term>,
     until: Instant,
@@ -352,6 +355,7 @@ impl Replica {
         if let Some(failed) = failed.filter(|_| is_overdue && !Bug::SameReplier.is_planted()) {
             retried.failed = NodeSet::EMPTY;
             detours.change_host(host, until, |host| {
+                host.has_long_evidence = is_congested;
                 let eligible = eligible.without(host.silent);
                 let avoided = host.avoided.or(all_failed);
                 // The follower that has forwarded the request probably reaches the client too.
@@ -458,11 +462,15 @@ impl Replica {
             return;
         }
         let repliers = if self.leads() { self.detour_repliers() } else { NodeSet::EMPTY };
+        let is_congested = self.scheduler.are_links_full(now);
         let (detours, term) = (&mut self.intake.detours, self.core.term());
         detours.active = 0;
         for host in &mut detours.hosts {
             host.relayed_in = host.relayed_in.filter(|&it| it == term && now < host.until);
             host.silent = host.silent.and(repliers);
+            if is_congested && !host.has_long_evidence {
+                host.avoided = NodeSet::EMPTY;
+            }
             if now >= host.until {
                 (host.silent, host.avoided) = (NodeSet::EMPTY, NodeSet::EMPTY);
             }
