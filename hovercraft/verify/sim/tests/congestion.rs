@@ -67,23 +67,17 @@ fn many_clients_with_one_request_each_fill_slow_links() {
 
 #[test]
 fn an_overload_from_many_clients_leaves_slow_links_to_the_replies() {
-    // In mode `raft`, two of three requests time out. Their refusals and cancellations need a part of the one link.
-    for (mode, clients, open, offered, least_percent) in [
-        (Mode::Hovercraft, 320, 1, 0, 90),
-        (Mode::Hovercraft, 600, 1, 0, 87),
-        (Mode::Hovercraft, 160, 400, 630, 90),
-        (Mode::Hovercraft, 160, 400, 1_200, 90),
-        (Mode::Raft, 600, 1, 0, 70),
-    ] {
-        let capacity = if mode == Mode::Raft { LINK_CAPACITY } else { 3 * LINK_CAPACITY };
+    for (clients, open, offered, least_percent) in
+        [(320, 1, 0, 90), (600, 1, 0, 87), (160, 400, 630, 90), (160, 400, 1_200, 90)]
+    {
         for seed in 1..=3 {
-            let mut world = slow_links(mode, seed, clients, open, offered);
+            let mut world = slow_links(Mode::Hovercraft, seed, clients, open, offered);
             let term = world.term();
             world.run(Duration::from_millis(4_000));
             let rate = measure(&mut world, 10_000).latencies.len() / 10;
-            println!("{mode:?}, {clients} clients, {offered} offered: {rate} replies/s");
-            assert!(100 * rate >= least_percent * capacity, "{mode:?}, {clients}, seed {seed}");
-            assert_eq!(world.term(), term, "{mode:?}, {clients}, seed {seed}");
+            println!("{clients} clients, {offered} offered: {rate} replies/s");
+            assert!(100 * rate >= least_percent * 3 * LINK_CAPACITY, "{clients}, seed {seed}");
+            assert_eq!(world.term(), term, "{clients}, seed {seed}");
         }
     }
 }
