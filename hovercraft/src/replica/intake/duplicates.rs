@@ -176,7 +176,10 @@ impl Replica {
             Judged::Copy => self.intake.copies_dropped += 1,
             Judged::Applied(kept) => {
                 let own_session = key.id.session != 0 && !group;
-                if !self.leads() && !own_session {
+                // HC20e: a long reply may still wait for its link, which only the leader knows.
+                let leader_decides =
+                    self.scheduler.has_long_replies() && self.core.leader().is_some();
+                if !self.leads() && (!own_session || leader_decides) {
                     return !alone;
                 }
                 self.answer_from_kept(kept, asker);

@@ -144,6 +144,11 @@ impl Link {
         self.limit
     }
 
+    /// The total of bytes that the application half has sent.
+    pub(super) fn sent(&self) -> u64 {
+        self.sent
+    }
+
     /// Whether replies have recently waited in the link.
     #[inline]
     pub(super) fn is_full(&self, now: Instant) -> bool {

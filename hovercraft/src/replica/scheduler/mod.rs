@@ -67,6 +67,11 @@ impl Scheduler {
         self.link.is_full(now) || now < self.reported_full_until
     }
 
+    /// Whether this node has sent a reply that is long enough to be paced.
+    pub(super) fn has_long_replies(&self) -> bool {
+        self.link.sent() > 0
+    }
+
     /// The time between two appends, or two reports of the applied index. It is zero unless the link has a standing
     /// queue, in which every such message takes the place of replies.
     pub(super) fn batching_interval(&self, now: Instant) -> Duration {
