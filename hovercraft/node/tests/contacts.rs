@@ -47,7 +47,11 @@ fn finds_everybody(cluster: &TestCluster) {
 /// Reads a listener until one of these nodes serves it.
 fn wait_for_node(listener: &mut Listener, nodes: &[SocketAddr]) {
     wait_until("a node for the listener", || {
-        let next = listener.next(Duration::from_millis(20));
+        // Each earlier write has left an event.
+        let mut next = listener.next(Duration::from_millis(20));
+        while matches!(next, Ok(Some(_))) {
+            next = listener.next(Duration::ZERO);
+        }
         assert!(matches!(next, Ok(_) | Err(ListenError::Unavailable(_))), "{next:?}");
         listener.node().is_some_and(|node| nodes.contains(&node))
     });
