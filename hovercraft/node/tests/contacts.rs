@@ -44,15 +44,19 @@ fn finds_everybody(cluster: &TestCluster) {
     }
 }
 
+/// Reads all that a listener has received.
+fn drain(listener: &mut Listener) {
+    let mut next = listener.next(Duration::ZERO);
+    while matches!(next, Ok(Some(_))) {
+        next = listener.next(Duration::ZERO);
+    }
+    assert!(matches!(next, Ok(None) | Err(ListenError::Unavailable(_))), "{next:?}");
+}
+
 /// Reads a listener until one of these nodes serves it.
 fn wait_for_node(listener: &mut Listener, nodes: &[SocketAddr]) {
     wait_until("a node for the listener", || {
-        // Each earlier write has left an event.
-        let mut next = listener.next(Duration::from_millis(20));
-        while matches!(next, Ok(Some(_))) {
-            next = listener.next(Duration::ZERO);
-        }
-        assert!(matches!(next, Ok(_) | Err(ListenError::Unavailable(_))), "{next:?}");
+        drain(listener);
         listener.node().is_some_and(|node| nodes.contains(&node))
     });
 }
@@ -61,12 +65,15 @@ fn wait_for_node(listener: &mut Listener, nodes: &[SocketAddr]) {
 fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
     let cluster = &nodes(3).mode("raft").steady().start();
     let (mut client, mut written) = (cluster.client(), 0);
-    // It stays with the node that is replaced last, so it never connects while the members change.
+    // It stays with the node that is replaced last, unless that node sends it away during a change of leader.
     let mut listener = cluster.wait_for("a listener at node 3", || {
         let listener = patient(&cluster.config()).listen(Listen::stream(1), &Sources::default());
         listener.ok().filter(|it| it.node() == Some(cluster.admin(3)))
     });
-    let write = || written += increment(&mut client, b"n", 20).len();
+    let write = || {
+        written += increment(&mut client, b"n", 20).len();
+        drain(&mut listener);
+    };
     meanwhile(write, || {
         replace(cluster, 1, 4);
         replace(cluster, 2, 5);
