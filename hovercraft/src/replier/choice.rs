@@ -66,6 +66,11 @@ impl Repliers {
         among(nodes, |node| self.has_room(node))
     }
 
+    /// Those of `nodes` whose queues are shorter than the window (R1).
+    pub(crate) fn within_window(&self, nodes: NodeSet) -> NodeSet {
+        among(nodes, |node| self.depth(node).is_some_and(|depth| depth < self.window))
+    }
+
     /// Chooses the replier of a detour among `nodes`, regardless of the policy (HC27c). `None` if none has capacity.
     #[cold]
     pub(crate) fn choose_detour(&mut self, nodes: NodeSet) -> Option<NodeId> {

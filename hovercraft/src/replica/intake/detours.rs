@@ -3,7 +3,7 @@
 //! The leader chooses no replier that the host does not hear. A client reports those nodes itself (`reports.rs`).
 //! Otherwise the evidence is a request that its client keeps retrying. That covers clients of earlier releases, paths
 //! that lose only long replies, and services that hang. If such a request does not reach the leader, a follower forwards
-//! it, and the leader then asks that follower to relay all requests of the host.
+//! it, and the leader then asks that follower to relay all requests of the host (`relays.rs`).
 //!
 //! Invariants:
 //! - D1. A retry still causes at most one reply, so a congested link gets no more traffic.
@@ -31,11 +31,11 @@ use r2p2::reassembly::Request as Incoming;
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
-use super::deaf_leader;
 use super::packets::Source;
 use crate::replica::{Mode, Replica, Settings};
 use crate::wire::Notice;
 
+mod relays;
 mod reports;
 
 /// D3.
@@ -50,7 +50,7 @@ const LASTS: u32 = 32;
 /// A request without a retry for this many sample intervals is forgotten.
 const KEPT: u32 = 64;
 
-/// The size of the table of requests, unless the node admits fewer, and the places that a request can have in it.
+/// The size of the table of requests, unless the node holds fewer, and the places that a request can have in it.
 const REQUESTS_MAX: usize = 1_024;
 const WAYS: usize = 4;
 
@@ -103,6 +103,8 @@ struct Host {
     until: Instant,
     /// When this follower may next forward an overdue retry of any host in this slot.
     forward_at: Instant,
+    /// Until when a report from a host in this slot makes its retries overdue.
+    misses_leader_until: Instant,
 }
 
 impl Host {
@@ -142,7 +144,8 @@ fn host_of(client: ClientAddress) -> u64 {
 
 impl Detours {
     pub(super) fn new(settings: &Settings) -> Self {
-        let requests_max = (settings.in_system_max as usize).clamp(4 * WAYS, REQUESTS_MAX);
+        let held = settings.in_system_max.max(settings.store.unordered_max);
+        let requests_max = (held as usize).clamp(4 * WAYS, REQUESTS_MAX);
         Self {
             requests: Vec::with_capacity(requests_max),
             requests_max,
@@ -168,7 +171,8 @@ impl Detours {
         let host = self.place_for(key);
         let had_detour = host.has_detour();
         if host.key != key {
-            *host = Host { key, forward_at: host.forward_at, ..Host::default() };
+            let Host { forward_at, misses_leader_until, .. } = *host;
+            *host = Host { key, forward_at, misses_leader_until, ..Host::default() };
         }
         host.until = until;
         change(host);
@@ -294,29 +298,6 @@ impl Detours {
 }
 
 impl Replica {
-    /// Whether this follower should forward a request that its client has sent to all nodes. Counts a retry.
-    pub(super) fn needs_relay(&mut self, now: Instant, request: &Incoming) -> bool {
-        if self.is_relayed(request.client) {
-            return !request.plain;
-        }
-        let interval = self.sample_interval();
-        let detours = &mut self.intake.detours;
-        let Some(retried) = detours.count_retry(now, request, interval) else { return false };
-        // This node may be the leader when the next retry comes.
-        retried.is_heard = true;
-        // A leader that no client reaches should rather transfer leadership, so that comes first.
-        let patience = interval.max(2 * deaf_leader::PATIENCE);
-        if !retried.is_overdue(patience) {
-            return false;
-        }
-        let forward_at = &mut detours.place_for(host_of(request.client)).forward_at;
-        let is_due = now >= *forward_at && !Bug::NoRelay.is_planted();
-        if is_due {
-            *forward_at = now + interval;
-        }
-        is_due
-    }
-
     /// Notes an attempt to open a session, and returns whether the client has just made another one (D5).
     pub(super) fn opens_again(&mut self, now: Instant, client: ClientAddress) -> bool {
         let interval = self.sample_interval();
@@ -369,7 +350,10 @@ impl Replica {
         }
         // A first retry is common under packet loss, and must not slow ordering down.
         detours.awaits_entry |= is_repeated || via.is_some() || request.flags.opens;
-        let is_deaf = !is_heard && !is_overloaded && self.settings.mode == Mode::Hovercraft;
+        // An overloaded leader refuses retries before it notes them, so it needs the client's own report.
+        let is_reported = detours.host(request.client).is_some_and(|it| it.silent.contains(me));
+        let is_certain = !is_overloaded || (is_reported && !is_congested);
+        let is_deaf = !is_heard && is_certain && self.settings.mode == Mode::Hovercraft;
         if let Some(via) = via.filter(|_| is_deaf) {
             detours.change_host(host, until, |host| host.avoided.insert(me));
             self.send_notice(now, via, Notice::Relay(self.core.term(), host));
@@ -433,12 +417,6 @@ impl Replica {
         self.eligible().and(self.counted(LogIndex::ZERO))
     }
 
-    /// Whether this follower forwards all requests of the client's host.
-    #[inline]
-    pub(super) fn is_relayed(&self, client: ClientAddress) -> bool {
-        self.intake.detours.host(client).is_some_and(|it| it.relayed_in == Some(self.core.term()))
-    }
-
     /// The nodes whose replies do not reach this client.
     #[inline]
     pub(in crate::replica) fn avoided_for(&self, client: ClientAddress) -> NodeSet {
@@ -459,9 +437,10 @@ impl Replica {
     pub(in crate::replica) fn expire_detours(&mut self, now: Instant) {
         self.intake.detours.awaits_entry = false;
         if self.intake.detours.active == 0 {
-            return;
+            return self.update_pace(now, false);
         }
         let repliers = if self.leads() { self.detour_repliers() } else { NodeSet::EMPTY };
+        let (prompt, mut has_only_laggards) = (self.keeping_up(), false);
         let is_congested = self.scheduler.are_links_full(now);
         let (detours, term) = (&mut self.intake.detours, self.core.term());
         detours.active = 0;
@@ -475,7 +454,11 @@ impl Replica {
                 (host.silent, host.avoided) = (NodeSet::EMPTY, NodeSet::EMPTY);
             }
             detours.active += u32::from(host.has_detour());
+            let usable = repliers.without(host.silent.or(host.avoided));
+            has_only_laggards |=
+                host.has_detour() && !usable.is_empty() && usable.and(prompt).is_empty();
         }
+        self.update_pace(now, has_only_laggards && !is_congested); // D6
     }
 }
 

@@ -2,7 +2,7 @@
 
 use r2p2::Instant;
 use raft_core::entry::Payload;
-use raft_core::ids::NodeId;
+use raft_core::ids::{NodeId, NodeSet};
 use raft_core::raft::ProposeError;
 
 use super::entries::{Changed, Ended, EntryWriter, Moment, Run};
@@ -15,6 +15,9 @@ use crate::spans::{Span, nanoseconds};
 use crate::store::{BodyRef, Origin, Stored};
 use crate::trace::Phase;
 
+/// So many requests may wait for the repliers of their detours while later ones are ordered. It bounds a burst's work.
+const PASSED_MAX: u8 = 64;
+
 /// The state of one call of [`Replica::order`].
 struct Burst {
     moment: Moment,
@@ -25,6 +28,8 @@ struct Burst {
     has_rules: bool,
     /// Whether the last choice of a replier has failed.
     lacks_replier: bool,
+    /// The requests that wait for the repliers of their detours.
+    passed: u8,
 }
 
 impl Burst {
@@ -88,6 +93,7 @@ impl Replica {
                 || self.intake.affects_ordering()
                 || self.catch_up.is_throttling(),
             lacks_replier: false,
+            passed: 0,
         };
         if !burst.trusts(self.store.get(oldest)) {
             self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
@@ -190,7 +196,7 @@ impl Replica {
             return Err(NotNow::Stop);
         }
         let has_detours = self.intake.affects_ordering();
-        let detour = if has_detours { self.detour_for(at) } else { None };
+        let detour = if has_detours { self.detour_for(burst, at)? } else { None };
         let stored = self.store.get(at);
         let (key, origin) = (stored.key(), stored.origin());
         let asked = origin.plain.then(|| self.asked(now, key, origin));
@@ -218,17 +224,32 @@ impl Replica {
     }
 
     /// The replier for a client that some nodes cannot reach, or for a retry while some voters do not count (HC27c).
+    ///
+    /// The request waits for a replier that is only busy, because another node's reply would be lost.
     #[cold]
-    fn detour_for(&mut self, at: BodyRef) -> Option<NodeId> {
+    fn detour_for(&mut self, burst: &mut Burst, at: BodyRef) -> Result<Option<NodeId>, NotNow> {
         let avoided = self.avoided_for(self.store.origin(at).client);
         let may_be_failed = self.settings.replier_policy() != ReplierPolicy::Leader
             && self.intake.is_retried(&self.store.key(at).id)
             && self.detour_repliers() != self.eligible();
-        if avoided.is_empty() && !may_be_failed {
-            return None;
+        let is_detour = !avoided.is_empty() || may_be_failed;
+        let others =
+            if is_detour { self.detour_repliers().without(avoided) } else { NodeSet::EMPTY };
+        if others.contains(self.settings.me) && self.ordering.repliers.with_room(others).is_empty()
+        {
+            self.report_applied(self.me(), self.dispatch.applied());
         }
-        let others = self.detour_repliers().without(avoided);
-        self.ordering.repliers.choose_detour(others)
+        if !avoided.is_empty()
+            && self.ordering.repliers.with_room(others).is_empty()
+            && !others.and(self.executing()).is_empty()
+        {
+            burst.passed = burst.passed.saturating_add(1);
+            return Err(if burst.passed < PASSED_MAX { NotNow::Skip } else { NotNow::Stop });
+        }
+        if !self.is_within_pace(burst.moment.stamp.appended_at) {
+            return Err(NotNow::Stop);
+        }
+        Ok(self.ordering.repliers.choose_detour(others))
     }
 
     /// Tells the detours and the sequencer about the last entry.

@@ -8,6 +8,7 @@
 //! | `sequencer.rs` | the queues that hold them |
 //! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
 //! | `light_load.rs` | replies by the leader under a light load (HC4b) |
+//! | `pace.rs` | ordering at the pace of a majority's services, when a detour needs them (HC27c) |
 //! | `log_time.rs` | timestamps of entries (HC7e) |
 
 use r2p2::Instant;
@@ -22,10 +23,12 @@ mod entries;
 mod light_load;
 mod log_time;
 mod ordered_sessions;
+mod pace;
 mod repliers;
 mod sequencer;
 
 use log_time::OwnTime;
+use pace::Pace;
 pub(super) use sequencer::{Held, LaneState};
 use sequencer::{Sequencer, SequencerCounters};
 
@@ -37,6 +40,7 @@ pub(super) struct Ordering {
     eligible: ((LogIndex, u64), NodeSet),
     /// Whether the light-load rules can apply: replies are short, and no aggregator is configured.
     may_be_light: bool,
+    pace: Option<Pace>,
     own_time: OwnTime,
     elected_at: Instant,
     sequencer: Sequencer,
@@ -51,6 +55,7 @@ impl Ordering {
             repliers: Repliers::new(settings.replier_policy(), settings.bound, settings.seed),
             eligible: ((LogIndex::ZERO, u64::MAX), NodeSet::EMPTY),
             may_be_light: false,
+            pace: None,
             own_time: OwnTime::default(),
             elected_at: now,
             sequencer: Sequencer::default(),
@@ -94,6 +99,7 @@ impl Ordering {
     #[inline]
     pub(super) fn reset_repliers(&mut self) {
         self.repliers.reset();
+        self.pace = None;
     }
 
     /// Accounts for an entry that another module has appended.

@@ -11,6 +11,9 @@ use crate::replica::Replica;
 use crate::replier::ReplierPolicy;
 use crate::wire::Notice;
 
+/// A follower forwards a host's retries for so many maximum election timeouts after its report of a silent leader.
+const REPORT_LASTS: u32 = 4;
+
 impl Replica {
     /// Handles a report. It replaces the earlier one of the client's host.
     #[cold]
@@ -26,6 +29,8 @@ impl Replica {
             // The report itself may not reach that leader.
             if silent.contains(leader) && !silent.contains(self.settings.me) {
                 self.send_notice(now, leader, Notice::Relay(self.core.term(), host));
+                let until = now + self.settings.election_timeout_max * REPORT_LASTS;
+                self.intake.detours.place_for(host).misses_leader_until = until;
             }
             return;
         }
