@@ -5,12 +5,16 @@
 use core::time::Duration;
 
 use r2p2::Instant;
+use r2p2::buffer::Pool;
 use raft_core::ids::LogIndex;
 
 use super::slot::{ENDS, place_of};
-use super::{BodyRef, Bound, Origin, Slot, Store, StoreSettings, Stored};
+use super::{BodyKey, BodyRef, Bound, Origin, Slot, Store, StoreSettings, Stored};
 use crate::fifo::Writer;
 use crate::spare::SpareBoxes;
+
+/// [`Store::make_room`] looks at so many requests.
+const DISPLACED_MAX: usize = 64;
 
 /// The totals of the list. The links are in the slots. S4 bounds both totals, so they cannot overflow.
 #[derive(Clone, Debug)]
@@ -186,6 +190,30 @@ impl Store {
     #[inline(always)]
     pub(crate) fn waiting_behind(&self, at: BodyRef) -> Option<BodyRef> {
         self.next_waiting(Some(at)).filter(|_| self.is_waiting(at))
+    }
+
+    /// Makes this body the next one to be ordered, if it waits. Older ones expire only after it has left.
+    #[cold]
+    pub(crate) fn move_to_front(&mut self, key: &BodyKey) {
+        if let Some(at) = self.find(key).filter(|&at| self.is_waiting(at)) {
+            self.waiting.unlink(&mut self.slots, at);
+            self.waiting.push_front(&mut self.slots, at);
+        }
+    }
+
+    /// Drops the youngest requests that are not the oldest of their sessions, until one of `len` bytes may wait. Their
+    /// clients have other requests in flight, and retry.
+    #[cold]
+    pub(crate) fn make_room(&mut self, len: usize, pool: &mut Pool) {
+        let mut next = self.slots[ENDS].older;
+        for _ in 0..DISPLACED_MAX {
+            let Some(at) = next.filter(|_| !self.has_room(len)) else { return };
+            next = self.slots[at.place()].older;
+            if self.key(at).id.session != 0 && self.origin(at).above_floor > 0 {
+                self.counters.unordered_full += 1;
+                self.drop_waiting(at, pool);
+            }
+        }
     }
 
     /// Bodies waiting.

@@ -8,6 +8,7 @@ use r2p2::refusal::Reason;
 use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 
+use super::packets::is_starved;
 use crate::command::AnswerTo;
 use crate::copies::Reach;
 use crate::entry::EntryKind;
@@ -116,12 +117,20 @@ impl Replica {
         if costs && self.refuses_for_delay(now, &asker, &request) {
             return self.pool.give_back(request.body);
         }
+        let is_starved =
+            self.leads() && is_starved(key.id.session, request.flags, request.above_floor);
+        if is_starved {
+            self.store.make_room(request.body.len(), &mut self.pool); // HC20f
+        }
         if let Some(at) = found {
             self.store.client_copy(at, origin, true);
             self.pool.give_back(request.body);
-            return;
+        } else {
+            self.store_from_client(key, origin, request.body);
         }
-        self.store_from_client(key, origin, request.body);
+        if is_starved && self.intake.overload.is_expiring(now) {
+            self.store.move_to_front(&key);
+        }
     }
 
     /// Compares a request with the entry at `index`, which has the same ID and body (HC7c). A sessionless ID that is

@@ -40,6 +40,8 @@ const TURN_MAX: u32 = 10;
 /// Standard R2P2 clients do not retry, so they are refused only after the limit has been in force for this many
 /// targets.
 const PLAIN_GRACE: u32 = 15;
+/// The reserve for starved clients that do not hear this leader, in multiples of the limit.
+const UNHEARD_RESERVE: u64 = 3;
 /// The limit is lifted after this many targets without a refusal.
 const QUIET: u32 = 25;
 /// Refusals must go on for this long before `health` reports them.
@@ -63,6 +65,9 @@ pub(super) struct Overload {
     last_turn: Instant,
     /// Consecutive samples with too long a queue, and its shortest length in them.
     standing: (u32, u64),
+    /// The store's count of expired requests at the last sample, and until when its last increase counts.
+    expired: u64,
+    expiring_until: Instant,
     /// Requests confirmed as not executed. Total.
     pub(super) cancelled: u64,
 }
@@ -75,6 +80,11 @@ impl Overload {
 
     pub(super) fn is_reported(&self) -> bool {
         self.is_limiting() && self.refused_at >= self.since + REPORTED_AFTER
+    }
+
+    /// Whether admitted requests have recently expired before their turn. A starved one then goes first (HC20f).
+    pub(super) fn is_expiring(&self, now: Instant) -> bool {
+        now < self.expiring_until
     }
 
     fn scale(&self) -> u32 {
@@ -149,6 +159,11 @@ impl Replica {
         } else {
             0
         };
+        let expired = self.store.counters.unordered_expired;
+        if core::mem::replace(&mut self.intake.overload.expired, expired) != expired && waiting > 0
+        {
+            self.intake.overload.expiring_until = now + self.settings.election_timeout_max;
+        }
         let commit_time = self.replication.commit_time();
         self.intake.overload.are_links_full = self.scheduler.are_links_full(now);
         self.intake.overload.sample(now, self.delay_target(), commit_time, (applied, waiting));
@@ -194,7 +209,10 @@ impl Replica {
         let reserve = if are_links_full && flags.repeats {
             limit
         } else if is_starved(id.session, *flags, *above_floor) {
-            limit.div_ceil(RESERVE_PART) // HC20f
+            // HC20f. A client that does not hear this leader would take the refusal for a loss, and back off.
+            let is_unheard =
+                !are_links_full && self.avoided_for(request.client).contains(self.settings.me);
+            if is_unheard { limit * UNHEARD_RESERVE } else { limit.div_ceil(RESERVE_PART) }
         } else {
             0
         };
