@@ -7,14 +7,20 @@
 //!
 //! Nodes cannot tell whether a request has passed a middlebox. So the client reports a bypass in its member query, once
 //! the middleboxes have failed twice in a row and the direct route has answered. A failover does not cause that.
+//!
+//! A middlebox at its limit refuses all clients alike, so a client with many requests in flight takes every free place.
+//! A session's oldest request therefore goes to the nodes after repeated refusals, where the leader keeps a reserve for
+//! it (HC20f).
 
 use core::net::SocketAddr;
 use core::time::Duration;
 
 use crate::Instant;
 use crate::header::Policy;
+use crate::refusal::Reason;
 
 use super::Client;
+use super::requests::Open;
 
 /// Time after which the first middlebox is tried again, at first and at most.
 const AROUND: Duration = Duration::from_secs(1);
@@ -22,6 +28,9 @@ const AROUND_MAX: Duration = Duration::from_secs(8);
 
 /// A middlebox counts as failed after this many initial retry timeouts without a response.
 const PATIENCE: u32 = 4;
+
+/// A request is starved after this many refusals, if it has also waited for [`PATIENCE`].
+const REFUSALS: u32 = 2;
 
 /// Which middlebox is used.
 #[derive(Clone, Debug)]
@@ -46,6 +55,28 @@ impl Client {
     pub(super) fn middlebox(&self, policy: Policy) -> Option<SocketAddr> {
         let may = policy != Policy::Fixed;
         self.config.middleboxes.get(self.way.which).copied().filter(|_| may)
+    }
+
+    /// Whether this attempt of a request bypasses the middlebox that keeps refusing it.
+    pub(super) fn is_starved(&self, open: &Open) -> bool {
+        let submitted = || open.give_up_at.saturating_sub(self.config.give_up_after);
+        open.refusals >= REFUSALS
+            && open.number == self.numbers.floor()
+            && self.now >= submitted() + self.config.retry_after * PATIENCE
+            && self.may_bypass_for(open.policy)
+    }
+
+    /// The same for the request that opens a session, after `tries` attempts.
+    pub(super) fn is_opening_starved(&self, tries: u32) -> bool {
+        tries > REFUSALS
+            && self.opening_refusal.is_some_and(|it| it.reason == Reason::Overload)
+            && self.may_bypass_for(Policy::Replicated)
+    }
+
+    fn may_bypass_for(&self, policy: Policy) -> bool {
+        policy.is_replicated()
+            && self.middlebox(policy).is_some()
+            && self.contacts.reachability.is_enabled()
     }
 
     /// An answer or a refusal came.

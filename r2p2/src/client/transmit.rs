@@ -174,7 +174,10 @@ impl Client {
             self.try_another(sent_to, sent_at);
             self.check_route(sent_at);
         }
-        let (to, server) = self.destination(Policy::Replicated, tries);
+        let (to, server) = match self.is_opening_starved(tries) {
+            true => self.direct_destination(Policy::Replicated, tries),
+            false => self.destination(Policy::Replicated, tries),
+        };
         let pause = self.pause(tries.saturating_sub(earlier_tries) + 1);
         let (now, signing) = (self.now, self.signing_options());
         let Link::Opening(opening) = &mut self.link else { return None };
@@ -231,6 +234,9 @@ impl Client {
         let silent = open.sent_to.filter(|_| !open.refused);
         let (timed_tries, (to, server)) = match open.stale_attempt {
             None if open.tries == 0 => (0, self.first_destination(open)),
+            None if self.is_starved(open) => {
+                (open.backoffs(), self.direct_destination(open.policy, open.tries))
+            }
             None => (open.backoffs(), self.destination(open.policy, open.silent_tries())),
             Some(_) => (self.stale_rounds(open), self.stale_destination(place)),
         };
@@ -296,6 +302,12 @@ impl Client {
         if let Some(middlebox) = self.middlebox(policy) {
             return (middlebox, None);
         }
+        self.direct_destination(policy, tries)
+    }
+
+    /// The same without any middlebox.
+    #[inline(always)]
+    fn direct_destination(&self, policy: Policy, tries: u32) -> (SocketAddr, Option<usize>) {
         let server = self.config.servers.get(self.preferred).copied();
         let group = self.config.group.filter(|_| policy.is_replicated() || server.is_none());
         match (group, server) {

@@ -113,6 +113,10 @@ impl Default for Reachability {
 }
 
 impl Reachability {
+    pub(in crate::client) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     /// The members that the present query reports. There are none while the check runs.
     pub(in crate::client) fn reported(&self) -> u16 {
         match (self.phase, self.view) {
@@ -142,6 +146,8 @@ fn member_bit(id: u8) -> u16 {
 impl Client {
     /// Sets whether retries make the client check which members it hears, and tell the cluster. The leader then lets
     /// only those members reply. The backoff of retries also restarts when the leader or those members change.
+    ///
+    /// Such a client also bypasses a middlebox with its oldest request, if that is refused again and again.
     ///
     /// It has an effect only on a client that [asks for the members](crate::client::ClientConfig::members_every).
     pub fn set_reachability_checks(&mut self, is_enabled: bool) {
