@@ -87,6 +87,10 @@ impl Peer {
             && self.space == Room::Writes
     }
 
+    pub(super) fn answers(&self) -> bool {
+        self.answers
+    }
+
     /// Whether an entry may name it as the replier. An entry names only an ID, so that must be unambiguous (HC3a).
     pub(super) fn may_reply(&self) -> bool {
         self.is_voter && !self.is_outgoing && !self.has_namesake && !self.is_leaving

@@ -7,13 +7,15 @@ use r2p2::Instant;
 use raft_core::ids::{LogIndex, Member, NodeSet, Round};
 
 use super::SAMPLES;
+use crate::replica::peers::Peer;
 use crate::replica::{Replica, Stage};
 
 /// How a node fails to make progress. Each kind has lasted for a maximum election timeout.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Stall {
-    /// The leader has pending work, and commits nothing. A follower notices that only at the start of a term.
+    /// The leader commits nothing although it has pending work, or no majority answers it. A follower notices that only
+    /// at the start of a term.
     Commit,
     /// This node lacks entries that its leader has committed, or gets none of its heartbeats.
     Behind,
@@ -122,7 +124,10 @@ impl Replica {
         let is_of_term = monitor.term.0 == core.term();
         let counted = if self.leads() {
             let is_stuck = monitor.stuck > SAMPLES && core.commit() <= monitor.newest().commit;
-            if is_of_term && is_stuck {
+            // After slow votes, check-quorum lets a leader that is cut off stay for longer (HC19f).
+            let is_cut_off = monitor.term.1 > SAMPLES
+                && !core.configuration().is_quorum(self.peers_that(Peer::answers));
+            if is_of_term && (is_stuck || is_cut_off) {
                 return Some(Stall::Commit);
             }
             (is_of_term && monitor.term.1 > SAMPLES).then(|| self.counted(LogIndex::ZERO))

@@ -1,5 +1,8 @@
 //! Elections adapt to disks and links that are slower than the configured timeouts (design HC19f).
 
+use hovercraft::replica::Role;
+use raft_core::ids::LogIndex;
+
 use super::power::{judge, with_disks};
 use super::*;
 
@@ -71,6 +74,26 @@ fn a_leader_with_the_only_slow_disk_transfers_leadership_once() {
     pass(&mut cluster, 3_000);
     assert_ne!(cluster.leader(), Some(slow));
     assert_eq!(term(&cluster), Some(before + 1));
+}
+
+#[test]
+fn hc27b_a_leader_that_is_cut_off_after_slow_votes_reports_a_stall() {
+    let mut cluster = with_disks(1, 3, Mode::Hovercraft, 2_000);
+    pass(&mut cluster, 300);
+    cluster.clients.iter_mut().for_each(|client| client.stopping = true);
+    slow_down(&mut cluster, 1..=3, ms(1_000));
+    let first = cluster.leader().unwrap();
+    cluster.node_mut(first).paused_until = cluster.now + ms(4_000);
+    pass(&mut cluster, 15_000);
+    let leader = cluster.leader().unwrap();
+    let stall = |cluster: &Cluster| {
+        cluster.node(leader).replica.progress(cluster.own_time(leader), LogIndex::ZERO).stall
+    };
+    assert_eq!(stall(&cluster), None);
+    cluster.network.isolate(cluster.endpoint(leader));
+    pass(&mut cluster, 900);
+    assert_eq!(cluster.status(leader).role, Role::Leader, "check-quorum has not waited");
+    assert!(stall(&cluster).is_some_and(|(stall, _)| stall.is_stale()));
 }
 
 #[test]
