@@ -56,7 +56,9 @@ pub use hovercraft_types::keys::{
 pub use hovercraft_types::{FAST_VERSION, MAC_LEN, PACKET_MAX, fast_mac, keys};
 pub use layout::SWITCH_NUMBERS;
 pub use leave::{Leave, Word};
-pub(crate) use notice::{FULL_LINK, NOTICES, PROGRESS, READS, TIMED_PROBES, is_about_reads};
+pub(crate) use notice::{
+    FULL_LINK, NOTICES, PROGRESS, READS, SPLIT_PROBES, TIMED_PROBES, is_about_reads,
+};
 pub use notice::{Notice, ReadReply, Rollback, parse_notice};
 pub use parse::parse;
 pub(crate) use parse::{

@@ -24,6 +24,10 @@ const ROLLBACKS: u16 = 7;
 /// A probe with this number or a higher one asks for a [`Notice::TimedEcho`]. Earlier releases use lower numbers.
 pub(crate) const TIMED_PROBES: u64 = 3 << 62;
 
+/// The numbers from here to [`TIMED_PROBES`] belong to long probes that are sent in halves. A short probe with such a
+/// number reports that those do not arrive (HC27d).
+pub(crate) const SPLIT_PROBES: u64 = 2 << 62;
+
 /// A probe with this number tells the leader that replies wait for its sender's link. It needs no echo.
 pub(crate) const FULL_LINK: u64 = u64::MAX;
 

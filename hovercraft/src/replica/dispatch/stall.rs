@@ -49,7 +49,8 @@ impl Replica {
             self.step_aside(now, |peer| peer.is_trusted);
         }
         let is_behind = self.is_application_behind();
-        self.core.set_campaign_delay(is_behind || diverged || self.has_disk_trouble(now));
+        let is_unfit = is_behind || diverged || self.monitor.stands_back();
+        self.core.set_campaign_delay(is_unfit || self.has_disk_trouble(now));
         if is_behind && self.leads() {
             self.transfer_from_full(now);
         }

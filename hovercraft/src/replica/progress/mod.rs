@@ -15,6 +15,8 @@
 //!   receives no data takes it. An election therefore needs a majority that could do better than this leader (HC27e).
 //! - G3. Later hints leave out each follower in turn. The others would always yield to the one with the longest log,
 //!   even if their votes do not reach it.
+//! - G4. A node that has given such hints delays its next candidacy. It has the longest log, so it would otherwise win
+//!   again whenever the hinted election fails.
 
 use core::time::Duration;
 
@@ -42,6 +44,9 @@ const HINT_AFTER: u32 = SAMPLES;
 const HINTS: u32 = 12 * SAMPLES;
 const HINT_EVERY: u32 = 3 * SAMPLES;
 
+/// G4, in samples since the last hint.
+const STANDS_BACK: u32 = 3 * SAMPLES;
+
 /// The state of the progress measurement.
 #[derive(Clone, Debug)]
 pub(super) struct Monitor {
@@ -55,6 +60,8 @@ pub(super) struct Monitor {
     stuck: u32,
     /// On a leader: consecutive samples in which the voters that count were no majority.
     without_majority: u32,
+    /// G4: for how many more samples this node delays its candidacy.
+    stands_back: u32,
     /// The applied index at the last sample, and the consecutive samples in which later entries waited for the service.
     service: (LogIndex, u32),
     /// Whether this node lacked committed entries at the last sample. It may then get too few packets for its samples.
@@ -100,6 +107,7 @@ impl Monitor {
             term: (Term::ZERO, 0),
             stuck: 0,
             without_majority: 0,
+            stands_back: 0,
             service: (LogIndex::ZERO, 0),
             is_lagging: false,
             stalled_at: None,
@@ -129,6 +137,12 @@ impl Monitor {
     /// Whether a member reports that its long packets do not reach this node.
     pub(super) fn is_behind_narrow_path(&self) -> bool {
         self.paths.is_reported_narrow()
+    }
+
+    /// G4.
+    #[inline]
+    pub(super) fn stands_back(&self) -> bool {
+        self.stands_back > 0
     }
 
     /// Whether the service has been executing the same entry for an election timeout.
@@ -220,6 +234,7 @@ impl Replica {
         let waits = applied == monitor.service.0 && applied < self.dispatch.dispatched();
         monitor.service = (applied, if waits { monitor.service.1.saturating_add(1) } else { 0 });
         monitor.is_lagging = self.core.commit() < sample.commit;
+        monitor.stands_back = monitor.stands_back.saturating_sub(1);
         monitor.since_chunk = monitor.since_chunk.saturating_add(1);
         monitor.reported =
             monitor.reported.and_then(|(set, left)| Some((set, left.checked_sub(1)?)));
@@ -261,6 +276,9 @@ impl Replica {
         let is_stuck = hint.is_some()
             && configuration.is_quorum(with_space.fold(NodeSet::EMPTY, NodeSet::or))
             && !Bug::StuckLeaderStays.is_planted();
+        if is_stuck {
+            self.monitor.stands_back = STANDS_BACK;
+        }
         // G3.
         let turn = hint.and_then(|it| it.checked_sub(SAMPLES)).map(|it| it % (others.len() + 1));
         for (place, id) in (0..).zip(others.iter()) {

@@ -9,20 +9,27 @@
 //! - M2. Random loss almost never makes a path narrow. That takes [`MISSES`] consecutive samples in which a short probe
 //!   arrives and no long one does.
 //! - M3. A narrow path is probed until a long probe arrives.
+//! - M4. A narrow path also gets a long probe in halves. If those are lost as in M2, the path is *blocked*, and the node
+//!   tells its other end.
+//! - M5. A leader transfers leadership if blocked paths leave it no majority, and its followers are one without it. It
+//!   does so at most once in [`TRANSFER_EVERY`] election timeouts, because the fault may be at the other ends.
 
 use planted::Bug;
 use r2p2::Instant;
-use raft_core::ids::{NodeId, NodeSet};
+use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq};
 
 use super::SAMPLES;
 use crate::replica::{Replica, Settings};
-use crate::wire::{Notice, PROGRESS, Splitter};
+use crate::wire::{Notice, PACKET_MAX, PROGRESS, SPLIT_PROBES, Splitter, TIMED_PROBES};
 
 /// M2.
 const MISSES: u32 = 3;
 
 /// The long probes that are sent together after one was lost.
 const COPIES: usize = 3;
+
+/// M5.
+const TRANSFER_EVERY: u32 = 8;
 
 /// The state of the paths to all members.
 #[derive(Clone, Debug)]
@@ -32,6 +39,8 @@ pub(super) struct Paths {
     number: u64,
     /// For how many more samples a member's report holds that its path to this node is narrow.
     reported_narrow: u32,
+    /// M5.
+    next_transfer: Instant,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,19 +54,36 @@ struct Path {
     misses: u32,
     /// Whether a long packet was sent since the last probes.
     is_used: bool,
+    /// The same as `confirmed` and `misses`, for the probes in halves (M4).
+    split_confirmed: u64,
+    split_misses: u32,
+    /// For how many more samples the member's report holds that its path to this node is blocked.
+    reported_blocked: u32,
+}
+
+/// The number of the probes in halves that go with the probes of this number.
+fn split_number(number: u64) -> u64 {
+    SPLIT_PROBES | (number & !TIMED_PROBES)
 }
 
 impl Paths {
     pub(super) fn new(settings: &Settings) -> Self {
         // Echoes for an earlier run of this node must not match.
         let number = settings.seed >> 1 | u64::from(SAMPLES);
-        Self { to: Default::default(), number, reported_narrow: 0 }
+        Self { to: Default::default(), number, reported_narrow: 0, next_transfer: Instant::ZERO }
     }
 
     /// The members whose paths are narrow.
     pub(super) fn narrow(&self) -> NodeSet {
         let narrow = NodeId::all().filter(|id| self.to[id.place()].misses >= MISSES);
         narrow.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
+    }
+
+    /// The members with a blocked path to or from this node (M4).
+    pub(super) fn blocked(&self) -> NodeSet {
+        let is_blocked = |path: Path| path.split_misses >= MISSES || path.reported_blocked > 0;
+        let blocked = NodeId::all().filter(|id| is_blocked(self.to[id.place()]));
+        blocked.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
     }
 
     pub(super) fn is_reported_narrow(&self) -> bool {
@@ -83,8 +109,14 @@ impl Replica {
             }
             path.is_used |= used.contains(id);
             let (is_in_doubt, is_narrow) = (path.misses > 0, path.misses >= MISSES);
-            let is_urgent =
-                !is_narrow && ((is_in_doubt && path.is_answered) || (path.is_used && is_stuck));
+            path.reported_blocked = path.reported_blocked.saturating_sub(1);
+            let is_blocked = path.split_misses >= MISSES;
+            let is_urgent = if is_narrow {
+                let is_undecided = path.split_misses > 0 || path.split_confirmed <= path.confirmed;
+                is_undecided && !is_blocked && path.is_answered
+            } else {
+                (is_in_doubt && path.is_answered) || (path.is_used && is_stuck)
+            };
             let is_due = (path.is_used || is_in_doubt) && number - path.probed >= SAMPLES.into();
             if !is_urgent && !is_due {
                 continue;
@@ -93,9 +125,43 @@ impl Replica {
             for _ in 0..if is_in_doubt { COPIES } else { 1 } {
                 self.send_notice(now, id, Notice::Probe { number, is_long: true, is_narrow });
             }
+            if is_narrow {
+                self.probe_with_halves(now, id, is_blocked);
+            }
             self.send_notice(now, id, Notice::Probe { number, is_long: false, is_narrow });
         }
         self.update_splitter(now);
+        self.leave_blocked_paths(now);
+    }
+
+    /// M4.
+    fn probe_with_halves(&mut self, now: Instant, to: NodeId, is_blocked: bool) {
+        let number = split_number(self.monitor.paths.number);
+        let probe = |is_long| Notice::Probe { number, is_long, is_narrow: true };
+        let mut packet = [0; PACKET_MAX];
+        let len = self.encoder.notice(&mut packet, &self.head(now), probe(true));
+        for _ in 0..COPIES {
+            self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
+        }
+        if is_blocked {
+            self.send_notice(now, to, probe(false));
+        }
+    }
+
+    /// M5.
+    fn leave_blocked_paths(&mut self, now: Instant) {
+        let blocked = self.monitor.paths.blocked();
+        if blocked.is_empty() || !self.leads() || now < self.monitor.paths.next_transfer {
+            return;
+        }
+        let (counted, configuration) = (self.counted(LogIndex::ZERO), self.core.configuration());
+        let followers = counted.without(NodeSet::only(self.settings.me));
+        let is_at_fault = !configuration.is_quorum(counted.without(blocked))
+            && configuration.is_quorum(followers);
+        if is_at_fault && self.step_aside(now, |_| true) {
+            self.monitor.paths.next_transfer =
+                now + self.settings.election_timeout_max * TRANSFER_EVERY;
+        }
     }
 
     /// Gives the outbox the narrow paths, and the current key and header for the halves.
@@ -117,6 +183,10 @@ impl Replica {
         if is_narrow {
             self.monitor.paths.reported_narrow = 2 * SAMPLES;
         }
+        if is_narrow && !is_long && number >= SPLIT_PROBES {
+            self.monitor.paths.to[from.place()].reported_blocked = 2 * SAMPLES;
+            return self.leave_blocked_paths(now);
+        }
         self.send_notice(now, from, Notice::Echo { number, is_long });
     }
 
@@ -129,12 +199,17 @@ impl Replica {
         is_long: bool,
     ) {
         let path = &mut self.monitor.paths.to[from.place()];
+        if is_long && number == split_number(path.probed) {
+            (path.split_confirmed, path.split_misses) = (path.probed, 0);
+        }
         if number <= path.confirmed || number > path.probed {
             return;
         }
         if is_long {
-            (path.confirmed, path.misses) = (number, 0);
+            (path.confirmed, path.misses, path.split_misses) = (number, 0, 0);
         } else if !core::mem::replace(&mut path.is_answered, true) {
+            let has_lost_halves = path.misses >= MISSES && number > path.split_confirmed;
+            path.split_misses = path.split_misses.saturating_add(has_lost_halves.into());
             path.misses = path.misses.saturating_add(1);
         }
         self.update_splitter(now);

@@ -269,6 +269,37 @@ fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
 }
 
 #[test]
+fn hc27d_a_leader_that_not_even_halves_reach_transfers_leadership_once() {
+    for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
+        let (mut cluster, [leader, followers @ ..]) = serving(seed, mode);
+        let senders = followers.map(|node| cluster.endpoint(node));
+        for from in senders.into_iter().chain([cluster.clients[0].endpoint]) {
+            cluster.network.limit_size(from, cluster.endpoint(leader), 700);
+        }
+        let term = cluster.status(leader).term;
+        let put = |client: &mut SimClient, now| client.put(now, b"key", &[7; 5_000]);
+        let first = time(&mut cluster, put);
+        assert!(first <= 2 * AIM, "{mode:?}: {first:?}");
+        cluster.run_for(4 * AIM).unwrap();
+        time(&mut cluster, put);
+        let successor = cluster.leader().unwrap();
+        assert!(successor != leader && Some(cluster.status(successor).term) == term.next());
+    }
+}
+
+#[test]
+fn hc27d_a_leader_stays_if_only_one_follower_loses_halves() {
+    let (mut cluster, [leader, follower, _]) = serving(1, Mode::Raft);
+    cluster.network.limit_size(cluster.endpoint(leader), cluster.endpoint(follower), 700);
+    let term = cluster.status(leader).term;
+    for _ in 0..10 {
+        cluster.write(0, &[7; 5_000]).unwrap();
+        cluster.run_for(ELECTION_TIMEOUT.1).unwrap();
+    }
+    assert_eq!((cluster.leader(), cluster.status(leader).term), (Some(leader), term));
+}
+
+#[test]
 fn hc27_random_loss_causes_no_narrow_path_and_no_stall() {
     let (mut cluster, _) = serving(1, Mode::Raft);
     cluster.set_loss(5);
@@ -295,6 +326,23 @@ fn hc27e_a_leader_that_can_send_only_heartbeats_is_replaced_once() {
     cluster.run_for(4 * AIM).unwrap();
     time(&mut cluster, put);
     assert_eq!(cluster.status(successor).term, term);
+}
+
+#[test]
+fn hc27e_such_a_leader_is_not_elected_again_when_votes_are_lost() {
+    for seed in 1..=40 {
+        let (mut cluster, [leader, followers @ ..]) = serving(seed, Mode::Raft);
+        let term = cluster.status(leader).term;
+        for to in followers.map(|node| cluster.endpoint(node)) {
+            cluster.network.limit_size(cluster.endpoint(leader), to, 300);
+        }
+        cluster.start_write(0, &[7; 500]);
+        pass(&mut cluster, 100);
+        cluster.set_loss(10);
+        let is_replaced = |it: &Cluster| it.leader().is_some_and(|new| it.status(new).term > term);
+        assert!(cluster.run_while(4 * AIM, |it| !is_replaced(it)).unwrap(), "seed {seed}");
+        assert_ne!(cluster.leader(), Some(leader), "seed {seed}");
+    }
 }
 
 #[test]
