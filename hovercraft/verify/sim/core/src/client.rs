@@ -366,11 +366,6 @@ impl<W: Workload> SimClient<W> {
 
     /// Submits the next request of its habits.
     pub(crate) fn ask(&mut self, now: Duration, workload: &mut W) {
-        self.ask_up_to(now, workload, usize::MAX);
-    }
-
-    /// The same, but replaces a request of more than `len_max` bytes with a short one.
-    pub(crate) fn ask_up_to(&mut self, now: Duration, workload: &mut W, len_max: usize) {
         let pause = if self.burst > 0 {
             self.burst -= 1;
             Duration::ZERO
@@ -379,10 +374,7 @@ impl<W: Workload> SimClient<W> {
         };
         self.next_at = now + pause.max(Duration::from_micros(1));
         let asker = Asker { habits: &self.habits, name: self.name, count: self.next_tag };
-        let mut request = workload.request(asker, &mut self.random);
-        if request.body.len() > len_max {
-            request = workload.probe(&format!("{}.{}", self.name, self.next_tag), &mut self.random);
-        }
+        let request = workload.request(asker, &mut self.random);
         self.submit(now, request);
     }
 

@@ -37,9 +37,6 @@ const BOUND: Duration = TIMEOUT.saturating_mul(20);
 /// A client is served when so many of its requests in a row have got replies.
 const STREAK: u32 = 6;
 
-/// The longest request that a follower can forward in 300 bytes, which the narrowest path carries.
-const SHORT_MAX: usize = 100;
-
 /// Once service is back, the leader may change this often within [`STABLE_FOR`].
 const ELECTIONS_MAX: u64 = 2;
 const STABLE_FOR: Duration = TIMEOUT.saturating_mul(5);
@@ -56,9 +53,6 @@ pub(crate) struct Lasting {
     without_tcp: Vec<u8>,
     /// The nodes that only TCP reaches.
     without_udp: Vec<u8>,
-    /// The nodes whose links do not carry the packets that the protocol needs at least. While one of them leads, only
-    /// short requests are sent.
-    below_minimum_mtu: Vec<u8>,
     /// For each node: when the last packet arrives that was delayed before the check began.
     late_until: Vec<Option<Duration>>,
     truth: verdict::Truth,
@@ -194,8 +188,6 @@ impl<W: Workload> Cluster<W> {
     }
 
     fn continue_streak(&mut self, streak: &mut Streak) {
-        let leader = self.leader().unwrap_or(0);
-        let has_minimum_mtu = !self.lasting().below_minimum_mtu.contains(&leader);
         let is_order_denied = self.clients[streak.place].is_order_denied();
         let denial = if is_order_denied { Some(Denial::Lasting) } else { self.denies_sessions() };
         let client = &mut self.clients[streak.place];
@@ -218,12 +210,11 @@ impl<W: Workload> Cluster<W> {
         }
         if streak.length < STREAK {
             (streak.pending, client.last_refusal) = (Some(client.answered()), None);
-            if streak.length == 2 && has_minimum_mtu {
+            if streak.length == 2 {
                 let text = format!("{:x<3000}", format!("{}.{:?}", streak.place, self.now));
                 client.submit(self.now, self.workload.probe(&text, &mut self.random));
             } else {
-                let len_max = if has_minimum_mtu { usize::MAX } else { SHORT_MAX };
-                client.ask_up_to(self.now, &mut self.workload, len_max);
+                client.ask(self.now, &mut self.workload);
             }
         }
     }

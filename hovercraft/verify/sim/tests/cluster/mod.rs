@@ -19,6 +19,7 @@ mod replays;
 mod returns;
 mod rolling;
 mod slow;
+mod starvation;
 mod successors;
 mod switch;
 mod upgrade;

@@ -59,7 +59,6 @@ impl<W: Workload> Cluster<W> {
             clients: clients.clone(),
             without_tcp: Vec::new(),
             without_udp: Vec::new(),
-            below_minimum_mtu: Vec::new(),
             late_until: self.nodes.iter().map(|it| self.network.last_due(it.endpoint)).collect(),
             truth: super::verdict::Truth::new(self.nodes.len()),
             leaders: 0,
@@ -102,7 +101,7 @@ impl<W: Workload> Cluster<W> {
 
     /// Some of the clients that retry for long enough, and a new one. The others send a light load, or an overload.
     fn choose_clients(&mut self, random: &mut Random) -> Vec<usize> {
-        let is_overloaded = self.has_admission_control()
+        let is_overloaded = self.has_fair_admission()
             && Random::new(self.knobs.seed ^ 0x0E4D).chance(OVERLOADED_PERCENT);
         let mut chosen = Vec::new();
         for (place, client) in self.clients.iter_mut().enumerate() {
@@ -124,13 +123,11 @@ impl<W: Workload> Cluster<W> {
         chosen
     }
 
-    /// Whether an overload meets the leader's admission control, which promises each client progress (HC20f). A full
-    /// middlebox and a full unordered set turn all clients away alike.
-    fn has_admission_control(&self) -> bool {
-        let room = self.knobs.room;
-        let admitted = OVERLOAD_IN_FLIGHT.min(room.in_system_max as usize);
-        self.knobs.middlebox.is_none_or(|limit| limit as usize > OVERLOAD_IN_FLIGHT)
-            && room.unordered_max as usize > admitted
+    /// Whether an overload leaves each client some progress (HC20f). A full middlebox turns all released clients away
+    /// alike, and they never bypass it.
+    fn has_fair_admission(&self) -> bool {
+        !self.has_released_clients()
+            || self.knobs.middlebox.is_none_or(|limit| limit as usize > OVERLOAD_IN_FLIGHT)
     }
 
     /// Slows all services down, and adds a client that offers several times what they can execute.
@@ -229,7 +226,6 @@ impl<W: Workload> Cluster<W> {
             }
             6 | 7 => {
                 let limit = random.one_of(&[300, 700, PATH_MIN, 1_372]);
-                lasting.below_minimum_mtu.extend((limit < PATH_MIN).then_some(node));
                 let (sends, receives) =
                     random.one_of(&[(true, true), (true, false), (false, true)]);
                 for &other in nodes.iter().chain(&clients) {
