@@ -262,6 +262,8 @@ fn hc27d_long_writes_pass_a_small_mtu_before_the_followers() {
         );
         cluster.run_for(2 * ELECTION_TIMEOUT.1).unwrap();
         assert_eq!(cluster.node(followers[0]).replica.gauges().narrow, 1);
+        cluster.run_for(2 * AIM).unwrap();
+        assert_eq!(cluster.status(leader).term, term, "the path counts as blocked");
         cluster.network.heal();
         cluster.run_for(2 * ELECTION_TIMEOUT.1).unwrap();
         assert!(progress(&cluster, leader).narrow_paths.is_empty());
