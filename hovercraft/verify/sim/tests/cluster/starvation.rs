@@ -99,6 +99,23 @@ fn hc27c_a_request_waits_for_the_busy_replier_that_its_client_hears() {
     assert_within(&write_times(&mut cluster, 30), 1);
 }
 
+/// The leader's record of its own progress is capped at that of the followers, so its queue only seems full.
+#[test]
+fn hc27c_a_request_does_not_wait_for_an_idle_leader() {
+    let knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    let (mut cluster, [leader, followers @ ..]) =
+        serving(Knobs { bound: 1, replier: ReplierPolicy::JbsqRotating, ..knobs });
+    followers.into_iter().for_each(|node| block(&mut cluster, node));
+    write_times(&mut cluster, 300);
+    let progress = cluster.node(leader).replica.progress(cluster.own_time(leader), LogIndex::ZERO);
+    assert_eq!(progress.rerouted_hosts, 1);
+    for node in followers {
+        cluster.node_mut(node).application_paused_until = cluster.now + ms(200);
+    }
+    let times = write_times(&mut cluster, 5);
+    assert!(times.iter().all(|&time| time < ms(5)), "{times:?}");
+}
+
 #[test]
 fn hc27c_the_retries_of_a_busy_client_do_not_keep_followers_from_relaying() {
     let mut knobs = Knobs { bound: 1, ..Knobs::usual(1, 3, Mode::Hovercraft) };
