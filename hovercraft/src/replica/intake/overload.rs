@@ -40,8 +40,6 @@ const TURN_MAX: u32 = 10;
 /// Standard R2P2 clients do not retry, so they are refused only after the limit has been in force for this many
 /// targets.
 const PLAIN_GRACE: u32 = 15;
-/// The reserve for starved clients that do not hear this leader, in multiples of the limit.
-const UNHEARD_RESERVE: u64 = 3;
 /// The limit is lifted after this many targets without a refusal.
 const QUIET: u32 = 25;
 /// Refusals must go on for this long before `health` reports them.
@@ -209,10 +207,7 @@ impl Replica {
         let reserve = if are_links_full && flags.repeats {
             limit
         } else if is_starved(id.session, *flags, *above_floor) {
-            // HC20f. A client that does not hear this leader would take the refusal for a loss, and back off.
-            let is_unheard =
-                !are_links_full && self.avoided_for(request.client).contains(self.settings.me);
-            if is_unheard { limit * UNHEARD_RESERVE } else { limit.div_ceil(RESERVE_PART) }
+            limit.div_ceil(RESERVE_PART) // HC20f
         } else {
             0
         };

@@ -145,18 +145,6 @@ fn hc27c_an_overloaded_leader_asks_for_a_relay_when_a_client_reports_it() {
 }
 
 #[test]
-fn hc20f_a_leader_sends_no_refusal_that_a_starved_client_would_not_hear() {
-    let (mut cluster, roles @ [leader, ..]) = serving(Knobs::usual(1, 3, Mode::Hovercraft));
-    block(&mut cluster, leader);
-    write_times(&mut cluster, 5);
-    // The retries of these clients fill the reserve.
-    (0..8).for_each(|_| overload(&mut cluster, roles.map(|node| (node, ms(5)))));
-    pass(&mut cluster, 1_000);
-    write_times(&mut cluster, 1);
-    assert_within(&write_times(&mut cluster, 10), 1);
-}
-
-#[test]
 fn hc20f_a_starved_request_goes_first_while_requests_expire_at_the_leader() {
     let mut knobs = Knobs { bound: 1, ..Knobs::usual(1, 3, Mode::Raft) };
     (knobs.room.in_system_max, knobs.limits.unordered_expiry) = (10, ms(50));
