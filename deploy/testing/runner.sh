@@ -3,10 +3,25 @@
 #
 # A test that fails is never repeated. A test that passes, but reports a missed time limit (testing::timely!), is run up to
 # three times. Its reports go to the file in HOVERCRAFT_TEST_REPORT, for the summary of deploy/test.sh.
+#
+# Most tests of nodes run in virtual time, except with HOVERCRAFT_TESTS=long.
 set -euo pipefail
+# shellcheck source=deploy/testing/virtual-time.sh
+. "$(dirname "$0")/virtual-time.sh"
 
 attempts=3
 name=${NEXTEST_TEST_NAME:-$(basename "$1")}
+if [ "${HOVERCRAFT_TESTS:-}" != long ] && uses_virtual_time "$1" "${NEXTEST_TEST_NAME:-}"; then
+    virtual_time=${1%/deps/*}/virtual-time
+    status=0
+    error=$("$virtual_time" true 2>&1) || status=$?
+    # Only a machine without support falls back to real time. Any other failure fails the test.
+    if [ "$status" = 69 ]; then
+        printf 'skipped\t%s: it ran in real time: %s\n' "$name" "$error" >>"${HOVERCRAFT_TEST_REPORT:-/dev/null}"
+    else
+        set -- "$virtual_time" "$@"
+    fi
+fi
 HOVERCRAFT_TEST_NOTES=$(mktemp)
 export HOVERCRAFT_TEST_NOTES
 trap 'rm -f "$HOVERCRAFT_TEST_NOTES"' EXIT

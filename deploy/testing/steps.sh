@@ -9,6 +9,7 @@ shopt -s inherit_errexit
 . deploy/testing/short.sh
 . deploy/testing/skip.sh
 . deploy/testing/tools.sh
+. deploy/testing/virtual-time.sh
 
 TARGET=$(target_directory)
 DEBUG=$TARGET/debug

@@ -33,7 +33,7 @@ pub(super) const STEPS: &[Step] = &[
     lint("quick-lint", "lint_edited").modes(&[Quick]),
     background("quick-tidy", "deploy/tidy.sh --edited").modes(&[Quick]),
 
-    // Tests in real time. Most of them wait for their clusters more than they compute.
+    // Tests with processes. Most of them wait for their clusters more than they compute.
     ci("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup compile").lane(Lane::Build),
     tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND - $(short_filter)\""),
     tested("gate", "deploy/tests/gate.sh").only_with(&[DPDK, PYTHON]),
@@ -67,6 +67,7 @@ pub(super) const STEPS: &[Step] = &[
     proof("figures", "simulated_figures").after("build build-proofs"),
     background("protocol-tests", r#"nextest debug -P background -E "$CPU_BOUND - $(short_filter)""#).after("build"),
     background("short-script", "deploy/tests/short.sh").after("build").programs("jq"),
+    background("virtual-share", r#"check_virtual_share "$TARGET/gate/tests.tsv""#).after("compile"),
     background("instructions", "instructions debug reference-debug.json").after("build").programs("valgrind"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
     background("alternate-script", "deploy/tests/alternate.sh").programs("jq"),
@@ -75,7 +76,7 @@ pub(super) const STEPS: &[Step] = &[
     background("crates", "package_sdk --no-verify --exclude-lockfile"),
     background("workflows", "actionlint .github/workflows/*.yml").only_with(&[ACTIONLINT]),
 
-    // The long steps. These run all cases of the tests.
+    // The long steps. These run all cases of the tests, and in real time.
     long("full-node", "in_full nextest debug -E 'package(hovercraft-node)'").after("build").programs("chromium curl"),
     long("full-servers", "install_servers; in_full nextest debug -E 'package(server-tests)'").after("build"),
     long("full-fuzz", "FUZZ_SCALE=30 FUZZ_SEED=$SEED nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
