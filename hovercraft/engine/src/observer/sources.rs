@@ -15,6 +15,10 @@ use crate::admin_client::ask_each;
 
 /// Asks all sources at once. Host names are resolved again while none is useful.
 pub(super) fn probe(observer: &Observer, timeout: Duration) -> Survey {
+    // A lookup may have ended since the last probe, which then found no source.
+    if observer.state().problem.is_some() {
+        follow_names(observer, false);
+    }
     let began = Instant::now();
     let answers = ask_each(&addresses(observer), |&address| {
         let opened = Connection::open(observer, address, "", timeout);
@@ -22,11 +26,15 @@ pub(super) fn probe(observer: &Observer, timeout: Duration) -> Survey {
     });
     let survey = Survey::new(answers.into_iter().flatten().collect());
     let has_source = survey.has_source(observer.state().feed.received());
+    follow_names(observer, has_source);
+    survey
+}
+
+fn follow_names(observer: &Observer, has_source: bool) {
     let moves = observer.finder().poll(observer.now(), has_source);
     for Move { from, to, .. } in moves {
         info!(%from, %to, "a member's host name resolves to a new address");
     }
-    survey
 }
 
 /// The addresses of `--from`, or else the members of the last configuration and those of the file.

@@ -243,8 +243,8 @@ fn standard_of_cluster(check: Check) -> &'static str {
             "Stop the nodes that bootstrapped a second cluster, and keep the cluster that has your data"
         }
         Check::Observer => {
-            "Its state and its backups are out of date. Check its disk and its log (docs/operations/observers.md), or \
-             stop it if it is no longer needed"
+            "Its state and its backups are out of date. Its log shows whether it lacks a source or does not keep up \
+             (docs/operations/observers.md). Stop it if it is no longer needed"
         }
         Check::Snapshot => advice::SNAPSHOT,
         Check::ReplayOrder => advice::REORDERED_REMEDY,
