@@ -174,6 +174,20 @@ fn ctl_shows_a_cluster_and_moves_its_leadership() {
 }
 
 #[test]
+fn a_transfer_to_a_stopped_node_is_refused_before_it_begins() {
+    let cluster = nodes(3).steady().start();
+    let (leader, stopped) = (cluster.leader(), cluster.followers()[0]);
+    cluster.kill(stopped);
+    cluster.wait_for_metric(leader, "voters_counted", |it| it == 2.0);
+    let transfer = format!("transfer --to {stopped}");
+    cluster.ctl(&transfer).exits(1).warns(&format!("node {stopped} does not answer"));
+    assert!(!cluster.log(leader).contains("requested a leadership transfer"));
+
+    cluster.start(stopped);
+    cluster.ctl_until(&transfer, Output::is_success);
+}
+
+#[test]
 fn another_key_is_another_cluster() {
     let cluster = nodes(3).create();
     write_other_key(&cluster, &[]);

@@ -7,7 +7,9 @@ use std::time::Instant;
 
 use hovercraft_config::KEY_VARIABLE;
 use hovercraft_engine::admin_client::auth::{command, is_unauthorized};
-use hovercraft_engine::admin_client::survey::survey;
+use hovercraft_engine::admin_client::get_json;
+use hovercraft_engine::admin_client::survey::{Survey, survey};
+use hovercraft_health::progress::ProgressReport;
 use serde_json::json;
 use stdio::eprintln;
 
@@ -32,6 +34,12 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         tell(leader, format!("node {leader} leads already\n"));
         return 0;
     }
+    if let Some(to) = to.filter(|&to| is_down(cli, &seen, at, to)) {
+        let why = format!(
+            "node {to} does not answer, so it cannot take over. Start it, or choose another node"
+        );
+        return fail((REFUSED, why));
+    }
     match transfer_leadership(cli, leader, at, to) {
         Ok(now) => {
             tell(now, format!("node {now} leads now; it was node {leader}\n"));
@@ -43,6 +51,15 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         }
         Err(why) => fail((REFUSED, why)),
     }
+}
+
+/// Whether neither this program nor the leader at this address hears from the node. The leader would order no request
+/// until the transfer to that node has timed out.
+fn is_down(cli: &Context<'_>, seen: &Survey, leader: SocketAddr, node: u8) -> bool {
+    let is_missed =
+        |report: ProgressReport| report.responsive.is_some_and(|it| !it.contains(&node));
+    seen.said().all(|(_, said)| said.node != node)
+        && get_json(leader, "/progress", cli.timeout).is_ok_and(is_missed)
 }
 
 /// Asks node `leader` to transfer its leadership. Returns the new leader.
@@ -69,8 +86,9 @@ pub(super) fn transfer_leadership(
             _ => thread::sleep(Duration::from_millis(50)),
         }
     }
+    let target = to.map(|to| format!(" to node {to}")).unwrap_or_default();
     Err(format!(
-        "the leadership transfer from node {leader} timed out. Run `hovercraft-ctl health`. If it finds nothing, \
-         check that UDP passes between the followers"
+        "the leadership transfer from node {leader}{target} timed out. Run `hovercraft-ctl health`. If it finds \
+         nothing, check that UDP passes between the followers"
     ))
 }
