@@ -100,6 +100,22 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
     assert_eq!(increment_once(&mut reader, b"n"), i64::try_from(written).unwrap() + 1);
 }
 
+#[test]
+fn a_running_status_follows_the_members_while_all_are_replaced() {
+    let cluster = &nodes(3).start();
+    let _watch = cluster.spawn("watch", &mut cluster.command(CTL, "status --watch --json"));
+    for (old, new) in [(1, 4), (2, 5), (3, 6)] {
+        replace(cluster, old, new);
+        wait_until("a line with the running members", || {
+            let output = cluster.log("watch");
+            let line =
+                serde_json::from_str::<Vec<Value>>(output.lines().last().unwrap_or_default());
+            let ids = line.unwrap_or_default().into_iter().map(|status| status["id"].clone());
+            Value::from_iter(ids) == json!(cluster.running())
+        });
+    }
+}
+
 /// HC11a: no file of node 3 knows of the leader, and its log begins with configurations that do not either.
 #[test]
 fn hc11a_a_node_with_an_old_file_votes_again_under_a_leader_that_came_later() {

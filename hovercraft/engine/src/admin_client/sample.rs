@@ -83,7 +83,11 @@ impl Sample {
 
     /// Queries the current members.
     pub fn take(group: &Group, timeout: Duration) -> Self {
-        let group = survey(group, timeout).group(group);
+        Self::of(&survey(group, timeout).group(group), timeout)
+    }
+
+    /// Queries exactly the members of this group.
+    pub fn of(group: &Group, timeout: Duration) -> Self {
         let nodes = ask_each(&group.members, |one| Ok(ask(timeout, one.id.number(), one.admin)));
         Self { at: Instant::now(), nodes: nodes.into_iter().flatten().collect() }
     }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Instant;
 
-use hovercraft_config::{Group, Member};
+use hovercraft_config::{Cluster, Group, Member, MemberFinder};
 use hovercraft_health::facts::Failure;
 use hovercraft_health::survey::Views;
 use raft_core::ids::NodeId;
@@ -35,9 +35,12 @@ impl Deref for Survey {
 
 /// `timeout` applies to each request.
 pub fn survey(group: &Group, timeout: Duration) -> Survey {
+    survey_from(group.members.iter().map(|member| member.admin).collect(), group, timeout)
+}
+
+fn survey_from(mut next: BTreeSet<SocketAddr>, group: &Group, timeout: Duration) -> Survey {
     let began = Instant::now();
     let mut answers: Vec<(SocketAddr, Result<Members, AdminError>)> = Vec::new();
-    let mut next: BTreeSet<SocketAddr> = group.members.iter().map(|member| member.admin).collect();
     while !next.is_empty() && answers.len() < ASKED_MAX {
         let asked: Vec<SocketAddr> = next.into_iter().collect();
         let round = ask_each(&asked, |&address| ask(address, timeout));
@@ -58,6 +61,49 @@ pub fn survey(group: &Group, timeout: Duration) -> Survey {
         seen.renew(&[], timeout);
     }
     seen
+}
+
+/// Repeats a survey for a tool that keeps running. It follows the members when they are replaced, or when they move.
+#[derive(Debug)]
+pub struct Surveyor<'a> {
+    configured: &'a Group,
+    /// As of the last survey that a node has answered.
+    current: Group,
+    finder: MemberFinder,
+    is_answered: bool,
+    began: Instant,
+}
+
+impl<'a> Surveyor<'a> {
+    pub fn new(cluster: &Cluster, group: &'a Group) -> Self {
+        Self {
+            configured: group,
+            current: group.clone(),
+            finder: MemberFinder::new(cluster, group.members.iter().map(|member| member.admin)),
+            is_answered: true,
+            began: Instant::now(),
+        }
+    }
+
+    /// `timeout` applies to each request.
+    pub fn survey(&mut self, timeout: Duration) -> Survey {
+        // A lookup may have ended since the last survey.
+        self.finder.poll(self.began.elapsed(), self.is_answered);
+        let addresses = BTreeSet::from_iter(self.finder.addresses());
+        let seen = survey_from(addresses, self.configured, timeout);
+        self.is_answered = seen.is_answered();
+        if self.is_answered {
+            self.current = seen.group(self.configured);
+            self.finder.set_reported(self.current.members.iter().map(|it| it.admin).collect());
+        }
+        self.finder.poll(self.began.elapsed(), self.is_answered);
+        seen
+    }
+
+    /// The members that were last reported, or else those of the file.
+    pub fn group(&self) -> &Group {
+        &self.current
+    }
 }
 
 /// Replaces each member's admin address with the one at which it responded. The log may still have an older address.
@@ -124,7 +170,7 @@ impl Survey {
         // A member that is being replaced has two incarnations.
         members.dedup();
         let is_new = |one: &&Member| members.iter().all(|member| member.id != one.id);
-        let answers = |one: &&Member| self.error_at(one.admin).is_none();
+        let answers = |one: &&Member| self.said().any(|(at, _)| at == one.admin);
         let others = group.members.iter().filter(is_new).filter(answers).copied();
         let others: Vec<Member> = others.collect();
         members.extend(others);

@@ -41,7 +41,9 @@ type Failure = (u8, String);
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
     let keys = || {
-        cli.keys.as_ref().ok_or_else(|| (WRONG, format!("{} has no key_file", cli.file.display())))
+        cli.keys
+            .as_ref()
+            .ok_or_else(|| (WRONG, format!("{} has no key_file", cli.cluster.file.display())))
     };
     let done = match *what {
         ClientsCommand::List => list(cli),
@@ -69,11 +71,11 @@ pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
 pub(super) fn difference(cli: &Context<'_>, seen: &Survey) -> Option<String> {
     let differs = in_force(cli, seen.leader()?.0).ok()? != grants(&of_file(cli).ok()?);
     differs.then(|| format!("the cluster's access list differs from the clients in {}. A newly bootstrapped cluster \
-        would use the file", cli.file.display()))
+        would use the file", cli.cluster.file.display()))
 }
 
 fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
-    let loaded = Cluster::load(cli.file).and_then(|cluster| cluster.load_access());
+    let loaded = Cluster::load(&cli.cluster.file).and_then(|cluster| cluster.load_access());
     loaded.map(|(list, _)| list).map_err(|error| (WRONG, error.to_string()))
 }
 
@@ -113,7 +115,7 @@ fn apply(
         } else {
             "has no `clients`. Pass --open to allow all clients"
         };
-        return Err((WRONG, format!("{} {why}", cli.file.display())));
+        return Err((WRONG, format!("{} {why}", cli.cluster.file.display())));
     }
     let (begin, mut at) = (Instant::now(), leader(cli)?);
     let keys = &sealing(keys);
@@ -156,7 +158,7 @@ fn sealing(keys: &ClusterKeys) -> ClusterKeys {
 }
 
 fn is_client_key(cli: &Context<'_>) -> bool {
-    let loaded = Cluster::load(cli.file).and_then(|cluster| cluster.load_keys());
+    let loaded = Cluster::load(&cli.cluster.file).and_then(|cluster| cluster.load_keys());
     cli.keys != loaded.ok().flatten().map(|(file, _)| file.keys())
 }
 

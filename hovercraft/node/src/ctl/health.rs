@@ -16,7 +16,7 @@ fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
     let facts = health::gather(cli.group, cli.timeout, seen);
     let mut health = health::report(cli.group, &facts, profile.health);
     health.notes.extend(clients::difference(cli, seen));
-    if let Ok(file) = Cluster::load(cli.file) {
+    if let Ok(file) = Cluster::load(&cli.cluster.file) {
         health.notes.extend(encryption::awaits_restart(file.encryption, &facts));
     }
     health

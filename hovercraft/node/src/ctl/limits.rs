@@ -134,5 +134,5 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
     }
     let lines: String =
         changes.iter().map(|(name, old, new)| format!("{name}: {old} -> {new}\n")).collect();
-    Ok(format!("{lines}the limits of {} are in force\n", cli.file.display()))
+    Ok(format!("{lines}the limits of {} are in force\n", cli.cluster.file.display()))
 }

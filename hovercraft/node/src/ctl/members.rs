@@ -196,6 +196,6 @@ fn no_response(cli: &Context<'_>) -> String {
     format!(
         "no member of group {} in {} responds: are its nodes running, and does the file describe this cluster?",
         cli.group.name,
-        cli.file.display()
+        cli.cluster.file.display()
     )
 }

@@ -37,7 +37,7 @@ mod transfer;
 mod upgrade;
 
 use core::time::Duration;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -208,8 +208,8 @@ impl Timeouts {
 
 /// The settings that all commands share.
 struct Context<'a> {
+    cluster: &'a Cluster,
     group: &'a Group,
-    file: &'a Path,
     /// The timeout of each request to a member.
     timeout: Duration,
     keys: Option<ClusterKeys>,
@@ -302,11 +302,11 @@ fn program(args: Args) -> ExitCode {
         eprintln!("{why}");
         return ExitCode::from(REFUSED);
     }
-    let cli = Context { group, file: &cluster.file, timeout, keys, json };
-    ExitCode::from(run(&cli, &cluster, &args.command))
+    let cli = Context { cluster: &cluster, group, timeout, keys, json };
+    ExitCode::from(run(&cli, &args.command))
 }
 
-fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
+fn run(cli: &Context<'_>, command: &Command) -> u8 {
     let now = || survey(cli.group, cli.timeout).group(cli.group);
     match command {
         Command::Status { json, watch } => status::run(cli, *json, *watch),
@@ -317,7 +317,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Limits(command) => limits::run(cli, command),
         Command::Settings(command) => service::run(cli, command),
         #[cfg(feature = "tools")]
-        Command::Server(command) => server::run(cli, cluster, command),
+        Command::Server(command) => server::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -332,7 +332,7 @@ fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
         Command::Report(args) => report::run(cli, args),
         Command::Upgrade(args) => upgrade::run(cli, args),
         Command::Transfer { to } => transfer::run(cli, *to),
-        Command::Reload { node } => keys::reload(cli, cluster, &now(), *node),
+        Command::Reload { node } => keys::reload(cli, cli.cluster, &now(), *node),
     }
 }
 

@@ -122,8 +122,8 @@ fn section(heading: &str, lines: &[String]) -> String {
 }
 
 /// Returns the exit code.
-pub(super) fn run(cli: &Context<'_>, cluster: &Cluster, command: &ServerCommand) -> u8 {
-    let done = Target::find(cli, cluster).and_then(|target| match command {
+pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
+    let done = Target::find(cli).and_then(|target| match command {
         ServerCommand::Status => Ok(status(cli, &target)),
         ServerCommand::Restart { grace, signal, discard } => {
             let mut options = RestartOptions::default();
@@ -169,7 +169,8 @@ struct Target {
 }
 
 impl Target {
-    fn find(cli: &Context<'_>, cluster: &Cluster) -> Result<Self, Failure> {
+    fn find(cli: &Context<'_>) -> Result<Self, Failure> {
+        let cluster = cli.cluster;
         let builder = Client::builder(cluster).group_named(&cli.group.name);
         let builder = builder.map_err(|error| (WRONG, error.to_string()))?;
         Control::of(&builder).map_err(|error| (WRONG, error.to_string()))?;

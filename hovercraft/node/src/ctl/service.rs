@@ -98,7 +98,7 @@ fn apply(cli: &Context<'_>, timeout: Duration, skips_trial: bool) -> Result<Stri
     let MachineReport { version, settings, .. } = configure(cli, 0, true, end)?;
     Ok(match cli.json {
         true => format!("{}\n", json!({"version": version, "in_force": settings})),
-        false => format!("the settings of {} are in force\n", cli.file.display()),
+        false => format!("the settings of {} are in force\n", cli.cluster.file.display()),
     })
 }
 

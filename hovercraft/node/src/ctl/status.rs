@@ -6,7 +6,7 @@ use std::thread;
 
 use hovercraft_config::Member;
 use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, ObserverKeys, PATH};
-use hovercraft_engine::admin_client::survey::survey;
+use hovercraft_engine::admin_client::survey::Surveyor;
 use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
 use hovercraft_health::diagnosis::encryption;
 
@@ -24,10 +24,11 @@ pub(super) type Row<'a> = (&'a Member, Result<NodeStatus, AdminError>);
 
 /// Prints the status once, or with `watch` until the output is closed. Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
+    let mut surveyor = Surveyor::new(cli.cluster, cli.group);
     loop {
-        let seen = survey(cli.group, cli.timeout);
-        let group = seen.group(cli.group);
-        let answers = ask_all(&group, |member| ask_status(member, cli.timeout));
+        let seen = surveyor.survey(cli.timeout);
+        let group = surveyor.group();
+        let answers = ask_all(group, |member| ask_status(member, cli.timeout));
         let rows: Vec<Row<'_>> = group.members.iter().zip(answers).collect();
         let (code, note) = match (exit_code(&rows), no_leader(&seen)) {
             (NO_LEADER, (SOME_SILENT, why)) => (SOME_SILENT, why + "\n"),

@@ -124,7 +124,7 @@ pub(super) fn run(cli: &Context<'_>, args: &UpgradeArgs) -> u8 {
         text += &format!("the service now runs version {after} instead of {before}\n");
     }
     if with_settings {
-        text += &format!("the settings of {} are in force\n", cli.file.display());
+        text += &format!("the settings of {} are in force\n", cli.cluster.file.display());
     }
     if json {
         let (changed, service_version) = (!text.is_empty(), versions.map(|(_, after)| after));

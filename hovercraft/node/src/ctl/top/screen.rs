@@ -9,6 +9,7 @@ use std::{panic, thread};
 
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft_engine::admin_client::sample::{Row, Sample, rows};
+use hovercraft_engine::admin_client::survey::Surveyor;
 use hovercraft_engine::os::ffi::Signals;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 
@@ -116,8 +117,10 @@ fn listen(events: &Sender<Event>) {
 /// Samples the members until the drawing loop ends.
 fn sample_loop(cli: &Context<'_>, every: Duration, events: &Sender<Event>, ended: &Receiver<()>) {
     let mut before: Option<Sample> = None;
+    let mut surveyor = Surveyor::new(cli.cluster, cli.group);
     loop {
-        let now = Sample::take(cli.group, cli.timeout);
+        surveyor.survey(cli.timeout);
+        let now = Sample::of(surveyor.group(), cli.timeout);
         let next = now.at + every;
         let shown = rows(before.as_ref(), &now);
         before = Some(now);
