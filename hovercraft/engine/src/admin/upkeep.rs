@@ -1,6 +1,7 @@
 //! Keeps a node in step with its cluster's configuration, and logs what only an operator can correct.
 
 use core::time::Duration;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use hovercraft::limits::Limits;
@@ -48,14 +49,9 @@ impl Upkeep {
         if view.status.role == Role::Leader {
             follow_admin_addresses(handle);
         } else if is_behind && handle.boards().disk.is_some() && !self.is_replaced {
-            self.is_replaced = is_replaced(handle, &view);
-            if self.is_replaced {
-                error!(
-                    "this node does not take part in the cluster: {}. {}",
-                    remedies::REPLACED_TROUBLE,
-                    remedies::FRESH_DIRECTORY
-                );
-            }
+            let successor = successor(handle, &view);
+            self.is_replaced = successor.is_some();
+            successor.inspect(|&data| log_replacement(handle, data));
         }
     }
 
@@ -105,17 +101,24 @@ impl Upkeep {
     }
 }
 
-/// Whether a leader has given this node's ID to another incarnation.
-fn is_replaced(handle: &Handle, view: &View) -> bool {
+/// The data address of the incarnation to which a leader has given this node's ID, if it has done so.
+fn successor(handle: &Handle, view: &View) -> Option<SocketAddr> {
     let seen = survey(&handle.plan().group, TIMEOUT);
     let own = format!("{:016x}", view.status.incarnation);
-    let mut lives = seen
-        .leader()
-        .into_iter()
-        .flat_map(|(_, said)| said.lives(view.status.id.number()))
-        .peekable();
+    let lives = Vec::from_iter(seen.leader()?.1.lives(view.status.id.number()));
     let is_member = !matches!(view.status.role, Role::Joining | Role::Silent);
-    is_member && lives.peek().is_some() && lives.all(|one| one.incarnation != own)
+    let is_replaced = is_member && lives.iter().all(|one| one.incarnation != own);
+    lives.first().filter(|_| is_replaced).map(|one| one.data)
+}
+
+/// An empty node at a retired address would take the ID back as soon as its successor restarts.
+fn log_replacement(handle: &Handle, successor: SocketAddr) {
+    let remedy = if successor == handle.plan().member.data {
+        remedies::FRESH_DIRECTORY.to_owned()
+    } else {
+        format!("The member now runs at {successor}. Stop this node, and do not start it again")
+    };
+    error!("this node does not take part in the cluster: {}. {remedy}", remedies::REPLACED_TROUBLE);
 }
 
 /// If a member responds at the admin address in the leader's file, records that address in the log.

@@ -186,6 +186,26 @@ fn a_replaced_incarnation_is_told_so() {
 }
 
 #[test]
+fn a_retired_machine_is_told_to_stay_stopped() {
+    let mut site = Site::serving(true, &[]);
+    site.kill(2);
+    site.variant("retired.ron", &[("data/", "retired/")]);
+    site.copy_directory(2, "retired/2");
+    site.edit(".2:8200", ".4:8200");
+    site.edit(".2:9200", ".4:9200");
+    site.renew(2);
+    let (data, admin) = (site.data(2), site.admin(2));
+    site.ctl(&format!("members replace --id 2 --data {data} --admin {admin} --timeout 60s"))
+        .succeeds();
+
+    let retired = site.spawn_node(2, "--config retired.ron");
+    let line = site.wait_for_log(2, "an incarnation that was replaced");
+    assert!(line.contains(&format!("now runs at {data}. Stop this node")), "{line}");
+    drop(retired);
+    site.assert_whole();
+}
+
+#[test]
 fn two_volumes_that_were_not_mounted_in_turn_are_a_lost_majority() {
     let mut site = Site::serving(true, &[]);
     start_unmounted(&mut site, 1);
