@@ -89,7 +89,9 @@ fn measure(mut probe: Probe, timeout: Duration) -> Measurement {
     loop {
         let asked = began.elapsed();
         let through = probe.through().map(|index| format!("&through={index}")).unwrap_or_default();
-        let response = get_json(probe.leader(), &format!("/progress?probe{through}"), timeout);
+        let ask = || get_json(probe.leader(), &format!("/progress?probe{through}"), timeout);
+        // On a lossy network, one connection can time out although the cluster commits.
+        let response = ask().or_else(|error| if error.is_silent() { ask() } else { Err(error) });
         match probe.on_response(asked, response.map_err(|error| error.failure()), is_running) {
             ControlFlow::Continue(pause) => thread::sleep(pause),
             ControlFlow::Break(measurement) => return measurement,
