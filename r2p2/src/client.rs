@@ -61,6 +61,7 @@ mod stale;
 mod strangers;
 mod switches;
 mod transmit;
+mod upload;
 
 pub use config::{
     ClientConfig, ClientCounters, ConfigError, EVERY_SERVER, Event, Mode, OPEN_MAX, SubmitError,
@@ -84,6 +85,7 @@ use reply_window::ReplyWindow;
 use requests::{Open, Requests};
 use stale::StaleReads;
 use strangers::OtherClusters;
+use upload::Upload;
 
 /// A request up to this length fits into one packet in every form.
 const SHORT_MAX: usize = EXTENDED_PAYLOAD - MAC_LEN;
@@ -100,6 +102,8 @@ pub struct Client {
     requests: Requests,
     reassembly: Reassembly,
     long: LongSends,
+    /// Set by the first packet of a paced request, if the cluster can confirm it.
+    upload: Option<Upload>,
     pool: Pool,
     events: VecDeque<Event>,
     random: Random,
@@ -171,6 +175,7 @@ impl Client {
             requests: Requests::new(config.open_max + 1, random.next(), now),
             reassembly: Reassembly::new(config.reassembly, random.next()),
             long: LongSends::new(config.pacing, random.next()),
+            upload: None,
             pool: Pool::new(config.pool_bytes),
             events: VecDeque::with_capacity(config.open_max + SESSION_EVENTS),
             now,
@@ -332,7 +337,7 @@ impl Client {
         if self.long.is_empty() && self.reassembly.is_empty() {
             return own;
         }
-        [self.long.deadline(), self.reassembly.deadline(), self.reassembly.ask_deadline()]
+        [self.long_deadline(), self.reassembly.deadline(), self.reassembly.ask_deadline()]
             .into_iter()
             .fold(own, first)
     }
@@ -471,24 +476,6 @@ impl Client {
             Event::SessionOpened { .. } | Event::SessionLost { .. } | Event::Closed => {}
         }
         self.events.push_back(event);
-    }
-
-    /// Sends no more packets of a long request.
-    #[inline]
-    fn stop_sending(&mut self, place: Place) {
-        if self.requests.get(place).body.size() as usize > SHORT_MAX {
-            self.stop_sending_long(place);
-        }
-    }
-
-    #[inline(never)]
-    fn stop_sending_long(&mut self, place: Place) {
-        let form = self.form(place);
-        let open = self.requests.get(place);
-        if open.is_long(&form, self.trailer()) {
-            let to = self.destination(open.policy, open.silent_tries()).0;
-            self.long.forget(&form, to);
-        }
     }
 
     /// Queues a session event. A caller that does not poll may miss session events, but never request events.

@@ -42,7 +42,7 @@ const DONE: usize = 2;
 const UNPACED: usize = 3;
 
 /// With feedback, a message of up to this many packets leaves at once, like TCP's initial window (RFC 6928).
-const UNPACED_MAX: u16 = 10;
+pub(crate) const UNPACED_MAX: u16 = 10;
 
 /// Bounds of a [`LongSends`].
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +68,16 @@ pub struct Paced<'a> {
     pub head: Head,
     /// What follows them.
     pub payload: &'a [u8],
+}
+
+/// A packet of a message that is too long to leave at once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PacedPacket {
+    /// The number of its request.
+    pub(crate) number: u64,
+    pub(crate) to: SocketAddr,
+    /// No other packet of the message waits.
+    pub(crate) is_last: bool,
 }
 
 /// There is no capacity for another long message (L2).
@@ -102,6 +112,7 @@ struct Send {
     form: Form,
     to: SocketAddr,
     body: Body,
+    packets: u16,
     /// Packets still to send.
     left: PacketSet,
     keep_until: Instant,
@@ -219,15 +230,35 @@ impl LongSends {
             Some(_) if packets <= UNPACED_MAX => UNPACED,
             _ => ACTIVE,
         };
-        let send = Send { form, to, body, left, keep_until: now + self.settings.keep_for };
+        let send = Send { form, to, body, packets, left, keep_until: now + self.settings.keep_for };
         self.table.insert(key, send, list).map(|_| ()).ok_or(Full)
     }
 
     /// The next packet that may leave now.
     pub fn poll(&mut self, now: Instant) -> Option<Paced<'_>> {
+        let place = self.next_place(now, true)?;
+        self.take_packet(now, place)
+    }
+
+    /// The message whose packet may leave now. Without `may_pace`, only a short one may. Call [`Self::take_packet`] next.
+    #[inline]
+    pub(crate) fn next_place(&mut self, now: Instant, may_pace: bool) -> Option<Place> {
         self.clear(DONE, now);
-        let unpaced = self.table.first(UNPACED);
-        let place = unpaced.or_else(|| self.take_turn(now))?;
+        self.table.first(UNPACED).or_else(|| if may_pace { self.take_turn(now) } else { None })
+    }
+
+    /// Describes the next packet of this message, if the message is too long to leave at once.
+    pub(crate) fn paced_packet(&self, place: Place) -> Option<PacedPacket> {
+        let send = Some(self.table.value(place)).filter(|send| send.packets > UNPACED_MAX)?;
+        let mut later = send.left;
+        later.remove(later.first()?);
+        let number = self.table.key(place).number;
+        Some(PacedPacket { number, to: send.to, is_last: later.is_empty() })
+    }
+
+    #[inline]
+    pub(crate) fn take_packet(&mut self, now: Instant, place: Place) -> Option<Paced<'_>> {
+        let is_unpaced = self.table.first(UNPACED).is_some();
         let plain = self.table.key(place).plain;
         let send = self.table.value_mut(place);
         let index = send.left.first()?;
@@ -235,7 +266,7 @@ impl LongSends {
         if send.left.is_empty() {
             send.keep_until = now + self.settings.keep_for;
             self.table.move_to_end(place, if plain { DONE } else { KEPT });
-        } else if self.burst_left == 0 && unpaced.is_none() {
+        } else if self.burst_left == 0 && !is_unpaced {
             self.table.move_to_end(place, ACTIVE);
         }
         let send = self.table.value(place);
@@ -324,7 +355,13 @@ impl LongSends {
     #[inline]
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let active = self.table.first(ACTIVE).map(|_| {
+        self.deadline_if(true)
+    }
+
+    /// The same for a caller that passes `may_pace` to [`Self::next_place`].
+    #[inline]
+    pub(crate) fn deadline_if(&self, may_pace: bool) -> Option<Instant> {
+        let active = self.table.first(ACTIVE).filter(|_| may_pace).map(|_| {
             if self.burst_left > 0 { self.burst_at } else { self.burst_at + self.settings.gap }
         });
         let kept = self.table.first(KEPT).map(|place| self.table.value(place).keep_until);

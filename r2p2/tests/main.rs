@@ -14,3 +14,4 @@ mod round_trips;
 mod server_scripts;
 mod shared_link;
 mod support;
+mod upload;

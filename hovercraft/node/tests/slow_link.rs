@@ -1,6 +1,8 @@
-//! Many clients that ask for long replies over a slow link (HC20d, HC20e).
+//! Long replies and long requests on a slow link (HC20d, HC20e, HC20g).
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use hovercraft_testkit::processes::Network;
 
 use crate::support::*;
 
@@ -78,4 +80,21 @@ fn many_clients_with_one_request_each_do_not_fill_the_link_with_duplicates() {
         throttled.iter().any(|&times| times > 0),
         "the output scheduler has found no full link"
     );
+}
+
+/// The three copies take longer than `limits.unordered_expiry`, and exceed the link's queue.
+#[test]
+fn hc20g_a_long_request_passes_the_slow_link_of_its_client_about_once() {
+    const VALUE_BYTES: usize = 200_000;
+    testing::needs!("tc");
+    let Ok(builder) = nodes(3).namespaces().map_err(testing::skip) else { return };
+    let cluster = builder.config("fan_out: unicast").steady().start();
+    let mut client = cluster.client();
+    cluster.network().run(Network::CLIENT, &SHAPE.replace("400k", "125k"));
+    let own_thread = rustix::thread::gettid().as_raw_pid().unsigned_abs();
+    let before = bytes_sent(own_thread);
+    put(&mut client, b"key", &[7; VALUE_BYTES]);
+    let sent = bytes_sent(own_thread) - before;
+    testing::timely!(sent < 4 * VALUE_BYTES as u64, "the client has sent {sent} bytes");
+    assert_value(&mut client, b"key", &[7; VALUE_BYTES]);
 }

@@ -71,6 +71,12 @@ impl Client {
                     dropped => dropped,
                 }
             }
+            Ok(packet) if let Some(sent) = self.answered_probe(&packet) => {
+                match self.on_probe_answer(sent, &packet) {
+                    Ok(()) => return,
+                    dropped => dropped,
+                }
+            }
             Ok(packet) => match packet.header.kind {
                 MessageKind::Response => self.on_response(from, &packet),
                 MessageKind::Ack => self.on_ack(from, &packet),
@@ -232,11 +238,7 @@ impl Client {
         if !self.is_member(from) {
             return Err(DropReason::Stranger);
         }
-        if !self.long.wanted(self.now, from, session, number, wanted) {
-            return Err(DropReason::NotHeld);
-        }
-        self.counters.asked_for_packets += 1;
-        Ok(())
+        self.repeat_packets(from, session, number, wanted)
     }
 
     /// The rest of a long request goes to the source of its first ACK (wire.md 1.4); another ACK changes nothing.

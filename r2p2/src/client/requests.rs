@@ -76,6 +76,10 @@ pub(super) struct Open {
     pub(super) sent_to: Option<usize>,
     /// A long plain request waits for an ACK, to send the rest to its source.
     pub(super) wants_ack: bool,
+    /// The number of paced packets of all requests, up to its own last one.
+    pub(super) uploaded_through: u64,
+    /// Its retry timer has expired while its packets were on their way.
+    pub(super) is_upload_slow: bool,
     /// When a packet of a long answer last came.
     pub(super) heard_at: Option<Instant>,
     /// No try after this.
@@ -137,6 +141,8 @@ impl Open {
             sent_at: Instant::ZERO,
             sent_to: None,
             wants_ack: false,
+            uploaded_through: 0,
+            is_upload_slow: false,
             heard_at: None,
             repeat_until: give_up_at,
             give_up_at,

@@ -31,11 +31,11 @@ impl Client {
         let (give_up_at, tries) = (open.give_up_at, open.tries);
         let to = self.destination(open.policy, open.silent_tries()).0;
         let sending = open.is_long(&form, self.trailer()) && self.long.is_sending(&form, to);
+        let upload = self.wait_for_upload(place, sending);
+        let open = self.requests.get(place);
         let heard = open.heard_at.map(|at| at + patience).filter(|&until| until > now);
-        if let Some(until) = heard {
+        if let Some(until) = heard.or(upload) {
             self.requests.wait_until(place, until);
-        } else if sending {
-            self.requests.wait_until(place, now + self.config.retry_after);
         } else if is_stale_read {
             self.retry_stale_read(place);
         } else if let Some(until) = self.reply_expected_until(open).filter(|_| !refused) {

@@ -14,7 +14,7 @@ use crate::table::Place;
 
 use super::config::{EVERY_SERVER, Mode};
 use super::link::{Link, Opening};
-use super::{Client, stale};
+use super::{Client, SHORT_MAX, stale};
 
 /// A packet to send, in two parts to be gathered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -69,7 +69,8 @@ impl Client {
             };
             (to, tail)
         } else {
-            let paced = self.long.poll(self.now)?;
+            let place = self.next_long()?;
+            let paced = self.long.take_packet(self.now, place)?;
             self.head = paced.head;
             (paced.to, paced.payload)
         };
@@ -145,7 +146,8 @@ impl Client {
                 return Some((to, Tail::Request(place, len)));
             }
         }
-        None
+        self.upload.as_ref()?;
+        self.send_probe().map(|to| (to, Tail::Report))
     }
 
     #[inline(never)]
@@ -283,6 +285,7 @@ impl Client {
         }
         if long && !plain {
             let body = self.requests.get(place).body.clone();
+            self.begin_upload();
             // If the queue is full, the retry timer sends the request again.
             let _full = self.long.push(now, to, form, body, 0);
             return None;
@@ -294,6 +297,26 @@ impl Client {
         let fragment = form.fragment(0, len)?;
         self.head = fragment.head;
         Some((to, fragment.range.len()))
+    }
+
+    /// Sends no more packets of a long request.
+    #[inline]
+    pub(super) fn stop_sending(&mut self, place: Place) {
+        if self.requests.get(place).body.size() as usize > SHORT_MAX {
+            self.stop_sending_long(place);
+        }
+    }
+
+    #[inline(never)]
+    fn stop_sending_long(&mut self, place: Place) {
+        let form = self.form(place);
+        let open = self.requests.get(place);
+        if open.is_long(&form, self.trailer()) {
+            let to = self.destination(open.policy, open.silent_tries()).0;
+            self.long.forget(&form, to);
+            let open = self.requests.get_mut(place);
+            (open.uploaded_through, open.is_upload_slow) = (0, false);
+        }
     }
 
     /// The destination of a request after `tries` attempts, and the index of that server.

@@ -8,6 +8,7 @@ use crate::drops::DropReason;
 use crate::extension::Flags;
 use crate::fragment::{EXTENDED_PAYLOAD, EXTENDED_RESPONSE_PAYLOAD, PLAIN_PAYLOAD};
 use crate::header::{MessageKind, Policy};
+use crate::pacing::UNPACED_MAX;
 use crate::packet::Packet;
 use crate::request_id::{ClientAddress, RequestId};
 use crate::service::Outcome;
@@ -77,6 +78,18 @@ pub struct Request {
     pub body: Body,
     /// `not_before` of its first packet (HC8, age).
     pub age_from: Instant,
+}
+
+impl Request {
+    /// Counts the age of a paced session request from its last packet, which was not queued here before `not_before`.
+    /// On a slow link it would otherwise expire while it arrives. A session needs no age to detect late copies (HC8).
+    #[doc(hidden)]
+    #[inline]
+    pub fn start_age_at_last_packet(&mut self, not_before: Instant) {
+        if self.id.session != 0 && self.body.len() > usize::from(UNPACED_MAX) * EXTENDED_PAYLOAD {
+            self.age_from = self.age_from.max(not_before);
+        }
+    }
 }
 
 /// A whole answer.

@@ -30,8 +30,9 @@ impl Replica {
         let Some(progress) = taken else { return false };
         let group = self.count_request_packet(now, arrival, flags.copies);
         self.counters.body_bytes_copied += (arrival.bytes.len() - EXTENDED_LEN) as u64;
-        if let Progress::Whole(request) = progress {
+        if let Progress::Whole(mut request) = progress {
             self.record_span(Span::Complete, request.age_from);
+            request.start_age_at_last_packet(arrival.not_before);
             self.on_request(now, request, if group { Source::Group } else { Source::Client });
         }
         true

@@ -128,9 +128,10 @@ impl Replica {
             self.counters.body_bytes_copied += packet.payload.len() as u64;
         }
         match progress {
-            Progress::Whole(request) => {
+            Progress::Whole(mut request) => {
                 if !packet.header.place.is_single() {
                     self.record_span(Span::Complete, request.age_from);
+                    request.start_age_at_last_packet(arrival.not_before);
                 }
                 let source = if arrival.group { Source::Group } else { Source::Client };
                 self.on_request(now, request, source);

@@ -232,3 +232,66 @@ fn many_new_clients_with_long_replies_retry_less_than_one_request_in_a_hundred()
         assert!(100 * retries < replies);
     }
 }
+
+/// One such request takes 170 ms on a link of 10 Mbit/s, which is longer than the shortest election timeout.
+const LONG_REQUEST: usize = 200_000;
+
+fn long_requests(mode: Mode, seed: u64, clients: u16, open: usize, loss_per_mille: u64) -> World {
+    let (mut setup, mut workload) = (Setup::default(), Workload::default());
+    (setup.mode, setup.seed, setup.clients) = (mode, seed, clients);
+    (setup.link.bits_per_s, setup.link.loss_per_mille) = (10_000_000, loss_per_mille);
+    (workload.open, workload.rate, workload.request_bytes) = (open, 0, LONG_REQUEST);
+    let mut world = World::new(setup);
+    world.run(Duration::from_millis(1_000));
+    world.offer(Some(workload));
+    world
+}
+
+/// The bytes of the requests that were answered in 20 s, in percent of the payload that a link carries.
+fn percent_of_link(outcomes: &Outcomes) -> usize {
+    100 * outcomes.latencies.len() * LONG_REQUEST / (20 * 1_170_000)
+}
+
+#[test]
+fn hc20g_long_requests_fill_slow_links_without_an_election() {
+    for (clients, open) in [(1, 1), (1, 4), (4, 1)] {
+        for seed in 1..=10 {
+            let case = format!("{clients} x {open}, seed {seed}");
+            let mut world = long_requests(Mode::Hovercraft, seed, clients, open, 0);
+            let term = world.term();
+            let outcomes = measure(&mut world, 20_000);
+            println!("{case}: {} %", percent_of_link(&outcomes));
+            assert!(percent_of_link(&outcomes) >= 90, "{case}");
+            assert_eq!((outcomes.unknown, outcomes.not_executed), (0, 0), "{case}");
+            assert_eq!(world.term(), term, "{case}");
+        }
+    }
+}
+
+/// The followers fetch whole requests from the leader here. Those bursts can cause an election, which is a known limit.
+#[test]
+fn hc20g_long_requests_are_served_with_loss_and_in_mode_raft() {
+    for (mode, loss_per_mille) in [(Mode::Hovercraft, 10), (Mode::Raft, 0)] {
+        for seed in 1..=10 {
+            let mut world = long_requests(mode, seed, 1, 1, loss_per_mille);
+            let term = world.term();
+            let percent = percent_of_link(&measure(&mut world, 20_000));
+            println!("{mode:?}, seed {seed}: {percent} %, terms {term} to {}", world.term());
+            assert!(percent >= 25, "{mode:?}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn hc20g_a_long_request_survives_the_death_of_the_leader() {
+    for mode in [Mode::Hovercraft, Mode::Raft] {
+        for seed in 1..=10 {
+            let mut world = long_requests(mode, seed, 1, 1, 0);
+            world.run(Duration::from_millis(1_000 + 30 * seed));
+            world.kill(world.leader().unwrap());
+            let outcomes = measure(&mut world, 20_000);
+            assert!(percent_of_link(&outcomes) >= 30, "{mode:?}, seed {seed}");
+            assert_eq!((outcomes.unknown, outcomes.not_executed), (0, 0), "{mode:?}, seed {seed}");
+        }
+    }
+}
