@@ -258,9 +258,10 @@ impl Replica {
         }
         debug_assert_eq!(core.configuration_at(append.last_index()).epoch, order.epoch);
         let voters = self.replication.aggregation.voters;
-        // Lagging followers are served directly. The aggregator helps only if one packet serves a majority.
+        // Lagging followers are served directly. The aggregator helps only if one packet serves a majority, and
+        // that majority lacks the entries.
         let served = NodeSet::only(self.settings.me).or(to).and(voters);
-        if served.len() * 2 <= voters.len() {
+        if served.len() * 2 <= voters.len() || append.last_index() <= core.commit() {
             return all;
         }
         let Some(ticket) = self.replication.aggregation.ticket(append.last_index()) else {

@@ -111,3 +111,25 @@ fn hc9d_while_voters_change_appends_go_directly() {
     cluster.run_for(Duration::from_millis(500)).unwrap();
     assert!(change(&cluster).is_none() && cluster.clients[0].answered() > answered + 20);
 }
+
+/// Its log ends where the new leader's first append begins, so it rejects no heartbeat.
+#[test]
+fn hc9d_a_returning_follower_that_the_switch_does_not_reach_catches_up() {
+    let knobs = Knobs { switch: true, ..Knobs::usual(16, 3, Mode::Hovercraft) };
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    let old = cluster.settle().unwrap();
+    cluster.run_for(ELECTION_TIMEOUT.1).unwrap();
+    let switch = cluster.switch.as_ref().unwrap().endpoint;
+    cluster.network.partition(switch, cluster.endpoint(old));
+    cluster.cut_off(&[old]);
+    cluster.run_for(4 * ELECTION_TIMEOUT.1).unwrap();
+    cluster.add_client(Habits::USUAL);
+    cluster.run_for(ELECTION_TIMEOUT.1).unwrap();
+    let leader = cluster.status(cluster.leader().unwrap());
+    assert!(leader.aggregator.is_some() && leader.commit > cluster.status(old).last);
+
+    cluster.network.heal();
+    cluster.network.partition(switch, cluster.endpoint(old));
+    cluster.run_for(2 * ELECTION_TIMEOUT.1).unwrap();
+    assert!(cluster.status(old).applied > leader.commit);
+}
