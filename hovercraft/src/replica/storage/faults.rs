@@ -101,8 +101,11 @@ impl Replica {
         }
         if self.storage.disk.as_ref().is_some_and(|disk| disk.free_space != FreeSpace::default()) {
             let (own, majority) = (self.space_of(self.settings.me), self.space_of_majority());
-            if majority < own {
-                self.step_aside(now, |peer| peer.space <= majority); // T3
+            // Another leader may reach the voters that do not answer this one.
+            let possible =
+                majority.min(self.space_of_majority_among(self.core.configuration().electorate()));
+            if possible < own {
+                self.step_aside(now, |peer| peer.space <= possible); // T3
             }
             // During a leadership transfer, the waiting requests are left to the next leader.
             if own.max(majority) > Room::Writes && !self.core.is_transferring() {
@@ -132,8 +135,13 @@ impl Replica {
     }
 
     fn space_of_majority(&self) -> Room {
+        let answering = self.voters_that_answer().map(|one| NodeSet::only(one.member.id));
+        self.space_of_majority_among(answering.fold(NodeSet::only(self.settings.me), NodeSet::or))
+    }
+
+    fn space_of_majority_among(&self, voters: NodeSet) -> Room {
         let suffices = |&room: &Room| {
-            let all = self.voters_that_answer().map(|one| one.member.id).chain([self.settings.me]);
+            let all = NodeId::all().filter(|&id| voters.contains(id));
             let able = all.filter(|&id| self.space_of(id) <= room).map(NodeSet::only);
             self.core.configuration().is_quorum(able.fold(NodeSet::EMPTY, NodeSet::or))
         };

@@ -180,6 +180,8 @@ fn hc27_seeds_with_rare_stalls_pass() {
         98_100_934,
         250_271_397,
         250_271_989,
+        // A leader with a full disk does not reach a follower that a majority with space needs.
+        951_003_536,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
