@@ -95,6 +95,8 @@ fn hc20g_a_long_request_passes_the_slow_link_of_its_client_about_once() {
     let before = bytes_sent(own_thread);
     put(&mut client, b"key", &[7; VALUE_BYTES]);
     let sent = bytes_sent(own_thread) - before;
-    testing::timely!(sent < 4 * VALUE_BYTES as u64, "the client has sent {sent} bytes");
+    // A stall of the machine can expire a retry timer, but it cannot cause a flood.
+    assert!(sent < 10 * VALUE_BYTES as u64, "the client has sent {sent} bytes");
+    testing::timely!(sent < 4 * VALUE_BYTES as u64, "a retry timer has expired: {sent} bytes");
     assert_value(&mut client, b"key", &[7; VALUE_BYTES]);
 }
