@@ -416,6 +416,9 @@ impl<W: Workload> Cluster<W> {
             }
             self.network.recycle(delivery);
         }
+        for node in self.nodes.iter_mut().filter(|it| it.alive && it.paused_until <= self.now) {
+            node.looked = self.now;
+        }
     }
 
     fn step_clients(&mut self) {

@@ -23,7 +23,6 @@ impl<W: Workload> Cluster<W> {
             }
             self.step_disk(place)?;
             let node = &mut self.nodes[place];
-            node.looked = self.now;
             let now = node.clock.own(self.now);
             let (seed, pace) = (self.knobs.seed, node.application_delay);
             if let Some(index) = node.courier.due_index(self.now) {
