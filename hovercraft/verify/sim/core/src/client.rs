@@ -182,6 +182,11 @@ impl<W: Workload> SimClient<W> {
         self.client.session().is_some()
     }
 
+    /// Whether the cluster has told it that the table of sessions is full.
+    pub(crate) fn is_denied_session(&self) -> bool {
+        self.client.opening_refusal() == Some(Reason::AboveWindow)
+    }
+
     /// What its present process counts.
     #[must_use]
     pub fn counters(&self) -> &ClientCounters {

@@ -74,12 +74,15 @@ struct Streak {
     has_awaited_expiry: bool,
 }
 
-/// Why a client gets no session.
+/// Why a client gets no session, by design.
 #[derive(Clone, Copy, Debug)]
 enum Denial {
-    /// The table holds sessions that no client uses. They must expire in time for this client to be served.
+    /// The table is full. Its unused sessions must expire in time for this client to be served.
     UntilExpiry,
-    Lasting,
+    /// The table is full, and its sessions outlast the check. The client must be told so.
+    TableFull,
+    /// An upgrade or the first client keys wait for all members.
+    NeedsAllMembers,
 }
 
 impl<W: Workload> Cluster<W> {
@@ -173,26 +176,36 @@ impl<W: Workload> Cluster<W> {
         Ok(streaks.iter().map(|it| it.began).max().unwrap_or(self.now))
     }
 
-    /// Whether the leader opens no session by design: its table is full, or it has yet to put the first client keys in
-    /// force. Those need all members, as the upgrade to ordered sessions does.
-    fn denies_sessions(&self) -> Option<Denial> {
-        let (leader, limits) = (self.leader()?, self.knobs.limits);
-        if self.knobs.closed && self.node(leader).replica.access().keys().is_empty() {
-            return Some(Denial::Lasting);
+    /// Whether unused sessions expire early enough for the check to wait for that.
+    fn do_sessions_expire(&self) -> bool {
+        self.knobs.limits.session_expiry < BOUND / 2
+    }
+
+    fn denial_for(&self, place: usize) -> Option<Denial> {
+        if self.clients[place].has_session() {
+            return None;
         }
-        let (most, in_use) =
-            (limits.sessions_max as usize, self.clients.iter().filter(|it| it.has_session()));
-        let drains = in_use.count() < most && limits.session_expiry < BOUND / 2;
-        let denial = if drains { Denial::UntilExpiry } else { Denial::Lasting };
-        (self.status(leader).sessions >= most).then_some(denial)
+        if self.clients[place].is_order_denied() {
+            return Some(Denial::NeedsAllMembers);
+        }
+        let leader = self.leader()?;
+        if self.knobs.closed && self.node(leader).replica.access().keys().is_empty() {
+            return Some(Denial::NeedsAllMembers);
+        }
+        let is_full = self.status(leader).sessions >= self.knobs.limits.sessions_max as usize;
+        is_full.then(|| {
+            if self.do_sessions_expire() { Denial::UntilExpiry } else { Denial::TableFull }
+        })
     }
 
     fn continue_streak(&mut self, streak: &mut Streak) {
-        let is_order_denied = self.clients[streak.place].is_order_denied();
-        let denial = if is_order_denied { Some(Denial::Lasting) } else { self.denies_sessions() };
+        // Only the leader refuses, and a refusal takes no detour.
+        let hears_leader = self.leader().is_some_and(|it| self.lasting().core.contains(&it));
+        let denial = self.denial_for(streak.place);
         let client = &mut self.clients[streak.place];
-        match denial.filter(|_| !client.has_session()) {
-            Some(Denial::Lasting) => streak.length = STREAK,
+        match denial {
+            Some(Denial::TableFull) if hears_leader && !client.is_denied_session() => {}
+            Some(Denial::TableFull | Denial::NeedsAllMembers) => streak.length = STREAK,
             Some(Denial::UntilExpiry) => streak.has_awaited_expiry = true,
             None => {}
         }

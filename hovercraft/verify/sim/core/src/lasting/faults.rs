@@ -112,6 +112,9 @@ impl<W: Workload> Cluster<W> {
                 chosen.push(place);
             }
         }
+        if self.do_sessions_expire() {
+            self.free_sessions(&mut chosen, 1 + usize::from(is_overloaded));
+        }
         let short_answers = self.knobs.clients.iter().any(|it| it.short_answers);
         let habits = Habits { short_answers, open_max: 1, ..Habits::USUAL };
         if is_overloaded {
@@ -121,6 +124,18 @@ impl<W: Workload> Cluster<W> {
         self.add_client(habits);
         self.knobs.clients.push(habits);
         chosen
+    }
+
+    /// Stops clients until the table of sessions can hold the others, and `added` new ones.
+    fn free_sessions(&mut self, chosen: &mut Vec<usize>, added: usize) {
+        let places = (self.knobs.limits.sessions_max as usize).saturating_sub(added);
+        if self.clients.len() <= places {
+            return;
+        }
+        chosen.truncate(places);
+        for client in self.clients.iter_mut().filter(|it| it.habits.mode == ClientMode::Session) {
+            client.stopping = true;
+        }
     }
 
     /// Whether an overload leaves each client some progress (HC20f). A full middlebox turns all released clients away
