@@ -7,8 +7,8 @@
 //! R2P2 request and the log has not grown since. Only the leader acknowledges such a packet (HC6d).
 //!
 //! Invariants:
-//! - N1. A leader stays if it receives requests, has requests waiting, or refused requests recently. Requests that wait
-//!   at a follower do not prove that multicast misses the leader.
+//! - N1. A leader stays if it receives requests, has whole or partial ones waiting, or refused some recently. Requests
+//!   that wait at a follower do not prove that multicast misses the leader.
 //! - N2. The leader acts only on a report about one of its last rounds, so a replay has no effect (HC13). The follower
 //!   must have received multicast later than the leader, so a unicast request has no effect. A process may be paused,
 //!   so an unread packet counts from its earliest possible arrival, and the leader reads one more burst before it acts.
@@ -185,7 +185,8 @@ impl Replica {
         let declined = self.intake.deaf_leader.declined_at.map_or(Instant::ZERO, |at| at + expiry);
         let deaf_since =
             self.intake.deaf_leader.group_heard.max(self.ordering.elected_at()).max(declined);
-        let silent = self.store.unordered() == 0 && now >= deaf_since + PATIENCE;
+        let has_requests = self.store.unordered() > 0 || !self.intake.reassembly.is_empty();
+        let silent = !has_requests && now >= deaf_since + PATIENCE;
         let heard = Duration::from_millis(said.heard_ms.into());
         let missed = came > self.intake.deaf_leader.group_heard + heard + SPREAD;
         let has_log = core.match_index(from.id) == Some(core.last_index());

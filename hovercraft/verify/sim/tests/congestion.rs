@@ -268,7 +268,7 @@ fn hc20g_long_requests_fill_slow_links_without_an_election() {
     }
 }
 
-/// The followers fetch whole requests from the leader here. Those bursts can cause an election, which is a known limit.
+/// The followers fetch whole requests from the leader here, which takes two thirds of the time.
 #[test]
 fn hc20g_long_requests_are_served_with_loss_and_in_mode_raft() {
     for (mode, loss_per_mille) in [(Mode::Hovercraft, 10), (Mode::Raft, 0)] {
@@ -276,8 +276,9 @@ fn hc20g_long_requests_are_served_with_loss_and_in_mode_raft() {
             let mut world = long_requests(mode, seed, 1, 1, loss_per_mille);
             let term = world.term();
             let percent = percent_of_link(&measure(&mut world, 20_000));
-            println!("{mode:?}, seed {seed}: {percent} %, terms {term} to {}", world.term());
+            println!("{mode:?}, seed {seed}: {percent} %");
             assert!(percent >= 25, "{mode:?}, seed {seed}");
+            assert_eq!(world.term(), term, "{mode:?}, seed {seed}");
         }
     }
 }
