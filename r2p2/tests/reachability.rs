@@ -129,6 +129,18 @@ fn a_new_leader_restarts_the_backoff() {
 }
 
 #[test]
+fn a_retry_follows_each_check_that_the_leader_answers() {
+    let [with_leader, without] = [[1, 2], [2, 9]].map(|heard| {
+        let mut stalled = Stalled::new(&heard);
+        stalled.run_for(ms(1_000));
+        stalled.openings.clear();
+        stalled.run_for(ms(2_000));
+        stalled.openings.len()
+    });
+    assert!(with_leader > without && with_leader <= 6, "{with_leader} and {without}");
+}
+
+#[test]
 fn a_long_outage_causes_few_checks() {
     let mut stalled = Stalled::new(&[1, 2, 9]);
     stalled.run_for(ms(10_000));

@@ -270,10 +270,15 @@ impl Requests {
     /// Restarts the backoff of a request that waits for its retry timer. It comes due at `at`, or earlier.
     pub(super) fn restart_backoff(&mut self, place: Place, at: Instant) {
         let open = self.table.value_mut(place);
-        assert!(open.tries > 0 && !open.is_queued, "the request has no retry timer");
         (open.earlier_tries, open.refusals) = (open.timed_tries(), 0);
-        let at = at.min(open.due);
-        self.wait_until(place, at);
+        self.hasten(place, at);
+    }
+
+    /// Lets a request that waits for its retry timer come due at `at`, or earlier.
+    pub(super) fn hasten(&mut self, place: Place, at: Instant) {
+        let open = self.get(place);
+        assert!(open.tries > 0 && !open.is_queued, "the request has no retry timer");
+        self.wait_until(place, at.min(open.due));
     }
 
     /// It comes due at `at`, or when it is given up, if that is earlier.

@@ -4,9 +4,11 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use super::link::Link;
+use super::requests::Requests;
 use super::{Client, Event};
 use crate::Instant;
 use crate::reassembly::{self, MessageKey};
+use crate::refusal::Reason;
 use crate::table::Place;
 
 impl Client {
@@ -96,14 +98,42 @@ impl Client {
             opening.earlier_tries = opening.tries;
             opening.due = opening.due.min(opening.sent_at + timeout);
         }
+        self.for_each_timer(usize::MAX, |requests, place| {
+            requests.restart_backoff(place, requests.get(place).sent_at + timeout);
+        });
+    }
+
+    /// Lets the opening and the `count` oldest requests be retried after the plain timeout, unless they were refused.
+    /// Their backoff continues.
+    pub(super) fn hasten_oldest(&mut self, count: usize) {
+        let timeout = self.loss.overdue_after().max(self.config.retry_after);
+        let is_refused = self.opening_refusal().is_some_and(|reason| reason != Reason::NoLeader);
+        if let Link::Opening(opening) = &mut self.link
+            && opening.tries > 0
+            && opening.due != Instant::MAX
+            && !is_refused
+        {
+            opening.due = opening.due.min(opening.sent_at + timeout);
+        }
+        self.for_each_timer(count, |requests, place| {
+            let open = requests.get(place);
+            if !open.refused {
+                requests.hasten(place, open.sent_at + timeout);
+            }
+        });
+    }
+
+    /// Visits those of the `count` oldest requests that wait only for their retry timers.
+    fn for_each_timer(&mut self, count: usize, visit: impl Fn(&mut Requests, Place)) {
         let mut next = self.numbers.open_from(0);
-        while let Some(number) = next {
+        for _ in 0..count {
+            let Some(number) = next else { return };
             next = self.numbers.open_from(number + 1);
             let Some(place) = self.requests.find(number) else { continue };
             let open = self.requests.get(place);
             let has_timer = open.tries > 0 && !open.is_queued && !open.is_held;
             if has_timer && !open.awaits_turn && open.heard_at.is_none() {
-                self.requests.restart_backoff(place, open.sent_at + timeout);
+                visit(&mut self.requests, place);
             }
         }
     }

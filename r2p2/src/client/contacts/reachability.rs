@@ -9,6 +9,8 @@
 //! - R3. A fault hits many clients at once. The first check therefore has a random delay, within which a failover or a
 //!   burst usually ends. Later ones follow after a quarter of the time without progress.
 //! - R4. A different result restarts the backoff of all requests, because their earlier attempts met another cluster.
+//!   After an equal result, only the oldest requests are retried, and only if the leader has answered promptly. More
+//!   retries would feed an overload of its link.
 //! - R5. After an answer or a refusal that shows a full link, no check begins for `members_every`. Such a link makes the
 //!   requests of all clients overdue, and their checks would take the place of the replies.
 //! - R6. These queries and their replies are no evidence about the group address or a middlebox.
@@ -35,6 +37,9 @@ const DELAY_MAX: u32 = 16;
 const PAUSE_MIN: u32 = 2;
 const AGE_PER_PAUSE: u32 = 4;
 
+/// R4.
+const HASTENED: usize = 4;
+
 /// The result of a check. Bit `n` of a set stands for the member with ID `n`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct View {
@@ -52,6 +57,9 @@ struct Answers {
     asked: u16,
     heard: u16,
     leaders: u16,
+    /// The members whose answers came before `prompt_until`, so neither lost nor queued.
+    prompt: u16,
+    prompt_until: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -249,7 +257,8 @@ impl Client {
     fn begin_check(&mut self) {
         let reachability = &mut self.contacts.reachability;
         reachability.nonce = self.random.next_nonzero();
-        reachability.answers = Answers::default();
+        let prompt_until = self.now + self.config.retry_after / 2;
+        reachability.answers = Answers { prompt_until, ..Answers::default() };
         reachability.phase = Phase::Asking { round: 1, next_server: 0 };
         reachability.retries = 0;
         reachability.retries_count_from = self.now + self.contacts.every.unwrap_or_default();
@@ -291,6 +300,9 @@ impl Client {
             answers.heard |= if member.data == from { member_bit(member.id) } else { 0 };
         }
         answers.leaders |= member_bit(list.leader);
+        if self.now < answers.prompt_until {
+            answers.prompt = answers.heard;
+        }
         let has_all = answers.servers.count_ones() as usize == servers.len();
         if has_all && matches!(reachability.phase, Phase::Asking { .. } | Phase::Waiting { .. }) {
             self.end_check();
@@ -317,6 +329,8 @@ impl Client {
         }
         if answers.heard != 0 && is_new {
             self.restart_backoff(); // R4
+        } else if answers.prompt & answers.leaders != 0 {
+            self.hasten_oldest(HASTENED); // R4
         }
         if silent == 0 {
             return self.plan_next_check();
