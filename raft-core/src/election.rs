@@ -68,6 +68,8 @@ pub(crate) struct Election {
     pub(crate) silent: bool,
     /// Set by the layer above: wait twice as long (HC12).
     pub(crate) delayed: bool,
+    /// Set by the layer above: a delayed timer does not expire before this time (HC27e).
+    pub(crate) postponed_until: Instant,
     /// Term or vote changed and has not been submitted to storage yet.
     pub(crate) unsaved: bool,
     /// The best candidate known, after a hint that the leader is dead.
@@ -106,6 +108,7 @@ impl Election {
             standing: Standing::default(),
             silent: false,
             delayed: false,
+            postponed_until: Instant::ZERO,
             unsaved: false,
             successor: None,
             heard: None,
@@ -413,7 +416,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     #[inline]
     pub(crate) fn election_deadline(&self) -> Instant {
-        let Election { timer_from, timeout, delayed, .. } = self.election;
-        if delayed { timer_from + timeout + timeout } else { timer_from + timeout }
+        let Election { timer_from, timeout, delayed, postponed_until, .. } = self.election;
+        if delayed {
+            postponed_until.max(timer_from + timeout + timeout)
+        } else {
+            timer_from + timeout
+        }
     }
 }

@@ -379,6 +379,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.delayed = delayed;
     }
 
+    /// While [`Self::set_campaign_delay`] is in force, the election timer does not expire before `until`.
+    pub fn postpone_campaign(&mut self, until: Instant) {
+        self.election.postponed_until = until;
+    }
+
     /// From now on this node neither campaigns, votes nor acknowledges, whatever the configuration says.
     pub fn stop_voting(&mut self) {
         self.election.silent = true;

@@ -54,6 +54,8 @@ pub(super) struct Peer {
     /// Whether it has neither diverged nor lost entries (HC18).
     pub(super) is_trusted: bool,
     pub(super) space: Room,
+    /// Whether long messages pass between it and this leader, as far as probes tell (HC27d).
+    has_open_path: bool,
 }
 
 /// How well a member could lead. The fields are in the order of importance, and greater is better.
@@ -70,6 +72,8 @@ pub(super) struct Fitness {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct SuccessorRank {
     fitness: Fitness,
+    /// This is no part of the fitness, because the leader's end of the path may be at fault.
+    has_open_path: bool,
     /// On an idle cluster, a follower that has just died differs from the others only in this.
     has_answered_lately: bool,
     stored: LogIndex,
@@ -117,6 +121,7 @@ impl Peer {
         assert!(self.answered <= newest, "a follower has answered after the newest answer");
         (self.is_voter && !self.is_outgoing).then(|| SuccessorRank {
             fitness: self.fitness(),
+            has_open_path: self.has_open_path,
             has_answered_lately: self.answered.next() >= newest,
             stored: self.stored,
             applied: self.applied,
@@ -172,6 +177,7 @@ impl Replica {
             executes: applied >= Some(required.applied) || Bug::EveryVoterCounts.is_planted(),
             is_trusted: self.membership.trusts(member.id),
             space: self.space_of(member.id),
+            has_open_path: !self.monitor.is_path_blocked(member.id),
         }
     }
 
@@ -238,6 +244,7 @@ mod tests {
             executes: true,
             is_trusted: true,
             space: Room::Writes,
+            has_open_path: true,
         }
     }
 
@@ -252,6 +259,7 @@ mod tests {
             Peer { is_trusted: false, ..sound(16) },
             Peer { space: Room::Elections, ..sound(15) },
             Peer { space: Room::Reads, ..sound(14) },
+            Peer { has_open_path: false, ..sound(14) },
             Peer { answered: Round::from_wire(7), ..sound(13) },
             sound(11),
             Peer { applied: None, ..sound(12) },

@@ -25,7 +25,7 @@ const ROLLBACKS: u16 = 7;
 pub(crate) const TIMED_PROBES: u64 = 3 << 62;
 
 /// The numbers from here to [`TIMED_PROBES`] belong to long probes that are sent in halves. A short probe with such a
-/// number reports that those do not arrive (HC27d).
+/// number reports that those do not arrive if it is marked as narrow, and otherwise offers to lead (HC27d).
 pub(crate) const SPLIT_PROBES: u64 = 2 << 62;
 
 /// A probe with this number tells the leader that replies wait for its sender's link. It needs no echo.

@@ -16,7 +16,7 @@
 //! - G3. Later hints leave out each follower in turn. The others would always yield to the one with the longest log,
 //!   even if their votes do not reach it.
 //! - G4. A node that has given such hints delays its next candidacy. It has the longest log, so it would otherwise win
-//!   again whenever the hinted election fails.
+//!   again whenever the hinted election fails. If blocked paths explain its stall, it does not campaign at all meanwhile.
 
 use core::time::Duration;
 
@@ -137,6 +137,11 @@ impl Monitor {
     /// Whether a member reports that its long packets do not reach this node.
     pub(super) fn is_behind_narrow_path(&self) -> bool {
         self.paths.is_reported_narrow()
+    }
+
+    /// Whether even the halves of long messages are lost on the way to or from this member.
+    pub(super) fn is_path_blocked(&self, member: NodeId) -> bool {
+        self.paths.is_blocked(member)
     }
 
     /// G4.
@@ -277,7 +282,7 @@ impl Replica {
             && configuration.is_quorum(with_space.fold(NodeSet::EMPTY, NodeSet::or))
             && !Bug::StuckLeaderStays.is_planted();
         if is_stuck {
-            self.monitor.stands_back = STANDS_BACK;
+            self.stand_back(now);
         }
         // G3.
         let turn = hint.and_then(|it| it.checked_sub(SAMPLES)).map(|it| it % (others.len() + 1));
@@ -288,6 +293,16 @@ impl Replica {
                 id,
                 Notice::Counted { term: self.core.term(), voters: counted, is_stuck },
             );
+        }
+    }
+
+    /// G4.
+    fn stand_back(&mut self, now: Instant) {
+        self.monitor.stands_back = STANDS_BACK;
+        let (configuration, lost) =
+            (self.core.configuration(), self.monitor.paths.possibly_blocked());
+        if !configuration.is_quorum(configuration.electorate().without(lost)) {
+            self.core.postpone_campaign(now + self.sample_interval() * STANDS_BACK);
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Like path MTU discovery in RFC 8899, this needs no ICMP. A node that sends long packets to a member also sends it a
 //! long and a short probe once per election timeout. If only short probes come back, the path is *narrow*, and the
-//! outbox sends each long message there in two halves.
+//! outbox sends each long message there in two halves. A follower always probes its leader, which may choose it as its
+//! successor.
 //!
 //! Invariants:
 //! - M1. A member that answers no probe is down or cut off, which says nothing about its path.
@@ -11,8 +12,11 @@
 //! - M3. A narrow path is probed until a long probe arrives.
 //! - M4. A narrow path also gets a long probe in halves. If those are lost as in M2, the path is *blocked*, and the node
 //!   tells its other end.
-//! - M5. A leader transfers leadership if blocked paths leave it no majority, and its followers are one without it. It
-//!   does so at most once in [`TRANSFER_EVERY`] election timeouts, because the fault may be at the other ends.
+//! - M5. A follower with a blocked path to or from its leader offers to lead, if its own probes reach a majority without
+//!   that leader. One end of a path cannot tell which end is at fault, so it takes those other paths to decide.
+//!   Those probes are younger than an election timeout, so a voter that has died meanwhile still counts for the leader.
+//! - M6. A leader accepts such an offer if blocked paths leave it no majority, at most once in [`TRANSFER_EVERY`] election
+//!   timeouts.
 
 use planted::Bug;
 use r2p2::Instant;
@@ -28,8 +32,11 @@ const MISSES: u32 = 3;
 /// The long probes that are sent together after one was lost.
 const COPIES: usize = 3;
 
-/// M5.
+/// M6.
 const TRANSFER_EVERY: u32 = 8;
+
+/// A report holds for this many samples.
+const VALID_FOR: u32 = 2 * SAMPLES;
 
 /// The state of the paths to all members.
 #[derive(Clone, Debug)]
@@ -39,7 +46,7 @@ pub(super) struct Paths {
     number: u64,
     /// For how many more samples a member's report holds that its path to this node is narrow.
     reported_narrow: u32,
-    /// M5.
+    /// M6.
     next_transfer: Instant,
 }
 
@@ -61,6 +68,17 @@ struct Path {
     reported_blocked: u32,
 }
 
+impl Path {
+    fn is_blocked(&self) -> bool {
+        self.split_misses >= MISSES || self.reported_blocked > 0
+    }
+
+    /// Whether the last long probe has arrived, whole or in halves.
+    fn carries_long_messages(&self) -> bool {
+        self.probed > 0 && self.confirmed.max(self.split_confirmed) == self.probed
+    }
+}
+
 /// The number of the probes in halves that go with the probes of this number.
 fn split_number(number: u64) -> u64 {
     SPLIT_PROBES | (number & !TIMED_PROBES)
@@ -73,17 +91,26 @@ impl Paths {
         Self { to: Default::default(), number, reported_narrow: 0, next_transfer: Instant::ZERO }
     }
 
-    /// The members whose paths are narrow.
-    pub(super) fn narrow(&self) -> NodeSet {
-        let narrow = NodeId::all().filter(|id| self.to[id.place()].misses >= MISSES);
-        narrow.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
+    fn members_where(&self, holds: impl Fn(&Path) -> bool) -> NodeSet {
+        let members = NodeId::all().filter(|id| holds(&self.to[id.place()]));
+        members.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
     }
 
-    /// The members with a blocked path to or from this node (M4).
-    pub(super) fn blocked(&self) -> NodeSet {
-        let is_blocked = |path: Path| path.split_misses >= MISSES || path.reported_blocked > 0;
-        let blocked = NodeId::all().filter(|id| is_blocked(self.to[id.place()]));
-        blocked.map(NodeSet::only).fold(NodeSet::EMPTY, NodeSet::or)
+    /// The members whose paths are narrow.
+    pub(super) fn narrow(&self) -> NodeSet {
+        self.members_where(|path| path.misses >= MISSES)
+    }
+
+    /// The members whose paths are narrow, and not known to carry halves.
+    pub(super) fn possibly_blocked(&self) -> NodeSet {
+        self.members_where(|path| {
+            path.misses >= MISSES && (path.split_confirmed <= path.confirmed || path.is_blocked())
+        })
+    }
+
+    /// Whether the path to or from this member is blocked (M4).
+    pub(super) fn is_blocked(&self, member: NodeId) -> bool {
+        self.to[member.place()].is_blocked()
     }
 
     pub(super) fn is_reported_narrow(&self) -> bool {
@@ -96,7 +123,8 @@ impl Replica {
     pub(super) fn probe_paths(&mut self, now: Instant) {
         let others = self.core.configuration().everybody().without(NodeSet::only(self.settings.me));
         let able = self.membership.that_understand(PROGRESS, others);
-        let (used, is_stuck) = (self.outbox.take_long_destinations(), self.monitor.stuck > 1);
+        let is_stuck = self.monitor.stuck > 1;
+        let used = self.outbox.take_long_destinations().or(self.paths_in_demand(is_stuck));
         let paths = &mut self.monitor.paths;
         paths.number += 1;
         paths.reported_narrow = paths.reported_narrow.saturating_sub(1);
@@ -131,7 +159,22 @@ impl Replica {
             self.send_notice(now, id, Notice::Probe { number, is_long: false, is_narrow });
         }
         self.update_splitter(now);
-        self.leave_blocked_paths(now);
+        self.offer_to_lead(now);
+    }
+
+    /// The members that this node probes even if it sends them no long packets.
+    fn paths_in_demand(&self, is_stuck: bool) -> NodeSet {
+        let (paths, voters) = (&self.monitor.paths, self.core.configuration().electorate());
+        match self.core.leader() {
+            // A path may also drop packets that are too short to count as long.
+            Some(_) if self.leads() && is_stuck => voters,
+            Some(_) if self.leads() => NodeSet::EMPTY,
+            Some(leader) if paths.narrow().contains(leader) || paths.is_reported_narrow() => {
+                voters.or(NodeSet::only(leader)) // M5
+            }
+            Some(leader) => NodeSet::only(leader),
+            None => NodeSet::EMPTY,
+        }
     }
 
     /// M4.
@@ -149,16 +192,31 @@ impl Replica {
     }
 
     /// M5.
-    fn leave_blocked_paths(&mut self, now: Instant) {
-        let blocked = self.monitor.paths.blocked();
-        if blocked.is_empty() || !self.leads() || now < self.monitor.paths.next_transfer {
+    fn offer_to_lead(&mut self, now: Instant) {
+        let paths = &self.monitor.paths;
+        let Some(leader) = self.core.leader().filter(|&it| paths.is_blocked(it)) else { return };
+        let reached = paths.members_where(|path| {
+            path.carries_long_messages()
+                && paths.number - path.probed < SAMPLES.into()
+                && !path.is_blocked()
+        });
+        if self.core.configuration().is_quorum(reached.or(NodeSet::only(self.settings.me))) {
+            let number = split_number(paths.number);
+            let offer = Notice::Probe { number, is_long: false, is_narrow: false };
+            self.send_notice(now, leader, offer);
+        }
+    }
+
+    /// M6.
+    pub(in crate::replica) fn on_offer(&mut self, now: Instant, from: NodeId) {
+        let paths = &self.monitor.paths;
+        if !self.leads() || now < paths.next_transfer {
             return;
         }
-        let (counted, configuration) = (self.counted(LogIndex::ZERO), self.core.configuration());
-        let followers = counted.without(NodeSet::only(self.settings.me));
-        let is_at_fault = !configuration.is_quorum(counted.without(blocked))
-            && configuration.is_quorum(followers);
-        if is_at_fault && self.step_aside(now, |_| true) {
+        let usable = self.counted(LogIndex::ZERO).without(paths.members_where(Path::is_blocked));
+        if !self.core.configuration().is_quorum(usable)
+            && self.step_aside(now, |peer| peer.member.id == from)
+        {
             self.monitor.paths.next_transfer =
                 now + self.settings.election_timeout_max * TRANSFER_EVERY;
         }
@@ -181,13 +239,16 @@ impl Replica {
         is_narrow: bool,
     ) {
         if is_narrow {
-            self.monitor.paths.reported_narrow = 2 * SAMPLES;
-        }
-        if is_narrow && !is_long && number >= SPLIT_PROBES {
-            self.monitor.paths.to[from.place()].reported_blocked = 2 * SAMPLES;
-            return self.leave_blocked_paths(now);
+            self.monitor.paths.reported_narrow = VALID_FOR;
         }
         self.send_notice(now, from, Notice::Echo { number, is_long });
+    }
+
+    /// Handles a member's report that its path to this node is blocked (M4).
+    pub(in crate::replica) fn on_blocked_path(&mut self, now: Instant, from: NodeId) {
+        self.monitor.paths.reported_narrow = VALID_FOR;
+        self.monitor.paths.to[from.place()].reported_blocked = VALID_FOR;
+        self.offer_to_lead(now);
     }
 
     /// Handles the answer to a probe.

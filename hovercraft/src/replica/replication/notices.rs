@@ -8,7 +8,7 @@ use raft_core::ids::{NodeId, NodeSet};
 use super::messages::Verified;
 use crate::log_time::micros;
 use crate::replica::{Arrival, Replica};
-use crate::wire::{self, FULL_LINK, Half, Head, Notice, PACKET_MAX, TIMED_PROBES};
+use crate::wire::{self, FULL_LINK, Half, Head, Notice, PACKET_MAX, SPLIT_PROBES, TIMED_PROBES};
 
 /// HC13: a notice that is older than this may be a replay.
 const RECENT: Duration = Duration::from_secs(3);
@@ -71,6 +71,13 @@ impl Replica {
             Notice::Probe { number: FULL_LINK, .. } if is_recent => self.on_full_link(now),
             Notice::Probe { number, .. } if number >= TIMED_PROBES => {
                 self.on_link_probe(now, from, number);
+            }
+            Notice::Probe { number: SPLIT_PROBES.., is_long: false, is_narrow } => {
+                match is_narrow {
+                    _ if !is_recent => return false,
+                    true => self.on_blocked_path(now, from),
+                    false => self.on_offer(now, from),
+                }
             }
             Notice::Probe { number, is_long, is_narrow } => {
                 self.on_probe(now, from, (number, is_long), is_narrow && is_recent);
