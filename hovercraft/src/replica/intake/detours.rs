@@ -96,6 +96,8 @@ struct Host {
     /// The nodes that its clients report as silent, and those that its retries point at. Neither are its repliers.
     silent: NodeSet,
     avoided: NodeSet,
+    /// The follower that has forwarded such a retry. It probably reaches the host too, so it replies unless it is full.
+    forwarder: NodeSet,
     /// Whether those retries have lasted for long enough to count on full links (D6).
     has_long_evidence: bool,
     /// The term in which this follower relays its requests.
@@ -105,6 +107,8 @@ struct Host {
     forward_at: Instant,
     /// Until when a report from a host in this slot makes its retries overdue.
     misses_leader_until: Instant,
+    /// Until when a retry that came directly from a host in this slot shows that this leader hears that host.
+    is_heard_until: Instant,
 }
 
 impl Host {
@@ -171,8 +175,9 @@ impl Detours {
         let host = self.place_for(key);
         let had_detour = host.has_detour();
         if host.key != key {
-            let Host { forward_at, misses_leader_until, .. } = *host;
-            *host = Host { key, forward_at, misses_leader_until, ..Host::default() };
+            let Host { forward_at, misses_leader_until, is_heard_until, .. } = *host;
+            *host =
+                Host { key, forward_at, misses_leader_until, is_heard_until, ..Host::default() };
         }
         host.until = until;
         change(host);
@@ -307,6 +312,9 @@ impl Replica {
     /// As leader, handles the evidence in a retry (D2, D3).
     pub(super) fn note_lost_reply(&mut self, now: Instant, request: &Incoming, source: Source) {
         let via = if let Source::Follower(node) = source { Some(node) } else { None };
+        if via.is_none() {
+            self.note_direct_retry(now, request.client);
+        }
         let (interval, eligible, me) =
             (self.sample_interval(), self.dependable_repliers(), self.settings.me);
         let is_congested = self.scheduler.are_links_full(now);
@@ -339,25 +347,29 @@ impl Replica {
                 host.has_long_evidence = is_congested;
                 let eligible = eligible.without(host.silent);
                 let avoided = host.avoided.or(all_failed);
-                // The follower that has forwarded the request probably reaches the client too.
-                let avoided = match via.filter(|&it| eligible.without(avoided).contains(it)) {
-                    Some(via) => avoided.or(eligible.without(NodeSet::only(via))),
-                    None => avoided,
-                };
+                host.forwarder = via.map_or(NodeSet::EMPTY, NodeSet::only);
                 // If every node has failed, the older evidence may be out of date.
                 host.avoided = if eligible.without(avoided).is_empty() { failed } else { avoided };
             });
         }
         // A first retry is common under packet loss, and must not slow ordering down.
         detours.awaits_entry |= is_repeated || via.is_some() || request.flags.opens;
-        // An overloaded leader refuses retries before it notes them, so it needs the client's own report.
+        // An overloaded leader refuses or loses some retries, and a needless relay would add to its load.
         let is_reported = detours.host(request.client).is_some_and(|it| it.silent.contains(me));
-        let is_certain = !is_overloaded || (is_reported && !is_congested);
+        let is_silent = now >= detours.place_for(host).is_heard_until;
+        let is_certain = !is_overloaded || ((is_reported || is_silent) && !is_congested);
         let is_deaf = !is_heard && is_certain && self.settings.mode == Mode::Hovercraft;
         if let Some(via) = via.filter(|_| is_deaf) {
             detours.change_host(host, until, |host| host.avoided.insert(me));
             self.send_notice(now, via, Notice::Relay(self.core.term(), host));
         }
+    }
+
+    /// Notes that this leader hears the client's host, even if it refuses this retry.
+    #[cold]
+    pub(super) fn note_direct_retry(&mut self, now: Instant, client: ClientAddress) {
+        let until = now + self.settings.election_timeout_max;
+        self.intake.detours.place_for(host_of(client)).is_heard_until = until;
     }
 
     /// Notes that `node` replies to a retried request when it has applied `index`.
@@ -423,6 +435,16 @@ impl Replica {
         self.intake.detours.host(client).map_or(NodeSet::EMPTY, |host| host.silent.or(host.avoided))
     }
 
+    /// Those of `repliers` that are most likely to reach this client.
+    pub(in crate::replica) fn preferred_for(
+        &self,
+        client: ClientAddress,
+        repliers: NodeSet,
+    ) -> NodeSet {
+        let forwarder = self.intake.detours.host(client).map(|host| host.forwarder.and(repliers));
+        forwarder.filter(|it| !it.is_empty()).unwrap_or(repliers)
+    }
+
     pub(super) fn detour_end(&self, now: Instant) -> Instant {
         now + self.settings.election_timeout_max * LASTS
     }
@@ -448,10 +470,10 @@ impl Replica {
             host.relayed_in = host.relayed_in.filter(|&it| it == term && now < host.until);
             host.silent = host.silent.and(repliers);
             if is_congested && !host.has_long_evidence {
-                host.avoided = NodeSet::EMPTY;
+                (host.avoided, host.forwarder) = Default::default();
             }
             if now >= host.until {
-                (host.silent, host.avoided) = (NodeSet::EMPTY, NodeSet::EMPTY);
+                (host.silent, host.avoided, host.forwarder) = Default::default();
             }
             detours.active += u32::from(host.has_detour());
             let usable = repliers.without(host.silent.or(host.avoided));

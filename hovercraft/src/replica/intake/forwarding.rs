@@ -37,7 +37,7 @@ impl Replica {
     ) {
         let leader = self.core.leader();
         if let Some(leader) = leader.filter(|_| !self.is_too_old(now, &request)) {
-            self.send_forward(now, leader, &request, key);
+            self.send_forward(now, leader, &request, request.flags, key);
         } else if leader.is_none() {
             // A standard R2P2 refusal carries no reason, so the client would keep retrying at this node.
             if asker.plain {
@@ -57,7 +57,10 @@ impl Replica {
             && self.needs_relay(now, request)
             && !self.is_too_old(now, request)
         {
-            self.send_forward(now, leader, request, key);
+            // An opening with a new ID is a retry too, which a leader that has missed the others cannot tell.
+            let is_retry = request.flags.repeats || self.intake.is_retried(&request.id);
+            let flags = Flags { repeats: is_retry, ..request.flags };
+            self.send_forward(now, leader, request, flags, key);
         }
     }
 
@@ -66,7 +69,14 @@ impl Replica {
             && now.saturating_sub(request.age_from) > self.dispatch.limits().packet_life / 2
     }
 
-    fn send_forward(&mut self, now: Instant, leader: NodeId, request: &Incoming, key: &BodyKey) {
+    fn send_forward(
+        &mut self,
+        now: Instant,
+        leader: NodeId,
+        request: &Incoming,
+        flags: Flags,
+        key: &BodyKey,
+    ) {
         self.counters.forwarded += 1;
         self.trace.record_more(Phase::Forwarded, LogIndex::ZERO, &key.id, leader, 0);
         let head = self.head(now);
@@ -81,7 +91,7 @@ impl Replica {
             let forward = wire::Forward {
                 body,
                 policy: request.policy as u8,
-                flags: request.flags.to_wire(),
+                flags: flags.to_wire(),
                 above_floor: request.above_floor,
                 age_us,
             };

@@ -116,6 +116,9 @@ impl Replica {
         }
         let fits_reserve = |it: Extension| self.fits_reserve(it.session, it.flags, it.above_floor);
         if first && leads && self.is_overloaded() && !packet.extension.is_some_and(fits_reserve) {
+            if packet.extension.is_some_and(|it| it.flags.repeats) {
+                self.note_direct_retry(now, client);
+            }
             self.counters.refused_overload += 1;
             return self.refuse(form_of(packet), arrival.from, Reason::Overload);
         }

@@ -249,7 +249,9 @@ impl Replica {
         if !self.is_within_pace(burst.moment.stamp.appended_at) {
             return Err(NotNow::Stop);
         }
-        Ok(self.ordering.repliers.choose_detour(others))
+        let open = self.ordering.repliers.with_room(others);
+        let preferred = self.preferred_for(self.store.origin(at).client, open);
+        Ok(self.ordering.repliers.choose_detour(preferred))
     }
 
     /// Tells the detours and the sequencer about the last entry.

@@ -182,6 +182,10 @@ fn hc27_seeds_with_rare_stalls_pass() {
         250_271_989,
         // A leader with a full disk does not reach a follower that a majority with space needs.
         951_003_536,
+        // The follower that forwards a client's retries lags, while other followers could reply.
+        951_017_112,
+        // The leader sees only the forwarded attempts to open a session, each with a new ID.
+        954_100_558,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }

@@ -195,6 +195,25 @@ fn hc27c_a_client_of_an_earlier_release_gets_a_detour_from_its_retries() {
 }
 
 #[test]
+fn hc27c_an_overloaded_leader_has_a_client_of_an_earlier_release_relayed() {
+    let mut knobs = Knobs::usual(1, 3, Mode::Hovercraft);
+    knobs.room.in_system_max = 10;
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.settle().unwrap();
+    cluster.add_scripted_client(Habits::USUAL).unwrap();
+    cluster.clients[0].set_reachability_checks(false);
+    (1..=3).for_each(|node| cluster.node_mut(node).service_time = ms(2));
+    cluster.add_client(Habits { open_max: 100, reads: 0, ..Habits::USUAL });
+    pass(&mut cluster, 500);
+    let [leader, followers @ ..] = cluster.roles::<3>().unwrap();
+    let relayed = |it: &Cluster| followers.map(|node| progress(it, node).rerouted_hosts);
+    assert_eq!(relayed(&cluster), [0, 0], "the overload alone has caused a relay");
+    cluster.network.partition(cluster.endpoint(leader), cluster.clients[0].endpoint);
+    time(&mut cluster, |client, now| client.put(now, b"key", b"value"));
+    assert!(relayed(&cluster).contains(&1));
+}
+
+#[test]
 fn hc27c_a_retried_read_is_not_given_to_a_dead_voter() {
     let knobs = Knobs::usual(1, 5, Mode::Hovercraft);
     let knobs = Knobs { replier: ReplierPolicy::Random, bound: 1_024, ..knobs };
@@ -299,6 +318,51 @@ fn hc27d_a_leader_stays_if_only_one_follower_loses_halves() {
         cluster.run_for(ELECTION_TIMEOUT.1).unwrap();
     }
     assert_eq!((cluster.leader(), cluster.status(leader).term), (Some(leader), term));
+}
+
+#[test]
+fn hc27d_a_leader_behind_a_blocked_path_yields_although_it_reaches_only_one_follower() {
+    for (seed, mode) in (1..).zip([Mode::Hovercraft, Mode::Raft]) {
+        let (mut cluster, [leader, near, far]) = serving(seed, mode);
+        cluster.network.partition(cluster.endpoint(leader), cluster.endpoint(far));
+        for from in [cluster.endpoint(near), cluster.clients[0].endpoint] {
+            cluster.network.limit_size(from, cluster.endpoint(leader), 700);
+        }
+        let took = time(&mut cluster, |client, now| client.put(now, b"key", &[7; 5_000]));
+        assert!(took <= 2 * AIM && cluster.leader() == Some(near), "{mode:?}: {took:?}");
+    }
+}
+
+/// The leader cannot tell this case from the one above. As leader, that follower would stall the cluster for good.
+#[test]
+fn hc27d_a_leader_stays_if_its_only_follower_sends_no_long_packets() {
+    // The follower offers to lead until the third node dies.
+    for dies_after in (0..1_500).step_by(35) {
+        let (mut cluster, [leader, follower, third]) = serving(1, Mode::Raft);
+        cluster.network.limit_size(cluster.endpoint(follower), cluster.endpoint(leader), 300);
+        let term = cluster.status(leader).term;
+        pass(&mut cluster, dies_after);
+        cluster.crash(third);
+        cluster.run_for(2 * AIM).unwrap();
+        assert_eq!(progress(&cluster, follower).narrow_paths.len(), 1);
+        assert_eq!(cluster.status(leader).term, term, "after {dies_after} ms");
+    }
+}
+
+#[test]
+fn hc27d_an_idle_leader_does_not_choose_a_successor_behind_a_blocked_path() {
+    for blocked_place in 1..=2 {
+        let (mut cluster, nodes) = serving(1, Mode::Raft);
+        let [leader, blocked, sound] = [0, blocked_place, 3 - blocked_place].map(|it| nodes[it]);
+        for to in [leader, sound].map(|node| cluster.endpoint(node)) {
+            cluster.network.limit_size(cluster.endpoint(blocked), to, 300);
+        }
+        cluster.run_for(AIM).unwrap();
+        let now = cluster.own_time(leader);
+        assert!(cluster.node_mut(leader).replica.hand_leadership_over(now, None));
+        pass(&mut cluster, 100);
+        assert_eq!(cluster.leader(), Some(sound));
+    }
 }
 
 #[test]
