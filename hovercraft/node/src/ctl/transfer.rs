@@ -18,6 +18,8 @@ use super::{Context, REFUSED, WRONG, fail, no_leader, say};
 /// The time allowed for electing the new leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     let seen = survey(cli.group, cli.timeout);
@@ -34,10 +36,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         tell(leader, format!("node {leader} leads already\n"));
         return 0;
     }
-    if let Some(to) = to.filter(|&to| is_down(cli, &seen, at, to)) {
-        let why = format!(
-            "node {to} does not answer, so it cannot take over. Start it, or choose another node"
-        );
+    if let Some(why) = to.and_then(|to| objection(cli, &seen, at, to)) {
         return fail((REFUSED, why));
     }
     match transfer_leadership(cli, leader, at, to) {
@@ -53,13 +52,29 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     }
 }
 
-/// Whether neither this program nor the leader at this address hears from the node. The leader would order no request
-/// until the transfer to that node has timed out.
-fn is_down(cli: &Context<'_>, seen: &Survey, leader: SocketAddr, node: u8) -> bool {
-    let is_missed =
-        |report: ProgressReport| report.responsive.is_some_and(|it| !it.contains(&node));
-    seen.said().all(|(_, said)| said.node != node)
-        && get_json(leader, "/progress", cli.timeout).is_ok_and(is_missed)
+/// Why `node` cannot take over from the leader at this address. The leader would order no request until the transfer to
+/// that node has timed out.
+fn objection(cli: &Context<'_>, seen: &Survey, leader: SocketAddr, node: u8) -> Option<String> {
+    let report_without_node = || {
+        let report: ProgressReport = get_json(leader, "/progress", cli.timeout).ok()?;
+        report.responsive.as_ref().is_some_and(|it| !it.contains(&node)).then_some(report)
+    };
+    if seen.said().all(|(_, said)| said.node != node) {
+        return report_without_node().map(|_| {
+            format!("node {node} does not answer, so it cannot take over. Start it, or choose another node")
+        });
+    }
+    // A node that has just started may still be catching up.
+    let end = Instant::now() + TRANSFER_TIMEOUT;
+    while Instant::now() < end {
+        // Without a majority, the fault may be the leader's.
+        report_without_node().filter(|it| it.voters.contains(&node))?.tolerated_failures?;
+        thread::sleep(POLL_EVERY);
+    }
+    Some(format!(
+        "the leader has no recent acknowledgement from node {node}, so that node cannot take over. Run \
+         `hovercraft-ctl health`, or choose another node"
+    ))
 }
 
 /// Asks node `leader` to transfer its leadership. Returns the new leader.
@@ -83,7 +98,7 @@ pub(super) fn transfer_leadership(
         let seen = survey(cli.group, cli.timeout);
         match seen.leader() {
             Some((_, now)) if now.node != leader => return Ok(now.node),
-            _ => thread::sleep(Duration::from_millis(50)),
+            _ => thread::sleep(POLL_EVERY),
         }
     }
     let target = to.map(|to| format!(" to node {to}")).unwrap_or_default();

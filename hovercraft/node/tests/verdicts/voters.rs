@@ -38,6 +38,8 @@ fn a_mute_follower_does_not_count() {
         others(id).map(of).contains(&[Some(2.0), Some(0.0)])
     });
     cluster.ctl_until(&format!("{BRIEFLY} drain --node {id}"), Output::is_success);
+    let refusal = format!("no recent acknowledgement from node {id}");
+    cluster.ctl(&format!("transfer --to {id}")).exits(1).warns(&refusal);
 
     others(id).into_iter().for_each(|other| cluster.network().stop_dropping(other));
     await_health(cluster, &[], Some(1));
