@@ -245,6 +245,7 @@ impl Replica {
             monitor.reported.and_then(|(set, left)| Some((set, left.checked_sub(1)?)));
         self.monitor.stalled_at = self.stall(now).map(|_| self.monitor.stalled_at.unwrap_or(now));
         if leads && self.monitor.term.1 > SAMPLES {
+            self.forget_space_of_silent_members();
             self.report_counted(now);
         }
         self.probe_paths(now);

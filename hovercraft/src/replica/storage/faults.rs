@@ -20,7 +20,7 @@ use crate::command::AnswerTo;
 use crate::disk::Room;
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
-use crate::replica::peers::{answered_recently, has_yet_to_answer};
+use crate::replica::peers::{Peer, answered_recently, has_yet_to_answer};
 
 /// The number of writes that may be queued for the driver before T2 applies.
 const WAITING_MAX: usize = 4_096;
@@ -62,6 +62,15 @@ impl Replica {
     pub(in crate::replica) fn hear_space(&mut self, from: NodeId, state_hash: u64) {
         if let Some(disk) = &mut self.storage.disk {
             disk.free_space[from.place()] = Room::from_wire(state_hash.to_be_bytes()[0]);
+        }
+    }
+
+    /// Forgets the reports of members that no longer answer this leader. Their disks may have space by now.
+    pub(in crate::replica) fn forget_space_of_silent_members(&mut self) {
+        let answering = self.peers_that(Peer::answers);
+        let Some(disk) = &mut self.storage.disk else { return };
+        for id in NodeId::all().filter(|&id| !answering.contains(id)) {
+            disk.free_space[id.place()] = Room::Writes;
         }
     }
 

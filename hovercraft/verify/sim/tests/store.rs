@@ -186,6 +186,8 @@ fn hc27_seeds_with_rare_stalls_pass() {
         951_017_112,
         // The leader sees only the forwarded attempts to open a session, each with a new ID.
         954_100_558,
+        // A leader whose disk hangs is cut off from a follower that last reported a full disk.
+        955_014_044,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
