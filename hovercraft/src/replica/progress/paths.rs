@@ -150,11 +150,16 @@ impl Replica {
                 continue;
             }
             (path.probed, path.is_answered, path.is_used) = (number, false, false);
+            if is_blocked {
+                // It goes first, so that a long probe that arrives after all revokes it.
+                let number = split_number(number);
+                self.send_notice(now, id, Notice::Probe { number, is_long: false, is_narrow });
+            }
             for _ in 0..if is_in_doubt { COPIES } else { 1 } {
                 self.send_notice(now, id, Notice::Probe { number, is_long: true, is_narrow });
             }
             if is_narrow {
-                self.probe_with_halves(now, id, is_blocked);
+                self.probe_with_halves(now, id);
             }
             self.send_notice(now, id, Notice::Probe { number, is_long: false, is_narrow });
         }
@@ -178,16 +183,13 @@ impl Replica {
     }
 
     /// M4.
-    fn probe_with_halves(&mut self, now: Instant, to: NodeId, is_blocked: bool) {
+    fn probe_with_halves(&mut self, now: Instant, to: NodeId) {
         let number = split_number(self.monitor.paths.number);
-        let probe = |is_long| Notice::Probe { number, is_long, is_narrow: true };
+        let probe = Notice::Probe { number, is_long: true, is_narrow: true };
         let mut packet = [0; PACKET_MAX];
-        let len = self.encoder.notice(&mut packet, &self.head(now), probe(true));
+        let len = self.encoder.notice(&mut packet, &self.head(now), probe);
         for _ in 0..COPIES {
             self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
-        }
-        if is_blocked {
-            self.send_notice(now, to, probe(false));
         }
     }
 
@@ -240,6 +242,9 @@ impl Replica {
     ) {
         if is_narrow {
             self.monitor.paths.reported_narrow = VALID_FOR;
+        }
+        if is_long {
+            self.monitor.paths.to[from.place()].reported_blocked = 0;
         }
         self.send_notice(now, from, Notice::Echo { number, is_long });
     }

@@ -41,8 +41,8 @@ pub struct Progress {
     pub voters: NodeSet,
     /// The voters that count. A follower knows them only while its leader reports that some do not.
     pub counted: Option<NodeSet>,
-    /// How many more voters may fail. A voter whose service hangs or whose disk is full has already failed. `None` if
-    /// the voters that count are unknown, or are no majority.
+    /// How many more voters may fail. A voter whose service hangs, whose disk is full or whose path is blocked has
+    /// already failed. `None` if the voters that count are unknown, or are no majority.
     pub tolerated_failures: Option<u8>,
     /// The voters that may stop: without one of them, those that have not failed are still a majority.
     pub dispensable: NodeSet,
@@ -72,7 +72,11 @@ impl Replica {
         let present = if configuration.is_quorum(able) { able } else { all };
         let spare = |half: &[Member]| {
             let there = half.iter().filter(|member| present.contains(member.id)).count();
-            u8::try_from(there.checked_sub(half.len() / 2 + 1)?).ok()
+            // A voter behind a blocked path cannot pass long requests on, or cannot get them.
+            let is_blocked =
+                |it: &&Member| present.contains(it.id) && self.monitor.is_path_blocked(it.id);
+            let spare = there.checked_sub(half.len() / 2 + 1)?;
+            u8::try_from(spare.saturating_sub(half.iter().filter(is_blocked).count())).ok()
         };
         let halves = [&configuration.voters, &configuration.outgoing];
         let is_dispensable =

@@ -358,6 +358,7 @@ fn hc27d_an_idle_leader_does_not_choose_a_successor_behind_a_blocked_path() {
             cluster.network.limit_size(cluster.endpoint(blocked), to, 300);
         }
         cluster.run_for(AIM).unwrap();
+        assert_eq!(progress(&cluster, leader).tolerated_failures, Some(0));
         let now = cluster.own_time(leader);
         assert!(cluster.node_mut(leader).replica.hand_leadership_over(now, None));
         pass(&mut cluster, 100);
