@@ -50,7 +50,10 @@ pub enum Cause {
     NoMulticast {
         address: SocketAddr,
     },
-    NarrowPath,
+    NarrowPath {
+        /// The nodes that have found their paths to this one narrow, if they say so.
+        senders: Vec<u8>,
+    },
     Replaced,
     RolledBack,
     /// It runs and is in the file, but the leader does not list it.
@@ -208,7 +211,7 @@ impl Cause {
             Self::LogWrapped { .. } => Check::Log,
             Self::ProbeUnacknowledged { .. } => Check::Counted,
             Self::OtherMulticast { .. } | Self::NoMulticast { .. } => Check::Multicast,
-            Self::NarrowPath => Check::Mtu,
+            Self::NarrowPath { .. } => Check::Mtu,
             Self::Replaced => Check::Replaced,
             Self::RolledBack => Check::RolledBack,
             Self::NotListed { is_empty: true, .. } => Check::Born,

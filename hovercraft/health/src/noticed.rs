@@ -55,6 +55,9 @@ pub struct Noticed {
     /// The client hosts whose replies or requests take another path because of this node.
     #[serde(default)]
     pub rerouted_hosts: u64,
+    /// The members that its long packets do not reach. Earlier releases do not send it.
+    #[serde(default)]
+    pub narrow_paths: Vec<u8>,
     /// The observers that have recently told this node that they are stale, with their reasons.
     #[serde(default)]
     pub stale_observers: Vec<(SocketAddr, String)>,

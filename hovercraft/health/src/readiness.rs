@@ -314,7 +314,7 @@ impl Fault {
 /// Describes a stall of this node.
 pub fn describe(stall: Stall) -> &'static str {
     match stall {
-        Stall::Commit => "this leader has pending requests, and commits nothing",
+        Stall::Commit => "the leader has pending requests, and commits nothing",
         Stall::Behind => "this node lacks entries that the leader has committed",
         _ => "the leader has no recent, durable acknowledgement from this voter",
     }
@@ -364,6 +364,9 @@ impl fmt::Display for Fault {
             }
             Self::NoLeader => f.write_str("no leader is known"),
             Self::CommitUnknown => f.write_str("without a leader, this node cannot tell whether it is up to date"),
+            Self::CatchingUp { unapplied: 0 } => {
+                f.write_str("this node is catching up: it waits for a snapshot or for committed entries")
+            }
             Self::CatchingUp { unapplied } => write!(
                 f,
                 "this node is catching up: {unapplied} committed entries are not applied yet, and there may be more"

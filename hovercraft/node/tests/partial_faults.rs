@@ -172,6 +172,7 @@ fn serves_long_values(setup: &str, fault: impl Fn(&Network, u8)) {
     serve_under_one_leader(cluster, |leader| fault(cluster.network(), leader), &mut serve);
     cluster.assert_equal_states();
     wait_until("messages in halves", || split(cluster) > 0);
+    cluster.ctl_until("health", |it| it.stdout.contains("receives small packets from node"));
 
     repair(cluster);
     wait_until("the end of the fallback", || {

@@ -14,6 +14,7 @@ use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use hovercraft_health::of_replica;
 use hovercraft_integrity::schedule::Schedule;
+use raft_core::ids::NodeId;
 use tracing::info;
 
 use super::checker;
@@ -110,7 +111,9 @@ impl Notices {
         noticed.machine = service.as_ref().and_then(|service| service.machine.clone());
         noticed.slow_entry = super::abort::slow_entry(handle);
         noticed.repairs = handle.boards().divergence.repairs();
-        noticed.rerouted_hosts = handle.boards().network.read().get("rerouted_hosts");
+        let progress = crate::data_path::progress::published(&handle.boards().network.read());
+        noticed.rerouted_hosts = progress.rerouted_hosts.into();
+        noticed.narrow_paths = progress.narrow_paths.iter().map(NodeId::number).collect();
         noticed.stale_observers = shipping.stale_observers.list();
         noticed.observer_keys = shipping.observer_keys.list();
         noticed.encryption =

@@ -17,12 +17,15 @@ impl Display for Cause {
                 f,
                 "the other nodes follow it as their leader, but its admin port {admin} is unreachable ({failure})"
             ),
-            Self::NewIncarnation => {
-                f.write_str("it restarted without its state, and its new incarnation is catching up")
-            }
+            Self::NewIncarnation => f.write_str(
+                "it restarted without its state, and its new incarnation is catching up",
+            ),
             Self::Lag { entries } => write!(f, "{entries} entries behind the leader"),
             Self::LogWrapped { times } => {
-                write!(f, "the leader's log wrapped around {times} times while a snapshot was being sent to this node")
+                write!(
+                    f,
+                    "the leader's log wrapped around {times} times while a snapshot was being sent to this node"
+                )
             }
             Self::ProbeUnacknowledged { index } => write!(
                 f,
@@ -36,29 +39,45 @@ impl Display for Cause {
                 f,
                 "client multicast to {address} does not reach it, so it gets requests from other nodes or not at all"
             ),
-            Self::NarrowPath => f.write_str(
-                "it receives small packets from another node but no large ones. That node falls back to smaller \
-                 packets. If they are lost too, or if it runs an earlier release, this node cannot catch up",
+            Self::NarrowPath { senders } => write!(
+                f,
+                "it receives small packets from {} but no large ones. The sender falls back to smaller packets. If \
+                 they are lost too, or if it runs an earlier release, this node cannot catch up",
+                if senders.is_empty() { "another node".to_owned() } else { names(senders) }
             ),
             Self::Replaced => f.write_str(advice::REPLACED_TROUBLE),
             Self::RolledBack => f.write_str(advice::ROLLED_BACK_TROUBLE),
-            Self::NotListed { is_empty: true, .. } => f.write_str("it runs without state, and is not a member"),
-            Self::NotListed { .. } => f.write_str("it runs with its own state, but is not a member"),
+            Self::NotListed { is_empty: true, .. } => {
+                f.write_str("it runs without state, and is not a member")
+            }
+            Self::NotListed { .. } => {
+                f.write_str("it runs with its own state, but is not a member")
+            }
             Self::LoneKey { sends: Some(key), .. } => {
                 write!(f, "wrong key: it sends with key {key}, which no other node accepts")
             }
-            Self::LoneKey { .. } => f.write_str("wrong key: it has no cluster key, but the other nodes have one"),
+            Self::LoneKey { .. } => {
+                f.write_str("wrong key: it has no cluster key, but the other nodes have one")
+            }
             Self::RefusesKey { has_key: true } => {
                 f.write_str("wrong key: it lacks this program's key, which the leader accepts")
             }
-            Self::RefusesKey { .. } => f.write_str("wrong key: it has no cluster key, but the leader has one"),
+            Self::RefusesKey { .. } => {
+                f.write_str("wrong key: it has no cluster key, but the leader has one")
+            }
             Self::RequiresEncryption { clear } => {
-                write!(f, "it requires encryption, so it refuses the clear text of {}", names(clear))
+                write!(
+                    f,
+                    "it requires encryption, so it refuses the clear text of {}",
+                    names(clear)
+                )
             }
             Self::SendsClearText { requiring, .. } => {
                 write!(f, "it does not encrypt, which {} cannot accept", names(requiring))
             }
-            Self::OldRelease => f.write_str("its release is older than the cluster's rules require"),
+            Self::OldRelease => {
+                f.write_str("its release is older than the cluster's rules require")
+            }
             Self::MissingVersion { version } => {
                 write!(f, "its program does not support version {version} of the service")
             }

@@ -32,7 +32,7 @@ pub(super) fn examine<'a>(facts: &'a Facts, member: &'a MemberFacts) -> Member<'
     causes.extend((lives.len() > 1).then_some(Cause::NewIncarnation));
     causes.extend(lag(member, listed));
     causes.extend(multicast(facts, member));
-    causes.extend(member.status().is_some_and(|it| it.narrow).then_some(Cause::NarrowPath));
+    causes.extend(narrow_path(facts, member));
     causes.extend(outdated_directory(facts, member));
     causes.extend(probe.and_then(|probe| unacknowledged(member, probe)));
     causes.extend(versions::unsupported(facts, member));
@@ -96,6 +96,12 @@ fn multicast(facts: &Facts, member: &MemberFacts) -> Option<Cause> {
         Some(usual) if usual != own => Some(Cause::OtherMulticast { own, usual }),
         _ => status.deaf.then_some(Cause::NoMulticast { address: own }),
     }
+}
+
+fn narrow_path(facts: &Facts, member: &MemberFacts) -> Option<Cause> {
+    let senders = facts.noticed().filter(|(_, it)| it.narrow_paths.contains(&member.id));
+    let senders = senders.map(|(id, _)| id).collect();
+    member.status()?.narrow.then_some(Cause::NarrowPath { senders })
 }
 
 fn lone_key(facts: &Facts, id: u8) -> Option<Cause> {

@@ -1,10 +1,13 @@
 //! The parts of a report that are no findings: notes, the probe's result and the last comparison of states.
 
+use hovercraft::wire::CHUNK_LEN;
+
 use super::{Analysis, encryption, versions};
-use crate::facts::Facts;
+use crate::check::Check;
+use crate::facts::{Facts, MemberFacts};
 use crate::noticed::{Compared, Repairs};
 use crate::probe::ProbeError;
-use crate::{names, span};
+use crate::{names, size, span};
 
 /// How long a bootstrap is reported, in seconds.
 const BOOTSTRAP_NOTE_SECONDS: u64 = 24 * 3_600;
@@ -26,6 +29,7 @@ pub(super) fn all(analysis: &Analysis<'_>) -> Vec<String> {
             format!("node {id} has not checked that its last snapshot restores: {why}")
         }));
     }
+    notes.extend(facts.members.iter().filter_map(snapshot_progress));
     notes.extend(facts.noticed().find_map(|(_, noticed)| noticed.changed_backup.clone()));
     notes.extend(encryption::notes(facts));
     notes
@@ -83,6 +87,19 @@ fn rerouted_hosts(facts: &Facts) -> Option<String> {
         "client hosts that are served through other nodes: {hosts}. Unless a node has just stopped or stalled, \
          check the routes and firewalls between the clients and each node (docs/operations/networks.md)"
     ))
+}
+
+/// A node's indexes stand still while it fetches a snapshot, which can take minutes.
+fn snapshot_progress(member: &MemberFacts) -> Option<String> {
+    let bytes = member.counter("snapshot_chunks_received").saturating_mul(CHUNK_LEN as u64);
+    let is_behind = member.fails(Check::CaughtUp) || member.fails(Check::Progress);
+    (is_behind && bytes > 0).then(|| {
+        format!(
+            "node {} has received about {} of snapshots since its start",
+            member.id,
+            size(bytes)
+        )
+    })
 }
 
 /// Names a member's repairs, and the file with its diverged state.

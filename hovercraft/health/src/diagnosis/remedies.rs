@@ -58,7 +58,7 @@ impl<'a> Situation<'a> {
             Cause::NoStatus(ref failure) => self.or_clear_text(self.of_status(member, failure)),
             Cause::ProbeUnacknowledged { .. } => self.of_lost_contact(member),
             Cause::OtherMulticast { usual, .. } => Remedy::SetMulticast { address: usual },
-            Cause::NarrowPath => Remedy::RaiseMtu { is_on_disk: self.is_on_disk },
+            Cause::NarrowPath { .. } => Remedy::RaiseMtu { is_on_disk: self.is_on_disk },
             Cause::Replaced if self.has_leader => Remedy::EmptyDirectory,
             Cause::Replaced => self.see_outage(),
             Cause::RolledBack if self.has_leader => Remedy::AwaitRepair,
@@ -94,6 +94,9 @@ impl<'a> Situation<'a> {
                     (None, Some(own)) => Remedy::SeeOwn(own),
                     (None, None) => self.of_lost_contact(member),
                 }
+            }
+            _ if matches!(fault, Fault::CommitsNothing { .. }) && self.has(Check::Stall) => {
+                Remedy::SeeCluster(Check::Stall)
             }
             Check::Progress | Check::Counted => self.of_lost_contact(member),
             Check::Diverged if self.has(Check::States) => Remedy::SeeCluster(Check::States),

@@ -232,6 +232,25 @@ fn a_wrong_or_silent_multicast_address_and_a_small_mtu_are_reported() {
 }
 
 #[test]
+fn a_narrow_path_names_its_sender_if_that_node_says_so() {
+    let mut facts = cluster();
+    status_of(&mut facts, 2).narrow = true;
+    let text = |facts: &Facts| findings(facts, 2)[0].cause.to_string();
+    assert!(text(&facts).contains("from another node but"), "{}", text(&facts));
+    noticed(&mut facts, 3).narrow_paths = vec![2];
+    assert!(text(&facts).contains("from node 3 but"), "{}", text(&facts));
+}
+
+#[test]
+fn snapshots_are_noted_only_while_a_node_catches_up() {
+    let mut facts = cluster();
+    status_of(&mut facts, 2).counters.replica.insert("snapshot_chunks_received".to_owned(), 8_192);
+    assert_eq!(notes(&facts), "");
+    member(&mut facts, 2).faults.push(Fault::CatchingUp { unapplied: 0 });
+    assert!(notes(&facts).starts_with("node 2 has received about 10"), "{}", notes(&facts));
+}
+
+#[test]
 fn unicast_and_foreign_requests_are_noted_only_with_a_multicast_address() {
     let mut facts = cluster();
     status_of(&mut facts, 1).fan_out = Some("unicast".to_owned());

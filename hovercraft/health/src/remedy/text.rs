@@ -284,7 +284,8 @@ fn raise_mtu(f: &mut Formatter<'_>, is_on_disk: bool) -> fmt::Result {
     };
     write!(
         f,
-        "If the link is saturated, reduce the load, because a full queue drops large packets first. Otherwise {}. {how}",
+        "If the link is saturated, reduce the load, because a full queue drops large packets first. Otherwise {}. \
+         A path below 576 bytes must be repaired instead. {how}",
         advice::MTU
     )
 }

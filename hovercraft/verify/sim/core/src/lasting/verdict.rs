@@ -209,7 +209,7 @@ impl<W: Workload> Cluster<W> {
             // The random operator also asks for changes that cannot complete.
             Cause::ChangePending(_) => true,
             // A node remembers these faults until new traffic or its next attempt shows that they have ended.
-            Cause::NarrowPath | Cause::NoMulticast { .. } | Cause::Switch(_) => true,
+            Cause::NarrowPath { .. } | Cause::NoMulticast { .. } | Cause::Switch(_) => true,
             _ => false,
         }
     }
