@@ -191,6 +191,7 @@ impl Replica {
                 if !self.leads() && (!own_session || leader_decides) {
                     return !alone;
                 }
+                self.report_late_retry(now, origin.client, kept.index);
                 self.answer_from_kept(kept, asker);
             }
             Judged::NeedsNoReply => {}

@@ -4,9 +4,11 @@
 
 use r2p2::Instant;
 use r2p2::request_id::ClientAddress;
-use raft_core::ids::{NodeId, NodeSet};
+use raft_core::entry::Payload;
+use raft_core::ids::{LogIndex, NodeId, NodeSet};
 
 use super::host_of;
+use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::replier::ReplierPolicy;
 use crate::wire::Notice;
@@ -41,6 +43,29 @@ impl Replica {
         if !silent.is_empty() && !self.scheduler.are_links_full(now) {
             let until = self.detour_end(now);
             self.intake.detours.change_host(host, until, |host| host.silent = silent);
+        }
+    }
+
+    /// Tells the leader if this follower repeats a reply that the leader sent an election timeout ago (D7). A client of
+    /// an earlier release reports nothing, and would need such a late retry for each request.
+    #[cold]
+    pub(in crate::replica::intake) fn report_late_retry(
+        &mut self,
+        now: Instant,
+        client: ClientAddress,
+        index: LogIndex,
+    ) {
+        let Some(Payload::Command(request)) = self.core.entry(index).map(|it| it.payload) else {
+            return;
+        };
+        let age_us = self.log_time_us(now).saturating_sub(request.stamp_us);
+        let is_late = age_us >= micros(self.settings.election_timeout_max);
+        if is_late && !self.leads() && self.core.leader() == Some(request.replier) {
+            self.send_notice(
+                now,
+                request.replier,
+                Notice::Relay(self.core.term(), host_of(client)),
+            );
         }
     }
 
