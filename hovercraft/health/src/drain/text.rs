@@ -78,7 +78,8 @@ fn describe_need(f: &mut Formatter<'_>, need: &Need, node: u8) -> fmt::Result {
         Need::ServiceLags => {
             write!(
                 f,
-                "no majority serves without node {node}: the service of another voter hangs or lags"
+                "no majority serves without node {node}: the service of another voter hangs or lags, or its path drops \
+                 long packets"
             )
         }
         Need::DiskSpace(voters) => write!(

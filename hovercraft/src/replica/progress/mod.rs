@@ -17,6 +17,7 @@
 //!   even if their votes do not reach it.
 //! - G4. A node that has given such hints delays its next candidacy. It has the longest log, so it would otherwise win
 //!   again whenever the hinted election fails. If blocked paths explain its stall, it does not campaign at all meanwhile.
+//! - G5. A node that has no majority without its blocked paths delays its candidacy too, so no hint makes it the leader.
 
 use core::time::Duration;
 
@@ -62,6 +63,8 @@ pub(super) struct Monitor {
     without_majority: u32,
     /// G4: for how many more samples this node delays its candidacy.
     stands_back: u32,
+    /// G5.
+    is_blocked_off: bool,
     /// The applied index at the last sample, and the consecutive samples in which later entries waited for the service.
     service: (LogIndex, u32),
     /// Whether this node lacked committed entries at the last sample. It may then get too few packets for its samples.
@@ -108,6 +111,7 @@ impl Monitor {
             stuck: 0,
             without_majority: 0,
             stands_back: 0,
+            is_blocked_off: false,
             service: (LogIndex::ZERO, 0),
             is_lagging: false,
             stalled_at: None,
@@ -144,10 +148,10 @@ impl Monitor {
         self.paths.is_blocked(member)
     }
 
-    /// G4.
+    /// G4, G5.
     #[inline]
     pub(super) fn stands_back(&self) -> bool {
-        self.stands_back > 0
+        self.stands_back > 0 || self.is_blocked_off
     }
 
     /// Whether the service has been executing the same entry for an election timeout.
@@ -249,6 +253,9 @@ impl Replica {
             self.report_counted(now);
         }
         self.probe_paths(now);
+        let (configuration, blocked) = (self.core.configuration(), self.monitor.paths.blocked());
+        self.monitor.is_blocked_off = !blocked.is_empty()
+            && !configuration.is_quorum(configuration.electorate().without(blocked));
         self.probe_silent_voters(now);
         self.expire_detours(now);
     }

@@ -2,8 +2,8 @@
 //!
 //! Like path MTU discovery in RFC 8899, this needs no ICMP. A node that sends long packets to a member also sends it a
 //! long and a short probe once per election timeout. If only short probes come back, the path is *narrow*, and the
-//! outbox sends each long message there in two halves. A follower always probes its leader, which may choose it as its
-//! successor.
+//! outbox sends each long message there in two halves. A leader and its followers also probe each other without long
+//! packets, half as often. A transfer or a `drain` then finds the result ready.
 //!
 //! Invariants:
 //! - M1. A member that answers no probe is down or cut off, which says nothing about its path.
@@ -34,6 +34,9 @@ const COPIES: usize = 3;
 
 /// M6.
 const TRANSFER_EVERY: u32 = 8;
+
+/// The samples between two probes of a path between a leader and a follower, while no long packet uses it.
+const UNUSED_EVERY: u32 = 2 * SAMPLES;
 
 /// A report holds for this many samples.
 const VALID_FOR: u32 = 2 * SAMPLES;
@@ -108,6 +111,11 @@ impl Paths {
         })
     }
 
+    /// The members with a blocked path to or from this node (M4).
+    pub(super) fn blocked(&self) -> NodeSet {
+        self.members_where(Path::is_blocked)
+    }
+
     /// Whether the path to or from this member is blocked (M4).
     pub(super) fn is_blocked(&self, member: NodeId) -> bool {
         self.to[member.place()].is_blocked()
@@ -125,6 +133,8 @@ impl Replica {
         let able = self.membership.that_understand(PROGRESS, others);
         let is_stuck = self.monitor.stuck > 1;
         let used = self.outbox.take_long_destinations().or(self.paths_in_demand(is_stuck));
+        let leader = self.core.leader().map_or(NodeSet::EMPTY, NodeSet::only);
+        let watched = if self.leads() { others } else { leader };
         let paths = &mut self.monitor.paths;
         paths.number += 1;
         paths.reported_narrow = paths.reported_narrow.saturating_sub(1);
@@ -145,7 +155,9 @@ impl Replica {
             } else {
                 (is_in_doubt && path.is_answered) || (path.is_used && is_stuck)
             };
-            let is_due = (path.is_used || is_in_doubt) && number - path.probed >= SAMPLES.into();
+            let age = number - path.probed;
+            let is_due = ((path.is_used || is_in_doubt) && age >= SAMPLES.into())
+                || (watched.contains(id) && age >= UNUSED_EVERY.into());
             if !is_urgent && !is_due {
                 continue;
             }
@@ -167,7 +179,7 @@ impl Replica {
         self.offer_to_lead(now);
     }
 
-    /// The members that this node probes even if it sends them no long packets.
+    /// The members that this node probes as if it had sent them long packets.
     fn paths_in_demand(&self, is_stuck: bool) -> NodeSet {
         let (paths, voters) = (&self.monitor.paths, self.core.configuration().electorate());
         match self.core.leader() {
@@ -177,8 +189,7 @@ impl Replica {
             Some(leader) if paths.narrow().contains(leader) || paths.is_reported_narrow() => {
                 voters.or(NodeSet::only(leader)) // M5
             }
-            Some(leader) => NodeSet::only(leader),
-            None => NodeSet::EMPTY,
+            _ => NodeSet::EMPTY,
         }
     }
 
@@ -215,7 +226,7 @@ impl Replica {
         if !self.leads() || now < paths.next_transfer {
             return;
         }
-        let usable = self.counted(LogIndex::ZERO).without(paths.members_where(Path::is_blocked));
+        let usable = self.counted(LogIndex::ZERO).without(paths.blocked());
         if !self.core.configuration().is_quorum(usable)
             && self.step_aside(now, |peer| peer.member.id == from)
         {

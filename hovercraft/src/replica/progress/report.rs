@@ -68,15 +68,14 @@ impl Replica {
         let all = counted.unwrap_or(NodeSet::EMPTY);
         // Only the leader knows whose service keeps up.
         let able = if self.leads() { all.and(self.executing()) } else { all };
-        // If too few services keep up, the voters that count evidently suffice. One of those services must remain.
-        let present = if configuration.is_quorum(able) { able } else { all };
+        // A voter behind a blocked path cannot get long requests, or cannot pass them on.
+        let sound = able.without(self.monitor.paths.blocked());
+        // If too few are sound, the voters that count evidently suffice. One service that keeps up must remain.
+        let present =
+            [sound, able].into_iter().find(|&it| configuration.is_quorum(it)).unwrap_or(all);
         let spare = |half: &[Member]| {
             let there = half.iter().filter(|member| present.contains(member.id)).count();
-            // A voter behind a blocked path cannot pass long requests on, or cannot get them.
-            let is_blocked =
-                |it: &&Member| present.contains(it.id) && self.monitor.is_path_blocked(it.id);
-            let spare = there.checked_sub(half.len() / 2 + 1)?;
-            u8::try_from(spare.saturating_sub(half.iter().filter(is_blocked).count())).ok()
+            u8::try_from(there.checked_sub(half.len() / 2 + 1)?).ok()
         };
         let halves = [&configuration.voters, &configuration.outgoing];
         let is_dispensable =
@@ -92,7 +91,7 @@ impl Replica {
                 .map(|half| spare(half))
                 .min()
                 .flatten()
-                .map(|spare| if able.len() > 1 { spare } else { 0 }),
+                .map(|spare| if sound.len() > 1 { spare } else { 0 }),
             dispensable: (voters.iter().map(NodeSet::only).filter(is_dispensable))
                 .fold(NodeSet::EMPTY, NodeSet::or),
             narrow_paths: self.monitor.paths.narrow(),

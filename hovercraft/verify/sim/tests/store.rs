@@ -188,6 +188,10 @@ fn hc27_seeds_with_rare_stalls_pass() {
         954_100_558,
         // A leader whose disk hangs is cut off from a follower that last reported a full disk.
         955_014_044,
+        // Followers answer each late retry of a released client, so the leader sees none.
+        957_011_447,
+        // A hint would elect a node behind blocked paths.
+        957_013_894,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }

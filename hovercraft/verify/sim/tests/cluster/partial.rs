@@ -357,12 +357,24 @@ fn hc27d_an_idle_leader_does_not_choose_a_successor_behind_a_blocked_path() {
         for to in [leader, sound].map(|node| cluster.endpoint(node)) {
             cluster.network.limit_size(cluster.endpoint(blocked), to, 300);
         }
-        cluster.run_for(AIM).unwrap();
+        cluster.run_for(AIM + ELECTION_TIMEOUT.1).unwrap();
         assert_eq!(progress(&cluster, leader).tolerated_failures, Some(0));
         let now = cluster.own_time(leader);
         assert!(cluster.node_mut(leader).replica.hand_leadership_over(now, None));
         pass(&mut cluster, 100);
         assert_eq!(cluster.leader(), Some(sound));
+    }
+}
+
+#[test]
+fn hc27d_a_follower_behind_a_blocked_path_makes_the_other_one_indispensable() {
+    for is_receiver in [false, true] {
+        let (mut cluster, [leader, blocked, _]) = serving(1, Mode::Hovercraft);
+        let (from, to) = if is_receiver { (leader, blocked) } else { (blocked, leader) };
+        cluster.network.limit_size(cluster.endpoint(from), cluster.endpoint(to), 300);
+        cluster.run_for(AIM + ELECTION_TIMEOUT.1).unwrap();
+        let dispensable = progress(&cluster, leader).dispensable;
+        assert_eq!(Vec::from_iter(dispensable.iter().map(|id| id.number())), [blocked]);
     }
 }
 
