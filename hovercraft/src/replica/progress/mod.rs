@@ -12,7 +12,7 @@
 //! - G1. A leader tells its followers which voters count, as long as one does not. A mute follower can learn of its
 //!   fault in no other way.
 //! - G2. A leader that counts no majority gives its followers a hint (HC19). Only a follower with a working disk that
-//!   receives no data takes it. An election therefore needs a majority that could do better than this leader (HC27e).
+//!   is not catching up takes it. An election therefore needs a majority that could do better than this leader (HC27e).
 //! - G3. Later hints leave out each follower in turn. The others would always yield to the one with the longest log,
 //!   even if their votes do not reach it.
 //! - G4. A node that has given such hints delays its next candidacy. It has the longest log, so it would otherwise win
@@ -331,7 +331,9 @@ impl Replica {
         self.monitor.reported = Some((voters, SAMPLES));
         let has_disk = self.core.durable() >= self.core.last_index() && !self.has_disk_trouble(now);
         let receives = self.monitor.since_chunk <= SAMPLES || self.catch_up.has_source();
-        if is_stuck && has_disk && !receives {
+        // The data that a counted voter receives is not what the leader waits for.
+        let is_catching_up = receives && !voters.contains(self.settings.me);
+        if is_stuck && has_disk && !is_catching_up {
             self.suspect_leader(now, term);
         }
     }

@@ -192,6 +192,8 @@ fn hc27_seeds_with_rare_stalls_pass() {
         957_011_447,
         // A hint would elect a node behind blocked paths.
         957_013_894,
+        // A leader whose disk hangs keeps its only follower fetching new bodies.
+        958_000_044,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
