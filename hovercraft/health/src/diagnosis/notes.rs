@@ -89,7 +89,7 @@ fn rerouted_hosts(facts: &Facts) -> Option<String> {
     ))
 }
 
-/// A node's indexes stand still while it fetches a snapshot, which can take minutes.
+/// A node's indexes do not advance while it fetches a snapshot, which can take minutes.
 fn snapshot_progress(member: &MemberFacts) -> Option<String> {
     let bytes = member.counter("snapshot_chunks_received").saturating_mul(CHUNK_LEN as u64);
     let is_behind = member.fails(Check::CaughtUp) || member.fails(Check::Progress);

@@ -1,4 +1,4 @@
-//! A client's report of the members that it does not hear (design HC27c).
+//! Reports of the members that a client does not hear, from the client or from a follower (design HC27c).
 //!
 //! The leader ignores reports while links are full, because an answer may only have been late.
 
