@@ -84,7 +84,11 @@ impl Replica {
             return;
         }
         let (applied, last) = (Some(self.dispatch.applied), self.core.last_index());
-        let started = self.step_aside(now, |peer| peer.stored == last && peer.applied > applied);
+        // A follower that lags too is better only if this service has stopped. Otherwise it would pass leadership on.
+        let is_stuck = self.monitor.is_service_stuck(self.dispatch.applied);
+        let started = self.step_aside(now, |peer| {
+            peer.stored == last && peer.applied > applied && (peer.executes || is_stuck)
+        });
         self.counters.handed_over_full += u64::from(started);
     }
 }

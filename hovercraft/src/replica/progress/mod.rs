@@ -155,7 +155,7 @@ impl Monitor {
     }
 
     /// Whether the service has been executing the same entry for an election timeout.
-    pub(super) fn is_service_stuck(&self, applied: LogIndex) -> bool {
+    pub(in crate::replica) fn is_service_stuck(&self, applied: LogIndex) -> bool {
         self.service.0 == applied && self.service.1 > SAMPLES
     }
 

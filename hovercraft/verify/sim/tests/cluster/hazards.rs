@@ -115,6 +115,12 @@ fn hc12_a_leader_whose_application_stands_still_hands_over_under_little_load() {
     }
 }
 
+/// All services but one lag equally under an overload. A successor that is two entries ahead would transfer again.
+#[test]
+fn hc12_leaders_that_lag_equally_do_not_pass_leadership_around() {
+    assert_eq!(hovercraft_sim::run::run(960_001_036).found, Ok(()));
+}
+
 /// Multicast that misses the leader only: it lives and orders nothing. A follower says so, and clients wait no longer than for an election.
 #[test]
 fn a_leader_whom_multicast_does_not_reach_hands_over() {
