@@ -85,8 +85,8 @@ fn hint(counter: &str, stood_outside: bool) -> &'static str {
              standard R2P2)"
         }
         "handed_over_deaf" => {
-            " (this node gave up leadership, because a request reached only followers. Check its multicast, and \
-             look for packet loss)"
+            " (this node gave up leadership, because a request reached only followers. If that recurs, look for \
+             packet loss between the clients and this node, also of multicast if the cluster uses it)"
         }
         "sealed_hash_keys" => {
             " (a log entry needs another cluster key. That is normal after a key rotation, unless `hovercraft-ctl \
