@@ -25,9 +25,28 @@ impl Process {
         Self(FORKS.load(Ordering::Relaxed))
     }
 
+    /// The number of forks between the first process that used this library and this one.
+    pub(crate) fn generation(self) -> u64 {
+        self.0
+    }
+
     /// Whether the caller runs in a child of it.
     #[inline]
     pub(crate) fn has_forked(self) -> bool {
         FORKS.load(Ordering::Relaxed) != self.0
+    }
+}
+
+/// Runs `test` in a child process. Returns whether it ended without a panic.
+#[cfg(test)]
+pub(crate) fn passes_in_child(test: impl FnOnce()) -> bool {
+    // SAFETY: the child runs only `test`, and exits without the parent's exit handlers. `status` outlives the call.
+    unsafe {
+        let (child, mut status) = (libc::fork(), -1);
+        if child == 0 {
+            let result = std::panic::catch_unwind(core::panic::AssertUnwindSafe(test));
+            libc::_exit(result.is_err().into());
+        }
+        child > 0 && libc::waitpid(child, &raw mut status, 0) == child && status == 0
     }
 }

@@ -2,52 +2,31 @@
 
 use core::future::poll_fn;
 use core::net::SocketAddr;
-use core::task::{Context, Poll, Waker};
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::thread;
+use std::os::fd::AsFd as _;
 
+use futures_core::Stream;
 use hovercraft_streams::{Cursor, Listen, Notification};
 
-use super::link::wait_for;
+use super::reactor::Registration;
 use super::{ListenError, Listener, Sources};
 use crate::builder::ClientBuilder;
-use crate::ffi::Process;
 
-/// A [`Listener`] with futures. A thread of its own waits for the descriptor, and the task does all other work.
+/// A [`Listener`] with futures, and a [`Stream`] of its notifications.
+///
+/// All async listeners of a process share one thread, which only wakes their tasks. It starts when the first listener
+/// waits, and ends with the last listener.
+///
+/// The stream yields [`ListenError::Unavailable`] and continues. It yields any other error once, and then ends.
+/// `listener.next()` calls [`Self::next`], and not the method of `StreamExt`.
 #[derive(Debug)]
 pub struct AsyncListener {
     listener: Listener,
-    alarm: Option<Alarm>,
-}
-
-/// Wakes a task when the listener has work.
-#[derive(Debug)]
-struct Alarm {
-    process: Process,
-    /// The task that waits, while the thread has a timeout for it.
-    waker: Arc<Mutex<Option<Waker>>>,
-    timeouts: mpsc::Sender<Duration>,
-}
-
-/// The longest wait of the thread. It bounds how long the thread outlives its listener, or keeps an outdated timeout.
-const WAIT_MAX: Duration = Duration::from_millis(250);
-
-impl Alarm {
-    fn start(descriptor: OwnedFd) -> std::io::Result<Self> {
-        let (timeouts, received) = mpsc::channel::<Duration>();
-        let waker = Arc::new(Mutex::new(None::<Waker>));
-        let shared = Arc::clone(&waker);
-        thread::Builder::new().name("hc-listener".to_owned()).spawn(move || {
-            for timeout in received {
-                wait_for(descriptor.as_fd(), timeout.min(WAIT_MAX));
-                let waker = shared.lock().unwrap_or_else(PoisonError::into_inner).take();
-                waker.into_iter().for_each(Waker::wake);
-            }
-        })?;
-        Ok(Self { process: Process::current(), waker, timeouts })
-    }
+    registration: Registration,
+    /// Whether the stream has yielded its last item.
+    has_ended: bool,
 }
 
 impl ClientBuilder {
@@ -62,7 +41,8 @@ impl ClientBuilder {
         sources: &Sources,
     ) -> Result<AsyncListener, ListenError> {
         let listener = Listener::new(self, listen, sources)?;
-        let mut this = AsyncListener { listener, alarm: None };
+        let mut this =
+            AsyncListener { listener, registration: Registration::default(), has_ended: false };
         if !self.lazy {
             poll_fn(|task| this.poll(task, |it| Ok(it.try_connect()?.then_some(())))).await?;
         }
@@ -77,7 +57,7 @@ impl AsyncListener {
     ///
     /// As [`Listener::next`].
     pub async fn next(&mut self) -> Result<Notification, ListenError> {
-        poll_fn(|task| self.poll(task, |listener| listener.next(Duration::ZERO))).await
+        poll_fn(|task| self.poll_notification(task)).await
     }
 
     /// As [`Listener::cursor`].
@@ -92,6 +72,10 @@ impl AsyncListener {
         self.listener.node()
     }
 
+    fn poll_notification(&mut self, task: &Context<'_>) -> Poll<Result<Notification, ListenError>> {
+        self.poll(task, |listener| listener.next(Duration::ZERO))
+    }
+
     fn poll<T>(
         &mut self,
         task: &Context<'_>,
@@ -100,20 +84,26 @@ impl AsyncListener {
         if let Some(result) = attempt(&mut self.listener)? {
             return Poll::Ready(Ok(result));
         }
-        // The thread does not exist in a child process, and its channel may be locked there.
-        core::mem::forget(self.alarm.take_if(|alarm| alarm.process.has_forked()));
-        let alarm = match &mut self.alarm {
-            Some(alarm) => alarm,
-            None => {
-                let started = self.listener.as_fd().try_clone_to_owned().and_then(Alarm::start);
-                self.alarm.insert(started.map_err(|error| ListenError::Setup(error.to_string()))?)
-            }
-        };
-        let mut waker = alarm.waker.lock().unwrap_or_else(PoisonError::into_inner);
-        if waker.replace(task.waker().clone()).is_none() {
-            // The thread ends only when the sender is dropped.
-            let _ = alarm.timeouts.send(self.listener.timeout());
-        }
+        self.registration
+            .wake_when_ready(self.listener.as_fd(), self.listener.timeout(), task.waker())
+            .map_err(|error| {
+                ListenError::Setup(format!(
+                    "cannot wait for events: {error}. Check the limits on threads and open files (`ulimit -a`)"
+                ))
+            })?;
         Poll::Pending
+    }
+}
+
+impl Stream for AsyncListener {
+    type Item = Result<Notification, ListenError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let item = ready!(self.poll_notification(task));
+        self.has_ended = !matches!(item, Ok(_) | Err(ListenError::Unavailable(_)));
+        Poll::Ready(Some(item))
     }
 }

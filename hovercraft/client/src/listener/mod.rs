@@ -21,6 +21,7 @@
 mod asynchronous;
 mod connection;
 mod link;
+mod reactor;
 mod reader;
 
 use core::net::SocketAddr;

@@ -1,0 +1,6 @@
+//! Tests of the SDK, through its public API.
+#![cfg(feature = "testing")]
+#![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
+
+mod listeners;
+mod support;
