@@ -41,6 +41,7 @@ mod closing;
 mod config;
 mod congestion;
 mod contacts;
+mod deadlines;
 mod fan_out;
 mod fast_path;
 mod leader;
@@ -134,6 +135,7 @@ pub struct Client {
     retries_refused: bool,
     /// When a server last replied to a unicast request.
     heard_at: Instant,
+    silence: Option<deadlines::Silence>,
     closing: bool,
     /// The earliest time at which the closing request is given up.
     closes_by: Instant,
@@ -198,6 +200,7 @@ impl Client {
             batches: true,
             retries_refused: true,
             heard_at: Instant::ZERO,
+            silence: None,
             closing: false,
             closes_by: Instant::ZERO,
             is_abandoned: false,
@@ -307,6 +310,9 @@ impl Client {
                 break;
             }
             self.end(place, |tag, number| Event::NotSent { tag, number });
+        }
+        if self.requests.scan_at <= now {
+            self.expire_unsent();
         }
         if self.reply_window.is_some() {
             self.advance_reply_window();

@@ -126,14 +126,27 @@ impl Conversation {
             "client" => self.begin(words),
             "submit" => {
                 let tag = words[2].parse().unwrap();
-                let (body, now) = (bytes(&words[3..]), self.now);
+                let body = words[3..].iter().copied().filter(|it| !it.starts_with("timeout_ms="));
+                let body = Vec::from_iter(body);
+                let (body, now) = (bytes(&body), self.now);
                 let submitted = match words[1] {
                     "stale" => self.client().submit_stale_read(now, &body, tag),
                     word => self.client().submit(now, policy(word), &body, tag),
                 };
                 match submitted {
-                    Ok(number) => drop(self.numbers.insert(tag, number)),
+                    Ok(number) => {
+                        self.numbers.insert(tag, number);
+                        if let ms @ 1.. = value(words, "timeout_ms", 0) {
+                            self.client().set_timeout(number, now, Duration::from_millis(ms));
+                        }
+                    }
                     Err(error) => writeln!(printed, "not taken: {error}").unwrap(),
+                }
+            }
+            "give-up" => {
+                let (now, number) = (self.now, self.numbers[&words[1].parse().unwrap()]);
+                if !self.client().give_up(now, number) {
+                    printed += "not in flight\n";
                 }
             }
             "wait" => return self.wait(self.now + duration(words[1])),
@@ -185,6 +198,9 @@ impl Conversation {
         }
         if words.contains(&"optional") {
             self.client().set_session_optional();
+        }
+        if words.contains(&"prefer-read-index") {
+            self.client().prefer_read_index();
         }
         if words.contains(&"deferred") {
             self.client().defer_session();

@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - P1. Numbers start at a random value and never restart. A request keeps its number in another session, or in none.
-//! - P2. The client continues without sessions if the server declines one, or leaves a request waiting for half of its
-//!   timeout. It never tries again.
+//! - P2. The client continues without sessions if the server declines one, or leaves a request waiting for half of the
+//!   configured timeout. It never tries again.
 //! - P3. The requests of a lost session move to the next one, unless the same process may have executed them. An
 //!   execution renews the session, so only a restart can end the session soon after one.
 //! - P4. A request moves only if its last attempt was within the time in which one without a session is retried (HC7c).
@@ -51,7 +51,8 @@ impl Client {
     /// When the client stops waiting for an optional session (P2). `None` while no request waits.
     pub(super) fn fallback_time(&self) -> Option<Instant> {
         let oldest = self.requests.get(self.requests.find(self.numbers.floor())?);
-        Some(oldest.give_up_at.saturating_sub(self.config.give_up_after / 2))
+        let timeout = self.config.give_up_after;
+        Some((oldest.submitted_at(timeout) + timeout).saturating_sub(timeout / 2))
     }
 
     /// Whether this reply to the opening request rules out an optional session. A server that knows no sessions has
@@ -81,7 +82,7 @@ impl Client {
             let give_up_at = open.give_up_at;
             let first_sent = match open.tries {
                 1 => open.sent_at,
-                _ => give_up_at.saturating_sub(client.config.give_up_after),
+                _ => open.submitted_at(client.config.give_up_after),
             };
             let moves = client.now <= first_sent + lost.expiry / 2
                 && open.sent_at <= first_sent + repeat_within

@@ -215,7 +215,7 @@ impl Client {
 
     /// The read's server has not answered it without an entry, and is skipped (I2). One that has refused it is only
     /// busy.
-    fn leave_server(&mut self, place: Place) {
+    pub(super) fn leave_server(&mut self, place: Place) {
         let open = self.requests.get_mut(place);
         let left = open.read_index_server.take().zip(self.read_index.as_mut());
         let server = left.and_then(|(server, state)| state.servers.get_mut(usize::from(server)));

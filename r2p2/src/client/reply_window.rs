@@ -76,7 +76,8 @@ impl Client {
         let Some(last) = self.reply_window.take_if(|it| it.ends_at <= self.now) else { return };
         let reserve = (self.period() * RESERVE).min(self.config.give_up_after / 4);
         while let Some(place) = self.requests.oldest_fresh()
-            && self.requests.get(place).give_up_at <= self.now + reserve
+            && let open = self.requests.get(place)
+            && open.give_up_at <= self.now + open.limit_reserve(reserve)
         {
             self.end(place, |tag, number| Event::NotSent { tag, number }); // W4
         }

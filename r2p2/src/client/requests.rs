@@ -33,6 +33,14 @@ const TURN: u64 = BUCKETS as u64;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Number(pub(super) u64);
 
+/// The timeout of a request that does not use the configured one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnTimeout {
+    pub(super) submitted_at: Instant,
+    /// It may have begun before the submission.
+    pub(super) length: Duration,
+}
+
 /// A request that has no outcome yet.
 #[derive(Clone, Debug)]
 pub(super) struct Open {
@@ -85,6 +93,7 @@ pub(super) struct Open {
     /// No try after this.
     pub(super) repeat_until: Instant,
     pub(super) give_up_at: Instant,
+    pub(super) own_timeout: Option<OwnTimeout>,
     /// Time in the wheel.
     due: Instant,
 }
@@ -96,6 +105,8 @@ pub(super) struct Requests {
     turned_to: u64,
     /// All buckets after that one and before this one are empty. It is the maximum for an empty wheel.
     filled_from: u64,
+    /// Before this time, the unsent requests time out in the order of their list.
+    pub(super) scan_at: Instant,
 }
 
 impl Key for Number {
@@ -146,8 +157,27 @@ impl Open {
             heard_at: None,
             repeat_until: give_up_at,
             give_up_at,
+            own_timeout: None,
             due: Instant::ZERO,
         }
+    }
+
+    /// When it was submitted, given the configured timeout.
+    pub(super) fn submitted_at(&self, give_up_after: Duration) -> Instant {
+        match self.own_timeout {
+            Some(own) => own.submitted_at,
+            None => self.give_up_at.saturating_sub(give_up_after),
+        }
+    }
+
+    /// Limits a time that is kept in reserve to a quarter of its own timeout.
+    pub(super) fn limit_reserve(&self, reserve: Duration) -> Duration {
+        self.own_timeout.map_or(reserve, |own| reserve.min(own.length / 4))
+    }
+
+    /// Whether it was ever sent. An ordered read that is queued again has no tries.
+    pub(super) fn has_left(&self) -> bool {
+        self.tries > 0 || (self.is_queued && self.stale_attempt.is_none())
     }
 
     /// Makes it a request that has not been sent.
@@ -185,7 +215,8 @@ impl Open {
 impl Requests {
     pub(super) fn new(capacity: usize, seed: u64, now: Instant) -> Self {
         let turned_to = ticks(now);
-        Self { table: Table::new(capacity, LISTS, seed), turned_to, filled_from: u64::MAX }
+        let table = Table::new(capacity, LISTS, seed);
+        Self { table, turned_to, filled_from: u64::MAX, scan_at: Instant::MAX }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -255,6 +286,11 @@ impl Requests {
         self.table.first(FRESH)
     }
 
+    /// The unsent request that was submitted after this one.
+    pub(super) fn next_fresh(&self, place: Place) -> Option<Place> {
+        self.table.next(place)
+    }
+
     /// Queues the request for an immediate retry.
     pub(super) fn repeat(&mut self, place: Place) {
         let open = self.table.value_mut(place);
@@ -321,7 +357,8 @@ impl Requests {
         if self.len() == 0 {
             return None;
         }
-        let fresh = self.table.first(FRESH).map(|place| self.get(place).give_up_at);
+        let fresh =
+            self.table.first(FRESH).map(|place| self.get(place).give_up_at.min(self.scan_at));
         let wheel = (self.filled_from..self.turned_to + TURN + 1)
             .find(|&tick| self.table.first(bucket(tick)).is_some())
             .map(Duration::from_millis);

@@ -172,7 +172,7 @@ impl Client {
     }
 
     /// R2. A server that has answered a later read has only lost a packet.
-    fn skip_server(&mut self, place: Place) {
+    pub(super) fn skip_server(&mut self, place: Place) {
         let open = self.requests.get(place);
         let server = open.sent_to.and_then(|server| self.stale.servers.get_mut(server));
         if let Some(server) = server.filter(|it| it.heard_at.is_none_or(|at| at <= open.sent_at)) {
