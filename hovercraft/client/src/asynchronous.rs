@@ -15,35 +15,33 @@
 //! of tasks can each have a call in flight.
 //!
 //! Invariants:
-//! - F1. A call is queued when its future is first polled. It is never sent if its future is dropped while it is
-//!   queued. A call that was sent may be executed even if its future is dropped. [`AsyncClient::submit`] queues at
-//!   once, and its request is sent whatever happens to its future.
-//! - F2. Every call ends. It is queued for at most the request timeout, and then waits at most as long for the reply.
+//! - F1. A call is queued when its future is first polled, or at once by [`AsyncClient::call_within`]. It is not sent
+//!   or retried after its future is dropped. A call that was sent may still be executed. [`AsyncClient::submit`] queues
+//!   at once, and its request is sent whatever happens to its future.
+//! - F2. Every call ends within its timeout, which counts from the time at which it was queued.
 //! - F3. When the last clone is dropped and the last call has ended, the session is closed and the thread exits.
 //! - F4. Calls are submitted in the order in which they were queued.
 
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak, mpsc};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread;
 
-use dataplane::backend::Instant;
 use dataplane::error::BackendError;
 use dataplane::udp::Waker;
 use futures_channel::oneshot;
+use r2p2::client::ReadIndexCounters;
 
 use crate::builder::ClientBuilder;
-use crate::client::{Answer, Client, Completion, Kind};
-use crate::error::{CallError, ConnectError, SessionEnd, SubmitError};
+use crate::client::{Answer, Client, Deadline, Kind};
+use crate::error::{CallError, ConnectError, SessionEnd};
 use crate::ffi::Process;
 
-/// How long the thread waits for packets and calls when nothing else is due.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+mod worker;
 
-/// The timeout for closing the session.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+use worker::Worker;
 
 /// A client for asynchronous code, on any executor.
 ///
@@ -63,8 +61,38 @@ struct Call {
     kind: Option<Kind>,
     body: Vec<u8>,
     ended: Ended,
-    /// Whether dropping the future withdraws it (F1).
+    /// Whether dropping the future cancels it (F1).
     is_cancelable: bool,
+    deadline: Deadline,
+}
+
+/// The state of a call's future.
+struct Pending {
+    end: oneshot::Receiver<Result<Answer, CallError>>,
+    /// The session stays open while a future exists.
+    inbox: Option<Arc<Inbox>>,
+    /// Whether the thread must learn of the drop (F1).
+    cancels: bool,
+}
+
+impl Pending {
+    async fn result(mut self) -> Result<Answer, CallError> {
+        // The thread exits with calls in flight only if it panics.
+        let result = (&mut self.end).await.unwrap_or(Err(CallError::Unknown));
+        self.cancels = false;
+        result
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        if let Some(inbox) = self.inbox.as_ref().filter(|_| self.cancels) {
+            // In this order, so that the thread finds the channel closed.
+            self.end.close();
+            inbox.has_dropped_call.store(true, Ordering::Release);
+            inbox.waker.wake();
+        }
+    }
 }
 
 /// What the tasks share with the thread. It outlasts the last clone.
@@ -72,6 +100,7 @@ struct Call {
 struct Shared {
     calls: Vec<Call>,
     cluster_id: Option<u64>,
+    read_index_counters: Option<ReadIndexCounters>,
     /// The tasks that wait for the closing of the session.
     closers: Vec<oneshot::Sender<bool>>,
 }
@@ -84,6 +113,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 struct Inbox {
     shared: Arc<Mutex<Shared>>,
+    /// It is outside the lock, because a child process may drop a future of its parent.
+    has_dropped_call: Arc<AtomicBool>,
     end: Mutex<End>,
     waker: Waker,
     process: Process,
@@ -132,8 +163,10 @@ impl AsyncClient {
                 let inbox = Arc::new(Inbox {
                     shared: Arc::new(Mutex::new(Shared {
                         cluster_id: client.cluster_id(),
+                        read_index_counters: client.read_index_counters(),
                         ..Shared::default()
                     })),
+                    has_dropped_call: Arc::default(),
                     end: Mutex::default(),
                     waker,
                     process: Process::current(),
@@ -152,14 +185,30 @@ impl AsyncClient {
 
     /// Sends a request and waits for its reply.
     ///
-    /// Dropping the future does not cancel a request that was already sent. As after [`CallError::Unknown`], the
-    /// request may still be executed.
+    /// The call begins when its future is first polled, and ends within the request timeout. Dropping the future stops
+    /// the retries. As after [`CallError::Unknown`], a request that was already sent may still be executed.
     ///
     /// # Errors
     ///
     /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
     pub async fn call(&self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
-        self.request(Some(kind), body, true).await
+        self.request(Some(kind), body, self.timeout(), true).await
+    }
+
+    /// Like [`Self::call`], with its own timeout. It queues the request now, and the timeout counts from now.
+    ///
+    /// [`Client::call_within`] describes the timeout. Dropping the future cancels the call.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::call_within`].
+    pub fn call_within(
+        &self,
+        kind: Kind,
+        body: &[u8],
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Answer, CallError>> + Send + use<> {
+        self.request(Some(kind), body, timeout, true)
     }
 
     /// Like [`Self::call`], but queues the request now and not when the future is first polled. So the requests of an
@@ -176,7 +225,7 @@ impl AsyncClient {
         kind: Kind,
         body: &[u8],
     ) -> impl Future<Output = Result<Answer, CallError>> + Send + use<> {
-        self.request(Some(kind), body, false)
+        self.request(Some(kind), body, self.timeout(), false)
     }
 
     /// Sends a read that one node answers from its own state. See [`Client::read_stale`] for its guarantees.
@@ -185,13 +234,20 @@ impl AsyncClient {
     ///
     /// [`CallError`]. A request that would change state is refused.
     pub async fn read_stale(&self, body: &[u8]) -> Result<Answer, CallError> {
-        self.request(None, body, true).await
+        self.request(None, body, self.timeout(), true).await
     }
 
     /// The ID of the cluster in which the latest session was opened. See [`Client::cluster_id`].
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         lock(&self.own_inbox()?.shared).cluster_id
+    }
+
+    /// How many reads were answered without a log entry, and how many fell back to the log. `None` if this client does
+    /// not use ReadIndex. The counts include every call that has ended.
+    #[must_use]
+    pub fn read_index_counters(&self) -> Option<ReadIndexCounters> {
+        lock(&self.own_inbox()?.shared).read_index_counters
     }
 
     /// Waits until a [kept-alive](ClientBuilder::keep_alive) session ends. For any other client it never completes.
@@ -216,30 +272,32 @@ impl AsyncClient {
         closed.await.unwrap_or(false)
     }
 
+    fn timeout(&self) -> Duration {
+        self.inbox.builder.request_timeout
+    }
+
     fn request(
         &self,
         kind: Option<Kind>,
         body: &[u8],
+        timeout: Duration,
         is_cancelable: bool,
     ) -> impl Future<Output = Result<Answer, CallError>> + Send + use<> {
+        let deadline = Deadline::after(self.inbox.builder.clock.now(), timeout);
         let (ended, end) = oneshot::channel();
-        match self.own_inbox() {
-            Some(inbox) => inbox.take(Call { kind, body: body.to_vec(), ended, is_cancelable }),
+        let inbox = self.own_inbox().cloned();
+        match &inbox {
+            Some(inbox) => {
+                inbox.take(Call { kind, body: body.to_vec(), ended, is_cancelable, deadline });
+            }
             None => drop(ended.send(Err(CallError::NotSent))),
         }
-        // The session stays open while a future exists.
-        let client = self.clone();
-        async move {
-            // The thread exits with calls in flight only if it panics.
-            let result = end.await.unwrap_or(Err(CallError::Unknown));
-            drop(client);
-            result
-        }
+        Pending { end, inbox, cancels: is_cancelable }.result()
     }
 
     /// The queue of this process. After `fork` it starts a thread, and waits until that has a socket. The session opens
     /// later, so calls keep their order (F4).
-    fn own_inbox(&self) -> Option<&Inbox> {
+    fn own_inbox(&self) -> Option<&Arc<Inbox>> {
         let mut inbox = &self.inbox;
         while inbox.process.has_forked() {
             if inbox.child.get().is_none() {
@@ -287,141 +345,4 @@ fn connect(builder: &ClientBuilder) -> Result<(Client, Waker), ConnectError> {
     let socket = builder.socket()?;
     let (address, waker) = (socket.own(), socket.waker());
     Ok((builder.connect_on(socket, address)?, waker))
-}
-
-/// The state of the background thread.
-struct Worker {
-    client: Client,
-    inbox: Weak<Inbox>,
-    shared: Arc<Mutex<Shared>>,
-    timeout: Duration,
-    /// The reply channel of each call in flight, indexed by tag.
-    ends: Vec<Option<Ended>>,
-    free: Vec<u64>,
-    /// Calls that wait for space in the window, with their deadlines.
-    waiting: VecDeque<(Call, Instant)>,
-    /// The same for stale reads, which must not wait behind calls that need the session.
-    waiting_stale: VecDeque<(Call, Instant)>,
-    /// Swapped with the inbox's vector, so that both allocations are reused.
-    taken: Vec<Call>,
-}
-
-impl Worker {
-    fn new(client: Client, inbox: &Arc<Inbox>) -> Self {
-        let (waiting, waiting_stale, taken) = (VecDeque::new(), VecDeque::new(), Vec::new());
-        Self {
-            client,
-            inbox: Arc::downgrade(inbox),
-            shared: Arc::clone(&inbox.shared),
-            timeout: inbox.builder.request_timeout,
-            ends: Vec::new(),
-            free: Vec::new(),
-            waiting,
-            waiting_stale,
-            taken,
-        }
-    }
-
-    /// Runs until all clones are dropped and every call has ended (F3), then closes the session.
-    fn run(mut self) {
-        loop {
-            let is_alone = !self.take_calls();
-            let has_submitted =
-                self.submit(|all| &mut all.waiting) | self.submit(|all| &mut all.waiting_stale);
-            let (session, end) = (self.client.session(), self.client.session_end());
-            self.client.turn();
-            if session != self.client.session() {
-                lock(&self.shared).cluster_id = self.client.cluster_id();
-            }
-            let reason = self.client.session_end();
-            if reason != end
-                && let Some(inbox) = self.inbox.upgrade()
-            {
-                inbox.update_end(|end| end.reason = reason);
-            }
-            let mut has_ended = false;
-            while let Some(completion) = self.client.next_completion() {
-                self.end(completion);
-                has_ended = true;
-            }
-            let fronts =
-                [&self.waiting, &self.waiting_stale].into_iter().filter_map(VecDeque::front);
-            let queued_deadline = fronts.map(|(_, until)| *until).min();
-            if is_alone && queued_deadline.is_none() && self.client.open() == 0 {
-                let is_closed = self.client.close(CLOSE_TIMEOUT);
-                for closer in lock(&self.shared).closers.drain(..) {
-                    let _ = closer.send(is_closed);
-                }
-                return;
-            }
-            // A new session has room for the calls that wait.
-            if !has_submitted && !has_ended && session == self.client.session() && reason == end {
-                let now = self.client.now();
-                let due = self.client.deadline().into_iter().chain(queued_deadline).min();
-                let wait = due.map_or(WAIT_MAX, |due| due.saturating_sub(now).min(WAIT_MAX));
-                self.client.wait(wait);
-            }
-        }
-    }
-
-    /// Takes the queued calls. Returns false when all clones are dropped.
-    fn take_calls(&mut self) -> bool {
-        // In this order, so that no call is queued after the last swap.
-        let has_clones = self.inbox.upgrade().is_some();
-        core::mem::swap(&mut lock(&self.shared).calls, &mut self.taken);
-        let until = self.client.now() + self.timeout;
-        for call in self.taken.drain(..) {
-            let queue =
-                if call.kind.is_some() { &mut self.waiting } else { &mut self.waiting_stale };
-            queue.push_back((call, until));
-        }
-        has_clones
-    }
-
-    /// Submits calls in order while the window has space. Returns whether it submitted any.
-    fn submit(&mut self, queue: fn(&mut Self) -> &mut VecDeque<(Call, Instant)>) -> bool {
-        let mut submitted = false;
-        while let Some((call, until)) = queue(self).pop_front() {
-            if call.is_cancelable && call.ended.is_canceled() {
-                continue; // F1
-            }
-            let tag = self.free.last().copied().unwrap_or(self.ends.len() as u64);
-            let accepted = match call.kind {
-                Some(kind) => self.client.submit(kind, &call.body, tag),
-                None => self.client.submit_stale_read(&call.body, tag),
-            };
-            match accepted {
-                Ok(_) => {
-                    self.keep(tag, call.ended);
-                    submitted = true;
-                }
-                Err(SubmitError::Full) if self.client.now() < until => {
-                    queue(self).push_front((call, until));
-                    break;
-                }
-                Err(SubmitError::Full) => drop(call.ended.send(Err(CallError::NotSent))),
-                Err(error) => drop(call.ended.send(Err(error.into()))),
-            }
-        }
-        submitted
-    }
-
-    /// Stores the reply channel for `tag`, which is the last free tag or a new one.
-    fn keep(&mut self, tag: u64, ended: Ended) {
-        if self.free.pop().is_none() {
-            self.ends.push(Some(ended));
-        } else if let Some(end) = usize::try_from(tag).ok().and_then(|at| self.ends.get_mut(at)) {
-            *end = Some(ended);
-        }
-    }
-
-    fn end(&mut self, completion: Completion) {
-        let Completion { tag, result, .. } = completion;
-        let end = usize::try_from(tag).ok().and_then(|at| self.ends.get_mut(at));
-        if let Some(ended) = end.and_then(Option::take) {
-            self.free.push(tag);
-            // The receiver is gone if the call was dropped.
-            let _ = ended.send(result);
-        }
-    }
 }

@@ -231,7 +231,7 @@ impl ClientBuilder {
     }
 
     /// The timeout of a request. After it, the outcome is unknown. The default is 5 s. Keep it below half of the
-    /// cluster's `limits.session_expiry`.
+    /// cluster's `limits.session_expiry`. For a call, it includes the waits for a session and for space in the window.
     pub fn request_timeout(self, request_timeout: Duration) -> Self {
         Self { request_timeout: request_timeout.min(TIME_MAX), ..self }
     }

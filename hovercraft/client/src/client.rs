@@ -21,6 +21,7 @@ use crate::setup::{
     check_prefix, check_session, endpoint_config, has_optional_session, own_key, seen_from,
 };
 
+mod calls;
 mod closing;
 mod cluster_id;
 mod fork;
@@ -33,6 +34,7 @@ mod switches;
 mod timestamps;
 mod types;
 
+pub(crate) use calls::Deadline;
 pub use types::{Answer, Completion, Kind};
 
 use closing::ClosingEndpoint;
@@ -149,47 +151,6 @@ impl<Q: Queue> Client<Q> {
         })
     }
 
-    /// Sends a request and waits for its reply.
-    ///
-    /// Requests from [`Self::submit`] make progress meanwhile, and their completions are kept for the next
-    /// [`Self::poll`]. The call blocks for at most two request timeouts: one to send the request and one for the reply.
-    ///
-    /// # Errors
-    ///
-    /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
-    pub fn call(&mut self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
-        self.call_with(|client| client.submit(kind, body, 0))
-    }
-
-    /// Submits a request with `submit`, and waits for its reply.
-    fn call_with(
-        &mut self,
-        submit: impl Fn(&mut Self) -> Result<u64, SubmitError>,
-    ) -> Result<Answer, CallError> {
-        self.follow_fork();
-        let number = self.submit_within(self.timeout, submit)?;
-        self.await_reply(number)
-    }
-
-    /// Waits for the reply to the request that was submitted last.
-    fn await_reply(&mut self, number: u64) -> Result<Answer, CallError> {
-        if self.session_end().is_some() {
-            self.ready.pop_back();
-            return Err(keep_alive::ENDED);
-        }
-        self.flush();
-        let mut before = self.ready.len();
-        loop {
-            // Each completion is inspected once. Those of other requests keep their order.
-            let found = self.ready.iter().skip(before).position(|ready| ready.number == number);
-            if let Some(completion) = found.and_then(|place| self.ready.remove(before + place)) {
-                return completion.result;
-            }
-            before = self.ready.len();
-            self.turn_or_wait(WAIT_MAX);
-        }
-    }
-
     /// Queues a request for the next [`Self::flush`], [`Self::turn`] or [`Self::poll`], and returns its number. Its
     /// completion carries `tag`.
     ///
@@ -297,11 +258,7 @@ impl<Q: Queue> Client<Q> {
             queue.ask(now, self.group, endpoint.servers());
         }
         self.flush();
-        while let Some(event) = self.endpoint.poll_event() {
-            if !self.keep_alive.as_mut().is_some_and(|it| it.observe(&event, now)) {
-                self.on_event(event, now, &mut take);
-            }
-        }
+        self.take_events(now, &mut take);
         if self.keep_alive.as_mut().is_some_and(|it| it.tick(&mut self.endpoint, now)) {
             self.flush();
         }
@@ -427,22 +384,6 @@ impl<Q: Queue> Client<Q> {
         self.closed && !self.endpoint.is_session_abandoned()
     }
 
-    /// Submits as soon as the window has space, which happens when other requests end or a new session opens.
-    fn submit_within<T>(
-        &mut self,
-        timeout: Duration,
-        submit: impl Fn(&mut Self) -> Result<T, SubmitError>,
-    ) -> Result<T, CallError> {
-        let until = self.queue.now().saturating_add(timeout);
-        loop {
-            match submit(self) {
-                Err(SubmitError::Full) if self.queue.now() < until => self.turn_or_wait(WAIT_MAX),
-                Err(SubmitError::Full) => return Err(CallError::NotSent),
-                other => return Ok(other?),
-            }
-        }
-    }
-
     /// Waits for a packet, the endpoint's next deadline or `at_most`, then runs a turn.
     fn turn_or_wait(&mut self, at_most: Duration) {
         let due = self.endpoint.deadline().map(|at| at.saturating_sub(self.queue.now()));
@@ -451,6 +392,16 @@ impl<Q: Queue> Client<Q> {
             self.queue.wait(wait);
         }
         self.turn();
+    }
+
+    /// Handles the endpoint's events, and passes the completions to `take`.
+    #[inline(always)]
+    fn take_events(&mut self, now: Instant, take: &mut impl FnMut(Completion)) {
+        while let Some(event) = self.endpoint.poll_event() {
+            if !self.keep_alive.as_mut().is_some_and(|it| it.observe(&event, now)) {
+                self.on_event(event, now, take);
+            }
+        }
     }
 
     #[inline(always)]

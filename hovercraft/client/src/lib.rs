@@ -66,7 +66,7 @@
 //!
 //! # Invariants
 //!
-//! - U1. Every accepted request produces one [`Completion`], within the request timeout of its submission.
+//! - U1. Every accepted request produces one [`Completion`], within its timeout.
 //! - U2. An unknown outcome is reported as unknown. A timeout is never reported as "not executed", and neither is a
 //!   refusal that may apply to only one of several copies ([`CallError::may_have_been_executed`]).
 //! - U3. A submitted request is either rejected at once or sent by the next flush. The client has no hidden queue for

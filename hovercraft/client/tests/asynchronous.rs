@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Waker};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_executor::{ThreadPool, block_on};
 use futures_util::future::join_all;
@@ -105,6 +105,75 @@ fn f2_every_call_ends() {
     assert_eq!(of(CallError::Unknown) + of(CallError::NotSent), 10, "{ends:?}");
     let long = vec![0; 64 << 20];
     assert!(matches!(block_on(client.call(Kind::Write, &long)), Err(CallError::Submit(_))));
+}
+
+#[test]
+fn f2_the_wait_for_the_window_counts_towards_the_timeout() {
+    let server = TestServer::start(Mode::Raft, Box::new(Kv::default()), 1);
+    let timeout = Duration::from_secs(3);
+    let builder = options().builder(&server.cluster(&[])).request_timeout(timeout);
+    let client = block_on(builder.connect_async()).unwrap();
+    server.faults().silent.store(true, Relaxed);
+    let first = client.call_within(Kind::Write, &increment(), timeout * 2 / 3);
+    let begin = Instant::now();
+    assert_eq!(block_on(add(&client)), Err(CallError::Unknown));
+    assert!(begin.elapsed() >= timeout);
+    testing::timely!(begin.elapsed() < timeout * 3 / 2, "the call took {:?}", begin.elapsed());
+    assert_eq!(block_on(first), Err(CallError::Unknown));
+}
+
+#[test]
+fn f2_each_call_has_its_own_timeout() {
+    let server = TestServer::start(Mode::Raft, Box::new(Kv::default()), 1);
+    let builder = options().builder(&server.cluster(&[])).request_timeout(Duration::from_millis(1));
+    let client = block_on(builder.connect_async()).unwrap();
+    let call = |timeout| client.call_within(Kind::Write, &increment(), timeout);
+    assert_eq!(block_on(call(Duration::ZERO)), Err(CallError::NotSent));
+    server.faults().silent.store(true, Relaxed);
+    let (sent, queued) = (call(Duration::MAX), call(Duration::MAX));
+    assert_eq!(block_on(call(Duration::from_millis(100))), Err(CallError::NotSent));
+    server.faults().silent.store(false, Relaxed);
+    assert!(block_on(sent).is_ok() && block_on(queued).is_ok());
+    assert_eq!(server.faults().executed.load(Relaxed), 2);
+}
+
+#[test]
+fn f1_a_dropped_call_is_not_retried_and_frees_its_place() {
+    for is_ordered in [false, true] {
+        let server = TestServer::start(Mode::Raft, Box::new(Kv::default()), 4);
+        let builder = options().builder(&server.cluster(&[]));
+        let builder = if is_ordered { builder.ordered().keep_alive() } else { builder };
+        let client = block_on(builder.connect_async()).unwrap();
+        let faults = server.faults();
+        faults.lose_request_every.store(1, Relaxed);
+        let before = faults.requests.load(Relaxed);
+        let call = |timeout| client.call_within(Kind::Write, &increment(), timeout);
+        let calls = [SOON; 20].map(call);
+        while faults.requests.load(Relaxed) < before + 4 {
+            thread::sleep(Duration::from_millis(1));
+        }
+        drop(calls);
+        // This call is sent only if the others have left the window.
+        assert_eq!(block_on(call(Duration::from_millis(1_500))), Err(CallError::Unknown));
+        // Lets the server lose the last retry, even after a stall.
+        thread::sleep(Duration::from_secs(1));
+        faults.lose_request_every.store(0, Relaxed);
+        assert_eq!(block_on(add(&client)), Ok(1));
+    }
+}
+
+#[test]
+fn read_index_counters_include_the_calls_that_have_ended() {
+    let server = TestServer::start(Mode::Raft, Box::new(Kv::default()), 64);
+    let builder = options().builder(&server.cluster(&[]));
+    assert_eq!(block_on(builder.connect_async()).unwrap().read_index_counters(), None);
+    let client = block_on(builder.read_index().connect_async()).unwrap();
+    let mut get = Vec::new();
+    Request::Get { key: b"n" }.encode(&mut get).unwrap();
+    for reads in 0..3 {
+        assert_eq!(client.read_index_counters().map(|it| it.ordered), Some(reads));
+        block_on(client.call(Kind::Read, &get)).unwrap();
+    }
 }
 
 #[test]

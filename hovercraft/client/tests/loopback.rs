@@ -3,6 +3,8 @@
 
 #[path = "loopback/builder.rs"]
 mod builder;
+#[path = "loopback/deadlines.rs"]
+mod deadlines;
 #[path = "loopback/keep_alive.rs"]
 mod keep_alive;
 #[path = "loopback/machines.rs"]

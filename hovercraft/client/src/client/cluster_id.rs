@@ -14,11 +14,13 @@ impl<Q: Queue> Client<Q> {
         kind: Kind,
         body: &[u8],
     ) -> Option<Result<Answer, CallError>> {
-        self.follow_fork();
-        let submitted = self.submit_within(self.timeout, |client| {
+        let submitted = self.submit_within(self.timeout, |client, _| {
             client.submit_in(cluster_id, kind, body, 0).transpose()
         });
-        Some(submitted.transpose()?.and_then(|number| self.await_reply(number)))
+        match submitted {
+            Ok((number, deadline)) => Some(self.await_reply(number?, deadline)),
+            Err(error) => Some(Err(error)),
+        }
     }
 
     /// Like [`Self::submit`], with the condition of [`Self::call_in`].

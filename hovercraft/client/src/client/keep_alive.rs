@@ -78,6 +78,11 @@ impl KeepAlive {
         self.open += 1;
     }
 
+    /// K3: the request that was submitted last may no longer be in flight.
+    pub(super) fn note_cancellation(&mut self) {
+        self.has_submitted = false;
+    }
+
     /// Forgets the parent's session after `fork`.
     pub(super) fn separate(&mut self) {
         (self.expiry, self.sample) = (None, None);

@@ -18,7 +18,7 @@ impl<Q: Queue> Client<Q> {
     ///
     /// [`CallError`]. A request that would change state is refused.
     pub fn read_stale(&mut self, body: &[u8]) -> Result<Answer, CallError> {
-        self.call_with(|client| client.submit_stale_read(body, 0))
+        self.call_with(self.timeout, |client, now| client.submit_stale_read_at(now, body, 0))
     }
 
     /// Like [`Self::submit`], for a [stale read](Self::read_stale).
