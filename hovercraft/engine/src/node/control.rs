@@ -1,10 +1,11 @@
-//! The control thread, which handles signals and logs events. It is not pinned and never runs on the request path.
+//! The control thread, which handles requests and logs events. It is not pinned and never runs on the request path.
 //!
 //! It polls the network half twenty times a second, or less often while nothing changes, and logs the changes. Counters
 //! reveal events that happen between two polls, such as an election or a bootstrap.
 //!
 //! `SIGHUP` reloads the key file (`keys.rs`). `SIGTERM` and `SIGINT` start a graceful shutdown (`ending.rs`), and a second
 //! signal stops the node immediately. If the service hangs in a request, the process exits after [`THREADS_MAX`].
+//! A node inside an application gets the same requests from a channel (`requests.rs`).
 
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
@@ -19,17 +20,18 @@ use tracing::{error, info, warn};
 use self::aborted_read::AbortedRead;
 use self::groups::Groups;
 use self::losses::Losses;
+use self::requests::{ReloadReply, Request, Requests};
 use crate::admin_client::responses::Namesake;
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
 use crate::node::Node;
-use crate::os::ffi::{Signal, Signals};
 
 mod aborted_read;
 mod ending;
 mod groups;
 mod losses;
 mod progress;
+pub(crate) mod requests;
 
 /// Interval at which the control thread polls the node.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -59,26 +61,33 @@ const TOLD_MAX: usize = 32;
 /// Why a node stopped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Ended {
-    /// A signal requested the shutdown.
+    /// A request ended it.
     Asked,
-    /// A thread violated an invariant and exited, or failed to stop.
+    /// A write or a sync in the data directory failed.
+    DiskFailed,
+    /// A thread violated an invariant and exited.
     Broken,
+    /// A thread did not stop.
+    Stuck,
 }
 
-/// Supervises a node until it stops.
-pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
+/// Supervises a node until a request or a failure ends it. The caller then passes the result to [`stop`].
+pub(crate) fn supervise(node: &mut Node, requests: &dyn Requests) -> Ended {
     let handle = node.handle();
-    AbortedRead::prepare(&handle);
+    if handle.plan().owns_process {
+        AbortedRead::prepare(&handle);
+    }
     let mut watch = Watch::new(Instant::now());
     watch.groups = Groups::of(node.take_memberships(), node.take_nic());
     loop {
         let pause = if watch.looks > CALM_AFTER { LOOK_EVERY_CALM } else { LOOK_EVERY };
         let began = Instant::now();
-        let signal = signals.wait(pause);
+        let request = requests.wait(pause);
         handle.boards().disk.iter().for_each(|disk| disk.note_wait(began, pause));
-        match signal {
-            Some(Signal::End) => break,
-            Some(Signal::Reload) => reload(&handle),
+        match request {
+            Some(Request::End) => break,
+            Some(Request::Stop) => return Ended::Asked,
+            Some(Request::Reload(reply)) => reload(&handle, reply),
             None => {}
         }
         if !node.is_whole() {
@@ -87,18 +96,27 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         watch.look(&handle, Instant::now());
     }
     info!("shutdown requested");
-    if !ending::run(&node, signals, &mut watch) {
-        return broken(&handle);
-    }
-    if let Some(ended) = cut_short(&node, signals, THREADS_MAX) {
-        // Dropping the node would wait for its threads. They exit with the process instead.
-        core::mem::forget(node);
-        return ended;
+    if ending::run(node, requests, &mut watch) { Ended::Asked } else { broken(&handle) }
+}
+
+/// Stops the threads of a node that has `ended`, and releases its resources.
+pub(crate) fn stop(mut node: Node, requests: &dyn Requests, ended: Ended) -> Ended {
+    let handle = node.handle();
+    if let Some(cut) = cut_short(&node, requests, THREADS_MAX) {
+        // Dropping the node would wait for its threads.
+        if handle.plan().owns_process {
+            core::mem::forget(node);
+        } else {
+            node.threads.clear();
+        }
+        return if ended == Ended::Asked { cut } else { ended };
     }
     drop(node);
     release(handle);
-    info!("ended");
-    Ended::Asked
+    if ended == Ended::Asked {
+        info!("ended");
+    }
+    ended
 }
 
 /// Drops the last handle, which removes the node's tc filters. Background threads drop theirs when they notice the end.
@@ -111,36 +129,42 @@ fn release(handle: Handle) {
 }
 
 fn broken(handle: &Handle) -> Ended {
-    if !handle.boards().disk.as_ref().is_some_and(|disk| disk.has_failed()) {
-        error!("a thread violated an invariant and exited. The node stops");
+    if handle.boards().disk.as_ref().is_some_and(|disk| disk.has_failed()) {
+        return Ended::DiskFailed;
     }
+    error!("a thread violated an invariant and exited. The node stops");
     Ended::Broken
 }
 
-/// Waits for the node's threads to stop. Returns an outcome if a signal or the timeout comes first.
-fn cut_short(node: &Node, signals: &Signals, most: Duration) -> Option<Ended> {
+/// Waits for the node's threads to stop. Returns an outcome if a further [`Request::End`] or the timeout comes first.
+fn cut_short(node: &Node, requests: &dyn Requests, most: Duration) -> Option<Ended> {
     let begin = Instant::now();
     while let Some(thread) = node.ends() {
-        if signals.wait(Duration::from_millis(1)) == Some(Signal::End) {
+        if matches!(requests.wait(Duration::from_millis(1)), Some(Request::End)) {
             info!(thread, "immediate shutdown requested while this thread is still running");
             return Some(Ended::Asked);
         }
         if begin.elapsed() > most {
             error!(
                 thread,
-                "this thread did not stop, so the process exits without it. The service may be stuck in its last request"
+                "this thread did not stop, so the node ends without it. The service may be stuck in its last request"
             );
-            return Some(Ended::Broken);
+            return Some(Ended::Stuck);
         }
     }
     None
 }
 
-/// Reloads the cluster keys and the certificate. On any error the node keeps the current ones.
-pub(crate) fn reload(handle: &Handle) {
+/// Reloads the cluster keys and the certificate, and logs the results. On any error the node keeps the current ones.
+pub(crate) fn reload(handle: &Handle, reply: Option<ReloadReply>) {
     info!("key file reload requested");
-    // It logs the results.
-    let _ = handle.reload_files();
+    let (certificate, keys) = handle.reload_files();
+    let errors = [certificate.err(), keys.err().map(|error| error.to_string())];
+    let error = errors.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"));
+    if let Some(reply) = reply {
+        // The sender may have stopped waiting.
+        let _ = reply.send(error.map_or(Ok(()), Err));
+    }
 }
 
 /// The state that was last logged.

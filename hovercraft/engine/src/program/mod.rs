@@ -2,6 +2,7 @@
 
 mod admission;
 pub mod cli;
+mod launch;
 pub mod recover;
 pub(crate) mod services;
 pub(crate) mod starting;
@@ -12,22 +13,19 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use dataplane::udp::BufferSizes;
-use hovercraft_config::{Cluster, ConfigError, Resources, cluster_file};
+use hovercraft_config::{Cluster, ConfigError, cluster_file};
 use stdio::eprintln;
-use tracing::{error, info, warn};
+use tracing::error;
 
 use self::cli::{BackEnd, CliError, NodeArgs};
 use self::recover::Recovery;
 use self::services::{DataDirs, Known, Services};
 use crate::node::control::{self, Ended};
-use crate::node::{Node, Wire, logs};
+use crate::node::logs;
 use crate::observer;
-use crate::os::cgroups;
 use crate::os::ffi::Signals;
-use crate::os::threads::Started;
-use crate::os::{allocator, notify};
-use crate::plan::{self, DpdkOptions, Plan, features, words};
+use crate::os::notify;
+use crate::plan::{self, Plan, features};
 use crate::service::machine;
 use crate::service::steps::Steps;
 use crate::storage::backup::{Output, Written};
@@ -186,34 +184,25 @@ pub fn check_key_files(cluster: &Cluster, id: u8) -> Result<(), String> {
     loaded.map(drop).map_err(|why| format!("admin_tls: {why}"))
 }
 
-/// Builds the node's plan, and finds its service.
+/// Builds the plan of a node that owns its process, and finds its service.
 fn plan<'a>(
     services: &'a Services,
     args: &NodeArgs,
     back_end: BackEnd,
 ) -> Result<(&'a Known, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
-    let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
-    plan.cluster.require_resolved(plan.member.data)?;
-    plan.cluster.require_resolved(plan.member.admin)?;
-    plan.credentials.load_certificate()?;
-    let plan = Plan {
-        owns_process: true,
+    let options = launch::Options {
+        group: args.group.clone(),
+        id: args.id,
+        restore: args.restore.clone(),
+        restore_open: args.restore_open,
         restore_changed_clients: args.restore_changed_clients,
-        ..plan.restoring(args.restore.clone()).restoring_open(args.restore_open)
+        back_end,
+        port: args.port.clone(),
+        pcap: args.pcap.clone().map(|file| (file, args.pcap_max.0)),
     };
-    let known = services.find(&plan.cluster, &plan.group)?;
-    let plan = match back_end {
-        BackEnd::Udp => plan,
-        BackEnd::Xdp(card) => plan.on_xdp(card),
-        BackEnd::Rdma(device) => plan.on_rdma(device),
-        BackEnd::Dpdk(eal) => {
-            let pcap = args.pcap.clone().map(|file| (file, args.pcap_max.0));
-            plan.on_dpdk(DpdkOptions { eal, port: args.port.clone(), pcap })
-        }
-    };
-    features::check_xdp(&plan.group, plan.card.is_some())?;
-    Ok((known, plan.with_profile(known.profile)))
+    let (known, plan) = launch::plan(services, cluster, options)?;
+    Ok((known, Plan { owns_process: true, ..plan }))
 }
 
 /// Runs a node until it ends.
@@ -223,61 +212,15 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return fail(&error),
     };
-    for warning in &plan.warnings {
-        warn!("{warning}");
-    }
-    if plan.dpdk.is_some() && !plan.group.node.cores.is_empty() {
-        warn!(
-            "`cores` in cluster.ron is ignored with --dpdk. Choose the cores with the EAL option -l or --lcores"
-        );
-    }
-    logs::log_start(&plan);
-    match admission::check(&plan) {
-        Ok(unchecked) => unchecked.iter().for_each(|warning| warn!("{warning}")),
-        Err(why) => return fail(&*Box::<dyn Error>::from(why)),
-    }
-    allocator::warn_if_unsuitable();
-    let wanted = plan.group.node.resources;
-    let execution = Arc::clone(&plan.execution);
-    let service = known.factory(&plan);
-    let (node, reload) =
-        starting::watched(&execution, Some(&signals), || Node::start_watched(plan, service));
-    let node = match node {
+    let mut node = match launch::start(known, plan, Some(&signals)) {
         Ok(node) => node,
-        Err(error) => return fail(&error),
+        Err(error) => return fail(&*error),
     };
-    if reload {
-        control::reload(&node.handle());
-    }
-    match node.wire() {
-        Wire::Udp(buffers) => {
-            log_buffers(*buffers, &wanted);
-            node.card().into_iter().for_each(|card| info!("{card}"));
-        }
-        Wire::Dpdk(description) => info!("{description}"),
-    }
-    if let Some(percent_of_core) = cgroups::cpu_quota() {
-        info!(percent_of_core, "the node has a CPU quota");
-    }
-    for Started { thread, core, idle } in node.started() {
-        info!(thread, core, idle = words::idle(*idle), "thread runs");
-    }
     notify::ready();
-    match control::supervise(node, &signals) {
+    let ended = control::supervise(&mut node, &signals);
+    match control::stop(node, &signals, ended) {
         Ended::Asked => ExitCode::SUCCESS,
-        Ended::Broken => ExitCode::from(FAILED),
-    }
-}
-
-fn log_buffers(BufferSizes { receive, send }: BufferSizes, wanted: &Resources) {
-    info!(receive, send, "socket buffers granted, in bytes");
-    if receive < wanted.receive_buffer || send < wanted.send_buffer {
-        warn!(
-            wanted_receive = wanted.receive_buffer,
-            wanted_send = wanted.send_buffer,
-            "the kernel granted smaller socket buffers than configured, so bursts may be dropped. To avoid that, \
-             raise net.core.rmem_max and net.core.wmem_max, or run with CAP_NET_ADMIN"
-        );
+        Ended::DiskFailed | Ended::Broken | Ended::Stuck => ExitCode::from(FAILED),
     }
 }
 

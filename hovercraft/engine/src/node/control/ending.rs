@@ -8,49 +8,54 @@ use hovercraft_health::shutdown::{Action, Event, Facts, Shutdown};
 use raft_core::ids::NodeId;
 use tracing::{info, warn};
 
+use super::requests::{Request, Requests};
 use super::{LOOK_EVERY, Watch};
 use crate::control_plane::checksums::record_last;
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::NetworkQuestion;
 use crate::node::Node;
-use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
 
 /// Extra time that a service manager is asked to wait before it kills the process.
 const END_SPARE: Duration = Duration::from_secs(5);
 
 /// Keeps serving until the threads may stop. Returns false if one of them has exited unexpectedly.
-pub(super) fn run(node: &Node, signals: &Signals, watch: &mut Watch) -> bool {
+pub(super) fn run(node: &Node, requests: &dyn Requests, watch: &mut Watch) -> bool {
     let (handle, begin) = (node.handle(), Instant::now());
     let mut shutdown = Shutdown::new(Duration::ZERO, handle.plan().group.node.stop_wait);
-    notify::ending(shutdown.duration_max() + END_SPARE);
-    let (mut signal, mut looked) = (None, begin);
+    if handle.plan().owns_process {
+        notify::ending(shutdown.duration_max() + END_SPARE);
+    }
+    let (mut is_interrupted, mut looked) = (false, begin);
     loop {
-        let actions = if signal == Some(Signal::End) {
+        let actions = if is_interrupted {
             shutdown.on_second_request()
         } else {
             let facts = facts(&handle);
             shutdown.on_facts(begin.elapsed(), facts.as_ref())
         };
+        let mut request = None;
         for action in actions {
             match action {
                 Action::Report(event) => log(&handle, &event),
                 // The next facts show whether these requests have arrived.
                 Action::Leave => _ = handle.wants_leave(),
                 Action::Transfer => _ = handle.hand_leadership_over(None),
-                Action::Check { after } => signal = signals.wait(after),
+                Action::Check { after } => request = requests.wait(after),
                 Action::Stop { record_until } => {
-                    let is_hurried = |pause| signals.wait(pause) == Some(Signal::End);
+                    let is_hurried = |pause| requests.wait(pause).is_some_and(|it| it.is_end());
                     record_last(&handle, record_until.map(|time| begin + time), is_hurried);
                     return true;
                 }
                 other => unreachable!("{other:?} is not implemented"),
             }
         }
-        match signal {
-            Some(Signal::End) => continue,
-            Some(Signal::Reload) => super::reload(&handle),
-            None => {}
+        is_interrupted = request.as_ref().is_some_and(Request::is_end);
+        if is_interrupted {
+            continue;
+        }
+        if let Some(Request::Reload(reply)) = request {
+            super::reload(&handle, reply);
         }
         if !node.is_whole() {
             return false;
@@ -78,6 +83,10 @@ fn log(handle: &Handle, event: &Event) {
         ),
         // A node on disk waits only for its own leadership transfer.
         Event::Waiting if handle.boards().disk.is_some() => {}
+        Event::Waiting if !handle.plan().owns_process => info!(
+            at_most_s = handle.plan().group.node.stop_wait.as_secs_f64(),
+            "waiting until the cluster can continue without this node"
+        ),
         Event::Waiting => info!(
             at_most_s = handle.plan().group.node.stop_wait.as_secs_f64(),
             "waiting until the cluster can continue without this node. A second signal stops it immediately. To \

@@ -10,6 +10,7 @@ use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId, Term};
 
 use super::*;
+use crate::os::ffi::Signals;
 use crate::plan::Plan;
 use crate::report::Totals;
 use crate::testing::{PATIENT_LIMITS, cluster, delayed_kv};
@@ -195,7 +196,7 @@ fn a_service_that_does_not_come_back_keeps_no_process_alive() {
     }
     let signals = Signals::block().unwrap();
     let cut = cut_short(&node, &signals, Duration::from_millis(200));
-    assert_eq!(cut, Some(Ended::Broken));
+    assert_eq!(cut, Some(Ended::Stuck));
     may_go.store(true, Ordering::Relaxed);
     assert_eq!(cut_short(&node, &signals, Duration::from_secs(60)), None);
 }
