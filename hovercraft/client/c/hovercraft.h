@@ -113,7 +113,7 @@ const char *hovercraft_version(void);
 /* Waits up to two seconds for requests in flight, closes the session and frees the client. NULL is ignored. */
 void hovercraft_close(hovercraft_client *client);
 
-/* Sends a request and waits for its outcome. Blocks for at most twice request_timeout_ms. */
+/* Sends a request and waits for its outcome. Blocks for at most request_timeout_ms. */
 hovercraft_end hovercraft_call(hovercraft_client *client, hovercraft_kind kind, const void *body, size_t length,
                                hovercraft_outcome *outcome);
 
@@ -133,6 +133,19 @@ hovercraft_taken hovercraft_submit(hovercraft_client *client, hovercraft_kind ki
 hovercraft_end hovercraft_read_stale(hovercraft_client *client, const void *body, size_t length,
                                      hovercraft_outcome *outcome);
 hovercraft_taken hovercraft_submit_stale_read(hovercraft_client *client, const void *body, size_t length, uint64_t tag);
+
+/*
+ * Sets the timeout of the requests that hovercraft_submit and hovercraft_submit_stale_read take from now on. It may be
+ * shorter or longer than request_timeout_ms. 0 restores that default.
+ */
+void hovercraft_set_submit_timeout(hovercraft_client *client, uint32_t timeout_ms);
+
+/*
+ * Gives up the requests in flight that have this tag, and returns how many there were. They are not sent again.
+ * hovercraft_poll then returns their outcomes: HOVERCRAFT_NOT_EXECUTED for a request that was never sent, and otherwise
+ * HOVERCRAFT_UNKNOWN. The search takes time in proportion to the number of requests in flight.
+ */
+size_t hovercraft_cancel(hovercraft_client *client, uint64_t tag);
 
 /*
  * Sends submitted requests, reads replies, and waits up to `timeout_ms` for an outcome. Stores up to `max` outcomes

@@ -57,12 +57,20 @@ pub(crate) struct Calls {
     pub(crate) given: Vec<Ended>,
     /// Why the session has ended, once the caller has asked.
     session_end: Option<CString>,
+    /// The timeout of submitted requests, unless it is the client's request timeout.
+    pub(crate) submit_timeout: Option<Duration>,
 }
 
 impl Calls {
     pub(crate) fn connect(config: Option<&Path>, settings: &Settings) -> Result<Self, String> {
         let client = settings.load(config)?.connect().map_err(|error| error.to_string())?;
-        Ok(Self { client, waiting: VecDeque::new(), given: Vec::new(), session_end: None })
+        Ok(Self {
+            client,
+            waiting: VecDeque::new(),
+            given: Vec::new(),
+            session_end: None,
+            submit_timeout: None,
+        })
     }
 
     pub(crate) fn session_end(&mut self) -> Option<&CStr> {
@@ -93,10 +101,24 @@ impl Calls {
             Route::StaleRead => self.client.submit_stale_read(body, tag),
         };
         match submitted {
-            Ok(_) => Submitted::Taken,
+            Ok(number) => {
+                if let Some(timeout) = self.submit_timeout {
+                    self.client.set_timeout(number, timeout);
+                }
+                Submitted::Taken
+            }
             Err(SubmitError::Full) => Submitted::Full,
             Err(SubmitError::TooLarge { .. }) => Submitted::TooLong,
         }
+    }
+
+    /// Gives up the requests in flight that have this tag, and returns how many there were.
+    pub(crate) fn cancel(&mut self, tag: u64) -> usize {
+        let mut count = 0;
+        while self.client.number_of(tag).is_some_and(|number| self.client.cancel(number)) {
+            count += 1;
+        }
+        count
     }
 
     /// Returns up to `max` outcomes.
@@ -118,8 +140,7 @@ impl Calls {
         if !self.waiting.is_empty() {
             return Duration::ZERO;
         }
-        let now = self.client.now();
-        self.client.deadline().map_or(Duration::MAX, |due| due.saturating_sub(now))
+        self.client.deadline().map_or(Duration::MAX, |due| due.saturating_sub(self.client.now()))
     }
 }
 

@@ -302,6 +302,30 @@ pub(crate) unsafe extern "C" fn hovercraft_submit_stale_read(
 ///
 /// # Safety
 ///
+/// `client` is valid.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_set_submit_timeout(client: *mut Calls, timeout_ms: u32) {
+    // SAFETY: guaranteed by the caller.
+    if let Some(client) = unsafe { client.as_mut() } {
+        client.submit_timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
+    }
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
+/// `client` is valid.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_cancel(client: *mut Calls, tag: u64) -> usize {
+    // SAFETY: guaranteed by the caller.
+    unsafe { client.as_mut() }.map_or(0, |client| client.cancel(tag))
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
 /// `client` is valid, `outcomes` has space for `max`.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_poll(

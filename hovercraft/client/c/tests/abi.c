@@ -1,5 +1,6 @@
 /* The released ABI, and options by name. Usage: abi CLUSTER_FILE */
 #include <assert.h>
+#include <poll.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -24,6 +25,8 @@ hovercraft_taken (*submit_)(hovercraft_client *, hovercraft_kind, const void *, 
 size_t (*poll_)(hovercraft_client *, uint32_t, hovercraft_outcome *, size_t) = hovercraft_poll;
 int (*fd_)(const hovercraft_client *) = hovercraft_fd;
 uint32_t (*due_ms_)(const hovercraft_client *) = hovercraft_due_ms;
+void (*set_submit_timeout_)(hovercraft_client *, uint32_t) = hovercraft_set_submit_timeout;
+size_t (*cancel_)(hovercraft_client *, uint64_t) = hovercraft_cancel;
 
 static void is_refused(const char *config, const char *name, const char *value, const char *words)
 {
@@ -32,6 +35,37 @@ static void is_refused(const char *config, const char *name, const char *value, 
     assert(!hovercraft_connect_with(config, &option, 1, why, sizeof why));
     fprintf(stderr, "%s\n", why);
     assert(strstr(why, words));
+}
+
+static void ends_as(hovercraft_client *client, uint64_t tag, hovercraft_end end)
+{
+    hovercraft_outcome outcome;
+    assert(hovercraft_poll(client, 60000, &outcome, 1) == 1 && outcome.tag == tag && outcome.end == end);
+}
+
+static void requests_are_cancelled_and_time_out(const char *config)
+{
+    hovercraft_option options[] = {{"connect_timeout_ms", "60000"}, {"request_timeout_ms", "60000"}};
+    hovercraft_client *client = hovercraft_connect_with(config, options, 2, NULL, 0);
+    assert(client);
+    for (int left = 2; left > 0; left--) {
+        assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 1) == HOVERCRAFT_TAKEN);
+    }
+    assert(hovercraft_cancel(client, 2) == 0 && hovercraft_cancel(NULL, 1) == 0);
+    assert(hovercraft_cancel(client, 1) == 2 && hovercraft_due_ms(client) == 0);
+    ends_as(client, 1, HOVERCRAFT_NOT_EXECUTED);
+    ends_as(client, 1, HOVERCRAFT_NOT_EXECUTED);
+
+    /* Only the first request times out before the poll can send it. */
+    hovercraft_set_submit_timeout(NULL, 1);
+    hovercraft_set_submit_timeout(client, 1);
+    assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 3) == HOVERCRAFT_TAKEN);
+    hovercraft_set_submit_timeout(client, 0);
+    assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 4) == HOVERCRAFT_TAKEN);
+    poll(NULL, 0, 5);
+    ends_as(client, 3, HOVERCRAFT_NOT_EXECUTED);
+    ends_as(client, 4, HOVERCRAFT_DONE);
+    hovercraft_close(client);
 }
 
 int main(int count, char **arguments)
@@ -66,6 +100,7 @@ int main(int count, char **arguments)
     }
     assert(indexes[0] < indexes[1] && indexes[1] < indexes[2]);
     hovercraft_close(client);
+    requests_are_cancelled_and_time_out(arguments[1]);
     puts(hovercraft_version());
     return 0;
 }
