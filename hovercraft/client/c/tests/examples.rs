@@ -91,6 +91,15 @@ fn python_tells_ends_apart() {
 }
 
 #[test]
+fn python_calls_end_on_time_and_workers_close_their_sessions() {
+    testing::needs!("python3");
+    let nodes = TestCluster::processes(built("counter")).service("counter").without_key().steady();
+    let cluster = nodes.config("limits: (sessions_max: 8)").start();
+    let pids = [1, 2, 3].map(|id| format!("{} ", cluster.pid(id))).concat();
+    run(python(&cluster, "tests/test_timeouts.py").env("PIDS", pids)).succeeds();
+}
+
+#[test]
 fn python_keeps_sessions_alive() {
     testing::needs!("python3");
     let fields = r#"name: "main", limits: (plain_window: "300ms", unordered_expiry: "100ms",

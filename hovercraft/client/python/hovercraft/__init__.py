@@ -12,6 +12,9 @@ A call that does not succeed raises one of these exceptions:
 - `Unknown`: it may have been executed, or may still be. The subclass `ReplyLost` means that it was executed.
 - `Failed`: it was executed, and the service reported a failure.
 
+A call ends within its `timeout`, or else within the client's `request_timeout`. The time counts from the call. A call
+that is cancelled or interrupted is not retried, but a request that was already sent may still be executed.
+
 Concurrent calls may be executed in any order, unless the client was created with `ordered=True`.
 After `fork`, a client opens a new session in the child.
 
@@ -22,9 +25,10 @@ log index. The subpackage `hovercraft.kv` is a client for the bundled key-value 
 from __future__ import annotations
 
 import asyncio
-import ctypes
+import math
 import os
 import threading
+import time
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -45,7 +49,7 @@ from ._common import (
     _Ended,
     _path,
 )
-from ._session import _Session
+from ._session import TOO_LONG, _Session
 from ._streams import (
     AsyncListener,
     AsyncReader,
@@ -110,6 +114,14 @@ class _Connecting:
     def _begin(self) -> None:
         raise NotImplementedError
 
+    def _seconds(self, timeout: float | None) -> float:
+        """The time that a call may take."""
+        if timeout is None:
+            return max(self._arguments[3], 0.001)
+        if math.isnan(timeout):
+            raise ValueError("timeout must be None or a number of seconds, not nan")
+        return timeout
+
 
 class Client(_Connecting):
     """A blocking client. Threads may share it, but their calls are serialized. One client per thread is faster.
@@ -117,24 +129,25 @@ class Client(_Connecting):
     With `keep_alive`, a daemon thread renews the session.
     """
 
-    def _begin(self) -> None:
-        session = _Session(*self._arguments)
+    def _begin(self, within: float = math.inf) -> None:
+        path, group, connect_timeout = self._arguments[:3]
+        session = _Session(path, group, min(connect_timeout, within), *self._arguments[3:])
         weakref.finalize(self, session.leave_to_thread if session.keep_alive else session.close_dropped).atexit = False
         if session.keep_alive:
             threading.Thread(target=session.renew, name="hovercraft-keep-alive", daemon=True).start()
         self._session = session
 
-    def write(self, body: _Body) -> Answer:
+    def write(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a request that may change state. Every node executes it once."""
-        return self._call(_library.WRITE, body)
+        return self._call(_library.WRITE, body, timeout)
 
-    def read(self, body: _Body) -> Answer:
+    def read(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a read-only request. One node executes it."""
-        return self._call(_library.READ, body)
+        return self._call(_library.READ, body, timeout)
 
-    def read_stale(self, body: _Body) -> Answer:
+    def read_stale(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
-        return self._call(_library.STALE_READ, body)
+        return self._call(_library.STALE_READ, body, timeout)
 
     def ended(self, timeout: float | None = None) -> str | None:
         """Waits until the kept-alive session ends or the client is closed. Returns why, or `None` at the timeout.
@@ -154,26 +167,18 @@ class Client(_Connecting):
         with threading.Lock() if session.is_inherited() else session.one_at_a_time:
             session.close()
 
-    def _call(self, kind: int, body: _Body) -> Answer:
-        body = _bytes(body)
+    def _call(self, kind: int, body: _Body, timeout: float | None) -> Answer:
+        body, seconds = _bytes(body), self._seconds(timeout)
+        deadline = time.monotonic() + seconds
         if self._session.is_inherited() and self._session.client:
             try:
-                self._begin()
+                self._begin(max(seconds, 0))
             except ConnectError as error:
                 raise NotExecuted(str(error)) from error
-        outcome = _library.Outcome()
         # After a fork, another thread may replace the session meanwhile.
         session = self._session
         _check_kind(session, kind)
-        session.opened()  # A closed session of the parent may be locked for good.
-        with session.one_at_a_time:
-            client = session.opened()
-            if kind == _library.STALE_READ:
-                session.library.hovercraft_read_stale(client, body, len(body), ctypes.byref(outcome))
-            else:
-                session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
-            # The outcome's pointers are valid only until the next call.
-            ended = session.result(outcome)
+        ended = session.call(kind, body, deadline)
         if isinstance(ended, Exception):
             raise ended
         return ended
@@ -220,6 +225,7 @@ def _close_dropped(loop: asyncio.AbstractEventLoop, session: _Session) -> None:
 class _Call:
     future: asyncio.Future[Answer]
     deadline: float
+    has_own_timeout: bool
     submitted: bool = False
 
 
@@ -232,8 +238,9 @@ class AsyncClient(_Connecting):
 
     def _begin(self) -> None:
         self._session: Optional[_Session] = None
-        # In the order of their deadlines.
         self._open: dict[int, _Call] = {}
+        # No call has an earlier deadline.
+        self._expires_at = math.inf
         self._reopening: asyncio.Future[AsyncClient] | None = None
         self._wake = _weakly(self._turn)
         self._waiting: deque[tuple[int, int, bytes]] = deque()
@@ -257,24 +264,24 @@ class AsyncClient(_Connecting):
     async def __aexit__(self, *_: Any) -> None:
         await self.close()
 
-    async def write(self, body: _Body) -> Answer:
+    async def write(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a request that may change state. Every node executes it once.
 
-        A cancelled call may still be executed.
+        A cancelled call is not retried, but may still be executed.
         """
-        return await self._call(_library.WRITE, body)
+        return await self._call(_library.WRITE, body, timeout=timeout)
 
-    async def read(self, body: _Body) -> Answer:
+    async def read(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a read-only request. One node executes it."""
-        return await self._call(_library.READ, body)
+        return await self._call(_library.READ, body, timeout=timeout)
 
-    async def read_stale(self, body: _Body) -> Answer:
+    async def read_stale(self, body: _Body, *, timeout: float | None = None) -> Answer:
         """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
-        return await self._call(_library.STALE_READ, body)
+        return await self._call(_library.STALE_READ, body, timeout=timeout)
 
     async def ended(self) -> str:
         """Waits until the kept-alive session ends or the client is closed, and returns the reason."""
-        await self._follow_fork()
+        await self._follow_fork(self._seconds(None))
         end = self._session.end if self._session else "the client is closed"
         if end:
             return end
@@ -302,36 +309,49 @@ class AsyncClient(_Connecting):
         self._report_end("the client is closed")
         await self._loop.run_in_executor(None, session.close)
 
-    async def _call(self, kind: int, body: _Body, is_urgent: bool = False) -> Answer:
+    async def _call(self, kind: int, body: _Body, is_urgent: bool = False, timeout: float | None = None) -> Answer:
         body = _bytes(body)
-        deadline = asyncio.get_running_loop().time() + self._arguments[3]
-        await self._follow_fork()
+        seconds = self._seconds(timeout)
+        deadline = asyncio.get_running_loop().time() + seconds
+        await self._follow_fork(seconds)
         if self._session is None:
             raise NotExecuted("the client is closed")
         _check_kind(self._session, kind)
         self._tag += 1
         tag, future = self._tag, self._loop.create_future()
-        self._open[tag] = _Call(future, deadline)
+        self._open[tag] = _Call(future, deadline, timeout is not None)
+        self._expires_at = min(self._expires_at, deadline)
         if is_urgent:
             self._waiting.appendleft((tag, kind, body))
         else:
             self._waiting.append((tag, kind, body))
+        self._turn_soon()
+        try:
+            return await future
+        except asyncio.CancelledError:
+            call, session = self._open.pop(tag, None), self._session
+            if call is not None and call.submitted and session is not None and not session.is_inherited():
+                session.cancel(tag)
+                # Another call may wait for its place in the window.
+                self._turn_soon()
+            raise
+
+    def _turn_soon(self) -> None:
         if not self._due:
             # All calls of this event loop iteration are sent together.
             self._due = True
             self._loop.call_soon(self._wake)
-        return await future
 
-    async def _follow_fork(self) -> None:
+    async def _follow_fork(self, timeout: float) -> None:
         if self._session is not None and self._session.is_inherited():
             self._begin()
             self._reopening = asyncio.ensure_future(self.__aenter__())
         if self._session is None and self._reopening is not None:
-            await self._reopened(self._reopening)
+            await self._reopened(self._reopening, timeout)
 
-    async def _reopened(self, reopening: asyncio.Future[AsyncClient]) -> None:
+    async def _reopened(self, reopening: asyncio.Future[AsyncClient], timeout: float) -> None:
         try:
-            await asyncio.wait_for(asyncio.shield(reopening), self._arguments[3])
+            await asyncio.wait_for(asyncio.shield(reopening), timeout)
         except asyncio.TimeoutError:
             raise NotExecuted("no session in time") from None
         except ConnectError as error:
@@ -358,20 +378,20 @@ class AsyncClient(_Connecting):
             self._report_end(end)
         if self._timer is not None:
             self._timer.cancel()
+        left = self._expire(session)
         due = session.library.hovercraft_due_ms(session.client) / 1000
-        self._timer = self._loop.call_later(min(due, self._expire(), 1.0), self._wake)
+        self._timer = self._loop.call_later(min(due, left, 1.0), self._wake)
 
-    def _expire(self) -> float:
-        """Ends the calls whose deadline has passed. Returns the seconds until the next deadline."""
-        now, late, left = self._loop.time(), [], float("inf")
-        for tag, call in self._open.items():
-            if call.deadline > now:
-                left = call.deadline - now
-                break
-            late.append(tag)
-        for tag in late:
-            self._give_up(tag, "no answer in time")
-        return left
+    def _expire(self, session: _Session) -> float:
+        """Ends the calls whose deadline has passed. Returns the seconds until a deadline may pass next."""
+        now = self._loop.time()
+        if self._expires_at <= now:
+            for tag in [tag for tag, call in self._open.items() if call.deadline <= now]:
+                # The library knows whether a request has left this host. The next turn takes that outcome.
+                if not (self._open[tag].submitted and session.cancel(tag)):
+                    self._give_up(tag, "no answer in time")
+            self._expires_at = min((call.deadline for call in self._open.values()), default=math.inf)
+        return self._expires_at - now
 
     def _give_up(self, tag: int, why: str) -> None:
         self._end(tag, Unknown(why) if self._open[tag].submitted else NotExecuted(f"not sent: {why}"))
@@ -381,15 +401,16 @@ class AsyncClient(_Connecting):
             tag, kind, body = self._waiting[0]
             call = self._open.get(tag)
             if call is not None and not call.future.cancelled():
-                if kind == _library.STALE_READ:
-                    taken = session.library.hovercraft_submit_stale_read(session.client, body, len(body), tag)
-                else:
-                    taken = session.library.hovercraft_submit(session.client, kind, body, len(body), tag)
+                left = call.deadline - self._loop.time()
+                if left <= 0:
+                    self._give_up(tag, "the timeout has passed")
+                    continue
+                taken = session.submit(kind, body, tag, left if call.has_own_timeout else None)
                 if taken == _library.FULL:
                     return
                 call.submitted = True
                 if taken == _library.TOO_LONG:
-                    self._end(tag, NotExecuted("the request is longer than the cluster accepts"))
+                    self._end(tag, NotExecuted(TOO_LONG))
             else:
                 self._open.pop(tag, None)
             self._waiting.popleft()

@@ -89,6 +89,9 @@ def load() -> ctypes.CDLL:
         functions["connect_with"] = (c_void_p, [c_char_p, POINTER(Option), c_size_t, c_char_p, c_size_t])
     if hasattr(library, "hovercraft_session_end"):
         functions["session_end"] = (c_char_p, [c_void_p])
+    if hasattr(library, "hovercraft_cancel"):
+        functions["cancel"] = (c_size_t, [c_void_p, c_uint64])
+        functions["set_submit_timeout"] = (None, [c_void_p, c_uint32])
     if hasattr(library, "hovercraft_listen"):
         opening = (POINTER(Option), c_size_t, POINTER(c_void_p), c_char_p, c_size_t)
         functions["listen"] = (c_int, [c_char_p, POINTER(Subscription), *opening])

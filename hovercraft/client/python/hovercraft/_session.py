@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import atexit
 import ctypes
+import math
 import os
 import select
+import sys
 import threading
 import time
 import warnings
@@ -13,7 +15,7 @@ import weakref
 from typing import Callable
 
 from . import _library
-from ._common import ConnectError, NotExecuted, SessionEnded, _Ended, _ended, _milliseconds, _named
+from ._common import ConnectError, NotExecuted, SessionEnded, Unknown, _Ended, _ended, _milliseconds, _named
 
 # The thread's longest wait. It bounds the delay of closing a dropped client.
 _WAIT_MAX_MS = 1000
@@ -21,8 +23,19 @@ _WAIT_MAX_MS = 1000
 # How long the thread pauses while a call is in progress, in seconds. That call renews the session.
 _PAUSE = 0.05
 
+# The longest wait inside the library, in seconds. Python handles Ctrl-C only between such waits.
+_POLL_MAX = 0.05
+
+# The longest timeout that the library takes.
+_TIMEOUT_MAX_MS = 2**32 - 1
+
 # How long the exit waits for sessions, in seconds. Those that remain open expire.
 _EXIT_WAIT = 2
+
+# The name of the thread that closes the sessions of a worker.
+_CLOSER = "hovercraft-close"
+
+TOO_LONG = "the request is longer than the cluster accepts"
 
 
 class _Session:
@@ -48,6 +61,12 @@ class _Session:
         self.end: str | None = None
         self.is_over = threading.Event()
         self._is_dropped = False
+        self._can_cancel = hasattr(self.library, "hovercraft_cancel")
+        # The last value that was passed to `hovercraft_set_submit_timeout`.
+        self._submit_timeout_ms = 0
+        # The tag and the outcome of a blocking call.
+        self._tag = 0
+        self._outcome = _library.Outcome()
         # Whether an event loop may call the library. It does so without the lock.
         self.is_polled: Callable[[], bool] = lambda: False
         connect_ms, request_ms = _milliseconds(connect_timeout), _milliseconds(request_timeout)
@@ -73,6 +92,7 @@ class _Session:
         if not self.client:
             raise ConnectError(why.value.decode(errors="replace"))
         _ALL.add(self)
+        _close_at_worker_exit()
 
     def close(self) -> None:
         client, self.client = self.client, None
@@ -118,6 +138,67 @@ class _Session:
         end = self.check_end() if isinstance(ended, NotExecuted) else None
         return SessionEnded(end) if end else ended
 
+    def submit(self, kind: int, body: bytes, tag: int, timeout: float | None) -> int:
+        """Submits a request. Without `timeout`, the library uses the request timeout."""
+        timeout_ms = 0 if timeout is None else math.ceil(min(1000 * timeout, _TIMEOUT_MAX_MS))
+        if timeout_ms != self._submit_timeout_ms and self._can_cancel:
+            self._submit_timeout_ms = -1  # An interrupt may come before or after the next line.
+            self.library.hovercraft_set_submit_timeout(self.client, timeout_ms)
+            self._submit_timeout_ms = timeout_ms
+        if kind == _library.STALE_READ:
+            return int(self.library.hovercraft_submit_stale_read(self.client, body, len(body), tag))
+        return int(self.library.hovercraft_submit(self.client, kind, body, len(body), tag))
+
+    def cancel(self, tag: int) -> bool:
+        """Stops the retries of a request. Returns whether that ended it. The next poll then returns its outcome."""
+        return self._can_cancel and self.library.hovercraft_cancel(self.client, tag) > 0
+
+    def call(self, kind: int, body: bytes, deadline: float) -> _Ended:
+        """Sends a request and waits for its outcome, until `deadline` on the monotonic clock."""
+        self.opened()  # A closed session of the parent may be locked for good.
+        left = min(max(deadline - time.monotonic(), 0), threading.TIMEOUT_MAX)
+        acquired: list[bool] = []
+        try:
+            # Unlike an assignment, `extend` stores the result before Python can raise `KeyboardInterrupt`.
+            acquired.extend(map(self.one_at_a_time.acquire, [True], [left]))
+            if not acquired[0]:
+                return NotExecuted("not sent: other threads used the client until the timeout")
+            self.opened()
+            self._tag += 1
+            try:
+                return self._exchange(kind, body, deadline)
+            except BaseException:
+                self.cancel(self._tag)
+                raise
+        finally:
+            if acquired == [True]:
+                self.one_at_a_time.release()
+
+    def _exchange(self, kind: int, body: bytes, deadline: float) -> _Ended:
+        is_submitted = False
+        while (left := deadline - time.monotonic()) > 0:
+            if not is_submitted:
+                taken = self.submit(kind, body, self._tag, left)
+                if taken == _library.TOO_LONG:
+                    return NotExecuted(TOO_LONG)
+                is_submitted = taken == _library.TAKEN
+            ended = self._poll(min(left, _POLL_MAX))
+            if ended is not None:
+                return ended
+        if not is_submitted:
+            return NotExecuted("not sent: the timeout passed, or the cluster did not open a session in time")
+        self.cancel(self._tag)
+        return self._poll(0) or Unknown("no answer in time")
+
+    def _poll(self, timeout: float) -> _Ended | None:
+        """Returns the outcome of the current call if it has one. Discards those of interrupted calls."""
+        timeout_ms = math.ceil(1000 * timeout)
+        while self.library.hovercraft_poll(self.client, timeout_ms, ctypes.byref(self._outcome), 1):
+            if self._outcome.tag == self._tag:
+                return self.result(self._outcome)
+            timeout_ms = 0
+        return None
+
     def leave_to_thread(self) -> None:
         """Lets `renew` close a dropped client. A finalizer cannot take the lock, because its thread may hold it."""
         self._is_dropped = True
@@ -131,7 +212,7 @@ class _Session:
             try:
                 if not self.client:
                     return
-                self.library.hovercraft_poll(self.client, 0, None, 0)
+                self._poll(0)
                 self.check_end()
                 readable = select.poll()
                 readable.register(self.library.hovercraft_fd(self.client), select.POLLIN)
@@ -143,6 +224,57 @@ class _Session:
 
 
 _ALL: weakref.WeakSet[_Session] = weakref.WeakSet()
+
+
+def _close_all() -> None:
+    end = time.monotonic() + _EXIT_WAIT
+    for session in list(_ALL):
+        if time.monotonic() < end:
+            session.close_at_exit()
+
+
+# The process for which `_close_at_worker_exit` has registered its finalizer.
+_registered_pid = 0
+
+
+def _close_at_worker_exit() -> None:
+    """Covers the forked workers of `multiprocessing`, which end with `os._exit`."""
+    global _registered_pid
+    util = sys.modules.get("multiprocessing.util")
+    if util is None or _registered_pid == os.getpid():
+        return
+    _registered_pid = os.getpid()
+
+    def register(_: object = None) -> None:
+        # The lowest priority runs last.
+        util.Finalize(None, _close_in_worker, exitpriority=-sys.maxsize)
+
+    register()
+    # A worker of a fork server imports the main module first, and then discards all finalizers.
+    util.register_after_fork(_ALL, register)
+
+
+def _close_in_worker() -> None:
+    import multiprocessing
+
+    # These processes exit normally, and their exit handlers may still use the sessions.
+    if multiprocessing.parent_process() is None or multiprocessing.get_start_method(allow_none=True) == "spawn":
+        return
+
+    def running() -> list[threading.Thread]:
+        own = (threading.main_thread(), threading.current_thread())
+        return [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one not in own]
+
+    def close() -> None:
+        while threads := running():
+            threads[0].join()
+        _close_all()
+
+    # A worker waits for its threads only after its finalizers, and they too may still use the sessions.
+    if not running():
+        _close_all()
+    elif all(thread.name != _CLOSER for thread in running()):
+        threading.Thread(target=close, name=_CLOSER).start()
 
 
 class _ExitCloser:
@@ -157,10 +289,8 @@ class _ExitCloser:
         self.is_exiting = True
 
     def __del__(self) -> None:
-        end = time.monotonic() + _EXIT_WAIT
-        for session in list(_ALL):
-            if self.is_exiting and time.monotonic() < end:
-                session.close_at_exit()
+        if self.is_exiting:
+            _close_all()
 
 
 atexit.register(_ExitCloser())
