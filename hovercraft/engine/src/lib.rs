@@ -26,7 +26,7 @@
 //! | `admin` | the routes of a member's admin endpoint |
 //! | `observer` | a replica that follows the log without a vote |
 //! | `node` | opens a back end, and starts and supervises the threads |
-//! | `program` | the command line and `main` |
+//! | `program` | the command line and `main`, and a node inside an application |
 //! | `compat` | released entry points and their frozen types |
 //!
 //! # Threads
@@ -37,6 +37,7 @@
 //! | application | executes requests and sends replies | `data_path/application.rs` |
 //! | log, files, checkpoint | write the data directory, with `durability: disk` | `storage/disk/threads.rs` |
 //! | control | signals and logging | `node/control.rs` |
+//! | status | reports readiness and leadership to an embedding application | `program/embedded.rs` |
 //! | stderr | writes the log lines | `os/stderr.rs` |
 //! | admin | the HTTP endpoint for tools | `http/accept.rs` |
 //! | admin-tls | its connections with TLS, once a client has opened one | `http/handoff.rs` |

@@ -6,6 +6,15 @@
 //! ```sh
 //! counter --udp -- --config cluster.ron --id 1
 //! ```
+//!
+//! An application that has a `main` of its own starts a node with [`Node::embedded`], and controls it through a
+//! [`NodeHandle`].
+
+mod embedded;
+mod error;
+mod handle;
+mod leadership;
+mod state;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -17,9 +26,13 @@ use hovercraft_engine::Services;
 pub use hovercraft_engine::use_jemalloc;
 use stdio::eprintln;
 
+pub use self::embedded::Embedded;
+pub use self::error::NodeError;
+pub use self::handle::NodeHandle;
+pub use self::leadership::{Leadership, LeadershipChanges};
 use crate::service::Service;
 
-/// A node program, before it runs.
+/// A node and its services, before it runs.
 ///
 /// ```
 /// # mod example { include!("../doc/counter.rs"); }
@@ -36,7 +49,8 @@ use crate::service::Service;
 pub struct Node {
     name: &'static str,
     services: Services,
-    args: Vec<OsString>,
+    /// `None` selects the process's arguments.
+    args: Option<Vec<OsString>>,
 }
 
 impl Node {
@@ -49,8 +63,7 @@ impl Node {
         name: &'static str,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        let args = env::args_os().skip(1).collect();
-        Self { name, services: Services::default(), args }.service(name, make)
+        Self { name, services: Services::default(), args: None }.service(name, make)
     }
 
     /// Adds another service. The process runs the one that its group names in cluster.ron.
@@ -82,7 +95,7 @@ impl Node {
     /// Uses this command line, without the program's name, instead of the process's. A program with options of its own
     /// passes the rest here.
     pub fn args(self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
-        Self { args: args.into_iter().map(Into::into).collect(), ..self }
+        Self { args: Some(args.into_iter().map(Into::into).collect()), ..self }
     }
 
     /// Serves until SIGTERM or SIGINT. Call it before the program starts any thread, so that the node gets these
@@ -92,10 +105,11 @@ impl Node {
     /// failed, or if the service rejects its settings.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        if self.args.first().is_some_and(|word| word == "doctor") {
-            return doctor(&self.args);
+        let args = self.args.unwrap_or_else(|| env::args_os().skip(1).collect());
+        if args.first().is_some_and(|word| word == "doctor") {
+            return doctor(&args);
         }
-        stdio::end(hovercraft_engine::follow(self.name, &self.services, self.args))
+        stdio::end(hovercraft_engine::follow(self.name, &self.services, args))
     }
 }
 

@@ -54,6 +54,10 @@ impl MemberHost {
 }
 
 impl Host for MemberHost {
+    fn raises_file_limit(&self) -> bool {
+        !self.handle.plan().is_embedded
+    }
+
     fn status(&self, has_listeners: bool) -> HostStatus {
         let (handle, vitals) = (&self.handle, self.handle.vitals());
         let trouble = |concern| vitals.fault_for(concern).map(|fault| fault.to_string());

@@ -90,13 +90,14 @@ impl Hub {
     ) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&epoll, &*bell, EventData::new_u64(BELL), EventFlags::IN | EventFlags::ET)?;
+        let connections_max = connections_max(host.raises_file_limit());
         Ok(Self {
             host,
             statistics,
             bell,
             epoll,
             connections: BTreeMap::new(),
-            connections_max: connections_max(),
+            connections_max,
             last_token: BELL,
             following: Following::No,
             journal: Vec::new(),
@@ -347,11 +348,12 @@ impl Hub {
 }
 
 /// Raises the soft limit on open files as far as needed and allowed. Returns the connections that fit.
-fn connections_max() -> usize {
+fn connections_max(may_raise: bool) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = (CONNECTIONS_MAX + DESCRIPTORS_RESERVED).min(maximum.unwrap_or(u64::MAX));
     let mut files = current.unwrap_or(u64::MAX);
-    if files < wanted
+    if may_raise
+        && files < wanted
         && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok()
     {
         files = wanted;

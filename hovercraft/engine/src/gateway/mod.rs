@@ -49,6 +49,11 @@ pub(crate) trait Host: Send + Sync + 'static {
 
     /// Passes a question to the executing thread, which calls [`Port::answer`]. It may be dropped.
     fn ask(&self, question: Question);
+
+    /// Whether the gateway may raise the process's limit on open files.
+    fn raises_file_limit(&self) -> bool {
+        true
+    }
 }
 
 /// What a gateway knows about its host.

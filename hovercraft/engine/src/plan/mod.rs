@@ -67,6 +67,8 @@ pub struct Plan {
     pub(crate) profile: Profile,
     /// Whether the process exits when the node stops.
     pub(crate) owns_process: bool,
+    /// Whether the process is an application's, which sets its own limits and shares its EAL.
+    pub(crate) is_embedded: bool,
 }
 
 /// The DPDK settings of a node.
@@ -187,6 +189,7 @@ impl Plan {
             execution: Arc::default(),
             profile: Profile::default(),
             owns_process: false,
+            is_embedded: false,
             cluster,
             group,
             member,

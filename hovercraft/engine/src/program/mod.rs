@@ -2,6 +2,7 @@
 
 mod admission;
 pub mod cli;
+pub mod embedded;
 mod launch;
 pub mod recover;
 pub(crate) mod services;

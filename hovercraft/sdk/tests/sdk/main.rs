@@ -2,5 +2,6 @@
 #![cfg(feature = "testing")]
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
+mod embedded;
 mod listeners;
 mod support;

@@ -53,17 +53,25 @@ fn node() {
 
 /// A cluster like that of `hovercraft-ctl init`: client keys, encryption, and the log on disk.
 pub(crate) fn cluster() -> Builder {
-    let builder = TestCluster::processes(Program::test("support::node")).service("feed");
-    builder.on_disk().encryption(Encryption::Required)
+    cluster_in_memory().on_disk()
 }
 
-/// Runs the calling test in a process of its own, where no other test changes the threads and descriptors.
+pub(crate) fn cluster_in_memory() -> Builder {
+    let builder = TestCluster::processes(Program::test("support::node")).service("feed");
+    builder.encryption(Encryption::Required)
+}
+
+/// Runs the calling test in a process of its own, where no other test changes the threads and descriptors. As under a
+/// service manager, that process has a low limit on open files, and a path in `NOTIFY_SOCKET`.
 pub(crate) fn alone(test: impl FnOnce()) {
     const VARIABLE: &str = "HOVERCRAFT_TEST_ALONE";
     if env::var_os(VARIABLE).is_some() {
         return test();
     }
-    let mut command = Command::new(env::current_exe().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 1000 && exec "$@""#, "sh"]).arg(env::current_exe().unwrap());
+    command.env("NOTIFY_SOCKET", directory.path().join("notify"));
     command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
     run(command.env(VARIABLE, "1")).succeeds().prints("1 passed");
 }
