@@ -22,6 +22,7 @@ use std::process::{Command, ExitCode};
 use std::{env, fmt};
 
 use hovercraft_engine::Services;
+use hovercraft_engine::program::follow_with_version;
 #[cfg(feature = "jemalloc")]
 pub use hovercraft_engine::use_jemalloc;
 use stdio::eprintln;
@@ -48,6 +49,7 @@ use crate::service::Service;
 #[must_use]
 pub struct Node {
     name: &'static str,
+    version: Option<String>,
     services: Services,
     /// `None` selects the process's arguments.
     args: Option<Vec<OsString>>,
@@ -63,7 +65,7 @@ impl Node {
         name: &'static str,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        Self { name, services: Services::default(), args: None }.service(name, make)
+        Self { name, version: None, services: Services::default(), args: None }.service(name, make)
     }
 
     /// Adds another service. The process runs the one that its group names in cluster.ron.
@@ -92,6 +94,12 @@ impl Node {
         Self { services: self.services.without_trial_restores(), ..self }
     }
 
+    /// Sets the program's own version, usually `env!("CARGO_PKG_VERSION")`. `--version` then prints a line such as
+    /// `counter 1.2.0 (HovercRaft 0.4.0)`. Without it, that option prints the name and HovercRaft's version.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self { version: Some(version.into()), ..self }
+    }
+
     /// Uses this command line, without the program's name, instead of the process's. A program with options of its own
     /// passes the rest here.
     pub fn args(self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
@@ -109,7 +117,7 @@ impl Node {
         if args.first().is_some_and(|word| word == "doctor") {
             return doctor(&args);
         }
-        stdio::end(hovercraft_engine::follow(self.name, &self.services, args))
+        stdio::end(follow_with_version(self.name, self.version.as_deref(), &self.services, args))
     }
 }
 

@@ -14,6 +14,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::error::ErrorKind;
 use hovercraft_config::{Cluster, ConfigError, cluster_file};
 use stdio::eprintln;
 use tracing::error;
@@ -49,6 +50,17 @@ pub fn follow(
     services: &Services,
     words: impl IntoIterator<Item = OsString>,
 ) -> ExitCode {
+    follow_with_version(program, None, services, words)
+}
+
+/// Like [`follow`]. `--version` prints the program's own `version` before HovercRaft's.
+#[must_use]
+pub fn follow_with_version(
+    program: &'static str,
+    version: Option<&str>,
+    services: &Services,
+    words: impl IntoIterator<Item = OsString>,
+) -> ExitCode {
     let mut typed = words.into_iter().peekable();
     if typed.next_if(|word| word == "doctor").is_some() {
         return refuse(&*Box::<dyn Error>::from(format!(
@@ -62,9 +74,15 @@ pub fn follow(
             Err(error) => stdio::shown(&error, WRONG),
         };
     }
-    let (back_end, args) = match cli::parse(program, typed) {
-        Ok(read) => read,
-        Err(error) => return not_followed(&error),
+    let (back_end, args) = match (cli::parse(program, typed), version) {
+        (Ok(read), _) => read,
+        (Err(CliError::Node(asked)), Some(version))
+            if asked.kind() == ErrorKind::DisplayVersion =>
+        {
+            stdio::println!("{program} {version} (HovercRaft {})", env!("CARGO_PKG_VERSION"));
+            return ExitCode::SUCCESS;
+        }
+        (Err(error), _) => return not_followed(&error),
     };
     if let Err(error) = logs::init(&args.log, args.log_json) {
         return refuse(&error);

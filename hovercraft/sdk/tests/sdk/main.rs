@@ -5,3 +5,4 @@
 mod embedded;
 mod listeners;
 mod support;
+mod version;
