@@ -136,6 +136,12 @@ pub trait Queue: Send {
         None
     }
 
+    /// Replaces the system's randomness in a simulation, so that a run can be repeated.
+    #[doc(hidden)]
+    fn simulated_seed(&self) -> Option<u64> {
+        None
+    }
+
     /// The packet counts. This may make system calls, so do not call it in every loop iteration.
     fn counters(&self) -> BackendCounters;
 
@@ -197,6 +203,10 @@ impl<Q: Queue + ?Sized> Queue for Box<Q> {
 
     fn moved_to(&self) -> Option<SocketAddr> {
         (**self).moved_to()
+    }
+
+    fn simulated_seed(&self) -> Option<u64> {
+        (**self).simulated_seed()
     }
 
     fn counters(&self) -> BackendCounters {

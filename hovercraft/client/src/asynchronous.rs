@@ -237,6 +237,12 @@ impl AsyncClient {
         self.request(None, body, self.timeout(), true).await
     }
 
+    /// The builder's [`request_timeout`](ClientBuilder::request_timeout).
+    #[must_use]
+    pub fn request_timeout(&self) -> Duration {
+        self.inbox.builder.request_timeout
+    }
+
     /// The ID of the cluster in which the latest session was opened. See [`Client::cluster_id`].
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {

@@ -99,7 +99,7 @@ impl<Q: Queue> Client<Q> {
         let untagged = builder.plain && group.mode == Mode::Unreplicated;
         let mut keep_alive: Option<Box<KeepAlive>> =
             (builder.keep_alive && config.mode == Numbering::Session).then(Box::default);
-        let seed = system_seed() ^ builder.seed;
+        let seed = queue.simulated_seed().unwrap_or_else(system_seed) ^ builder.seed;
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
         if has_optional_session(group, builder) {
             endpoint.set_session_optional();

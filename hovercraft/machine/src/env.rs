@@ -103,6 +103,13 @@ impl<S> Env<S> {
         self.timers.due_us(id)
     }
 
+    /// Takes back what the current call has done to timers and streams.
+    #[doc(hidden)]
+    pub fn roll_back(&mut self) {
+        self.timers.roll_back();
+        self.streams.roll_back();
+    }
+
     /// Replaces the limit [`TIMERS_MAX`], for example from the settings in `on_configure`. The limit is replicated
     /// state. Pending timers are kept. In version 0 the call has no effect.
     pub fn set_timers_max(&mut self, max: u32) {

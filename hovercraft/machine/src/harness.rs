@@ -176,6 +176,12 @@ impl Harness {
         self.coverage.to_string()
     }
 
+    /// The log index of the last entry.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.context.index
+    }
+
     /// The log time of the last entry, in microseconds. Each entry takes one.
     #[must_use]
     pub fn log_time_us(&self) -> u64 {

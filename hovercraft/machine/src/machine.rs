@@ -104,6 +104,11 @@ pub trait Machine {
     /// [`RestoreError`] if the bytes are not such a snapshot.
     fn restore(&mut self, version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError>;
 
+    /// Why the last [`Self::restore`] has failed, for the operator.
+    fn restore_error(&self) -> Option<&str> {
+        None
+    }
+
     /// Called after a panic in a method that takes `&mut self`. Returns whether the state is consistent, after rolling
     /// back whatever is necessary. The result must be the same on every node.
     ///

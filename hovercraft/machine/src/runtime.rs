@@ -114,9 +114,8 @@ impl<M: Machine> Runtime<M> {
         let (max, machine, env) = (self.env.timers.max, &mut self.machine, &mut self.env);
         let result = catch_unwind(AssertUnwindSafe(|| call(machine, env)));
         if result.is_err() {
-            env.timers.roll_back();
+            env.roll_back();
             env.timers.max = max;
-            env.streams.roll_back();
             self.has_survived =
                 catch_unwind(AssertUnwindSafe(|| machine.undo_panicked())).unwrap_or(false);
         }
@@ -262,7 +261,10 @@ impl<M: Machine> Runtime<M> {
             return r2p2::service::SnapshotReader::new(&mut rest).end();
         }
         let restored = self.machine.restore(version, &mut rest);
-        restored.map_err(|error| RestoreError { offset: offset.saturating_add(error.offset) })
+        restored.map_err(|error| {
+            self.restore_error = self.machine.restore_error().map(str::to_owned);
+            RestoreError { offset: offset.saturating_add(error.offset) }
+        })
     }
 }
 

@@ -66,3 +66,4 @@ pub mod node;
 pub mod service;
 #[cfg(feature = "testing")]
 pub mod testing;
+pub mod typed;

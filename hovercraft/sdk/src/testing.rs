@@ -73,5 +73,7 @@
 
 pub use hovercraft_config::Encryption;
 pub use hovercraft_machine::harness::{Harness, Session};
-pub use hovercraft_testkit::simulated::{Failure, FaultSearch, Random, Request, Simulated};
+pub use hovercraft_testkit::simulated::{
+    Failure, FaultSearch, Random, Request, Simulated, SimulatedQueue,
+};
 pub use hovercraft_testkit::{Error, Reply, TestCluster};

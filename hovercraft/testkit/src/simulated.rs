@@ -21,7 +21,9 @@
 use core::cell::{Ref, RefCell};
 use core::time::Duration;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
+use dataplane::sim::Weather;
 use evidence::history::OperationOutcome;
 use hovercraft::replica::{Mode, Standing};
 use hovercraft_client::reason_text;
@@ -39,10 +41,12 @@ use r2p2::service::{Service, state_hash};
 use crate::TestCluster;
 use crate::backend::{Backend, Error, Event, Kind, Listen, Reply, Status};
 
+mod client;
 mod search;
 #[cfg(test)]
 mod tests;
 
+pub use client::SimulatedQueue;
 pub use hovercraft_sim_core::random::Random;
 pub use hovercraft_sim_core::workload::Request;
 pub use search::{Failure, FaultSearch};
@@ -51,7 +55,7 @@ pub use search::{Failure, FaultSearch};
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The back end of a cluster in virtual time.
-pub struct Simulated(RefCell<Cluster<Services>>);
+pub struct Simulated(Rc<RefCell<Cluster<Services>>>);
 
 /// Describes a cluster in virtual time. By default it has three nodes with disks.
 #[must_use]
@@ -60,6 +64,7 @@ pub struct SimulatedBuilder {
     nodes: u8,
     has_disks: bool,
     seed: u64,
+    weather: Weather,
 }
 
 /// A subscription in a cluster in virtual time.
@@ -92,7 +97,42 @@ impl TestCluster<Simulated> {
             nodes: 3,
             has_disks: true,
             seed: 1,
+            weather: Weather::CALM,
         }
+    }
+
+    /// Restarts the nodes one by one with a program that has this version, and then switches to it. It returns when
+    /// all nodes run that version.
+    ///
+    /// # Panics
+    ///
+    /// If a node is not running, if the service lacks the version, or if the migration fails.
+    #[track_caller]
+    pub fn upgrade(&self, version: u16) {
+        let (cluster, nodes) = (&self.backend.0, self.running());
+        assert_eq!(nodes.len(), cluster.borrow().nodes.len(), "an upgrade needs all nodes");
+        for &node in &nodes {
+            cluster.borrow_mut().install_release(node, version);
+            self.restart(node);
+            self.wait_until("the restarted node", || {
+                self.status(node).is_some_and(|it| it.is_voter)
+            });
+            self.leader();
+        }
+        let is_in_force =
+            || nodes.iter().all(|&it| cluster.borrow().service_version(it) >= version);
+        let mut proposed_in = None;
+        self.wait_until(
+            &format!("version {version}. Does the service have it, and migrate?"),
+            || {
+                // A new leader may lack the entry.
+                let term = self.status(self.leader()).map(|status| status.term);
+                if proposed_in != term && cluster.borrow_mut().propose_version(version) {
+                    proposed_in = term;
+                }
+                is_in_force()
+            },
+        );
     }
 }
 
@@ -111,6 +151,19 @@ impl SimulatedBuilder {
     pub fn settings(mut self, text: &str) -> Self {
         text.clone_into(&mut self.simulation.settings);
         self
+    }
+
+    /// Starts with an earlier version of the service. [`TestCluster::upgrade`] raises it.
+    pub fn version(mut self, version: u16) -> Self {
+        self.simulation.required_versions = Some(version..=version);
+        let has_it = self.simulation.versions().map_or(true, |versions| !versions.is_empty());
+        assert!(has_it, "the service has no version {version}");
+        self
+    }
+
+    /// Loses 2 % of all packets, duplicates 2 %, and reorders others.
+    pub fn lossy(self) -> Self {
+        Self { weather: Weather::ROUGH, ..self }
     }
 
     /// Sets the seed, which decides timeouts, delays and the writes that a power cut loses.
@@ -136,9 +189,10 @@ impl SimulatedBuilder {
         knobs.room.log_entries = 1_024;
         let mut cluster = self.simulation.cluster(knobs);
         passes(cluster.settle().map(drop));
+        cluster.network.set_weather(self.weather);
         cluster.add_client(Habits { give_up_after: Duration::from_secs(10), ..Habits::USUAL });
         cluster.clients[0].stopping = true;
-        TestCluster::new(Simulated(RefCell::new(cluster)))
+        TestCluster::new(Simulated(Rc::new(RefCell::new(cluster))))
     }
 }
 

@@ -5,4 +5,5 @@
 mod embedded;
 mod listeners;
 mod support;
+mod typed;
 mod version;

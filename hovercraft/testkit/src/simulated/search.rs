@@ -249,6 +249,13 @@ impl<S> UserModel<S> {
         if matches!(step.call.reply, Some((Outcome::Done, _))) {
             self.has_succeeded.store(true, Ordering::Relaxed);
         }
+        holds("panic", self.allows_refusals || self.tracker.call_panics == 0, || {
+            format!(
+                "{} panics: {}. If that is intended, call `allow_refusals`",
+                step.call,
+                last_panic()
+            )
+        })?;
         holds("refusal", self.allows_refusals || step.call.reply.is_some(), || {
             format!(
                 "{} is refused. It panics, its reply is too long, or it is a write that was sent as a read. If that is intended, call `allow_refusals`",

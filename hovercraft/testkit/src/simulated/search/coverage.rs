@@ -25,6 +25,8 @@ pub(super) struct Tracker {
     has_written: bool,
     timers: u64,
     pub(super) callback_panics: u64,
+    /// The calls of a typed service that have panicked.
+    pub(super) call_panics: u64,
 }
 
 impl Tracker {
@@ -38,6 +40,7 @@ impl Tracker {
                 let (state, total) = match metric.name {
                     "timers_fired" => (TIMERS, &mut self.timers),
                     "callback_panics" => (PANICS, &mut self.callback_panics),
+                    "call_panics" => return self.call_panics = metric.value as u64,
                     _ => return,
                 };
                 let before = core::mem::replace(total, metric.value as u64);

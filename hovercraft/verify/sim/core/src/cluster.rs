@@ -26,6 +26,7 @@ use crate::watches::Watcher;
 use crate::workload::{Depth, Workload};
 
 mod clients;
+mod external;
 
 /// The cluster's multicast address.
 pub const GROUP: &str = "239.1.1.1:8000";
@@ -65,6 +66,8 @@ pub struct Cluster<W: Workload> {
     pub(crate) watchers: Vec<Watcher>,
     /// `None` except during the liveness check.
     pub(crate) lasting: Option<Lasting>,
+    /// The endpoints that the caller drives, with the packets that it has not read.
+    external: Vec<external::Inbox>,
     /// Turns of the loop: a run that does not end is a finding.
     turns: u64,
 }
@@ -163,6 +166,7 @@ impl<W: Workload> Cluster<W> {
             recorded: None,
             stops: Stops::default(),
             lasting: None,
+            external: Vec::new(),
             turns: 0,
         }
     }
@@ -413,6 +417,9 @@ impl<W: Workload> Cluster<W> {
                 self.clients.iter_mut().find(|client| client.endpoint == delivery.to)
             {
                 client.receive(self.now, arrival.from, arrival.bytes);
+            } else if let Some(inbox) = self.external.iter_mut().find(|it| it.is_of(delivery.to)) {
+                inbox.push(delivery);
+                continue;
             }
             self.network.recycle(delivery);
         }

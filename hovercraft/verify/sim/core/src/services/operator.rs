@@ -103,6 +103,26 @@ impl Cluster<Services> {
         })
     }
 
+    /// Gives a node a program with the versions up to this one, from its next start on.
+    pub fn install_release(&mut self, node: u8, version: u16) {
+        self.workload.releases[usize::from(node - 1)] = version;
+        self.workload.new = self.workload.new.max(version);
+    }
+
+    /// Asks the leader for this version. Returns whether it has appended the change.
+    pub fn propose_version(&mut self, version: u16) -> bool {
+        let Some(leader) = self.leader() else { return false };
+        let (now, node) = (self.own_time(leader), &mut self.nodes[usize::from(leader - 1)]);
+        node.touched = true;
+        node.replica.configure_service(now, version, None).is_ok()
+    }
+
+    /// The version in force on a node.
+    #[must_use]
+    pub fn service_version(&self, node: u8) -> u16 {
+        version(self.node(node))
+    }
+
     fn wait_in_calm(&mut self, what: &str, mut is_done: impl FnMut(&Self) -> bool) -> Found {
         let end = self.now + PATIENCE;
         while !is_done(self) {

@@ -1,0 +1,283 @@
+//! `#[derive(State)]`.
+
+use proc_macro2::{Ident, TokenStream, TokenTree};
+use quote::{ToTokens as _, format_ident, quote, quote_spanned};
+use syn::ext::IdentExt as _;
+use syn::spanned::Spanned as _;
+use syn::{Data, DeriveInput, Error, LitInt, Member, Result, Type, parse_quote};
+
+use crate::support;
+
+/// A struct, or a variant of an enum.
+struct Shape {
+    /// `Self` or `Self::Variant`.
+    path: TokenStream,
+    /// `None` for a struct.
+    variant: Option<String>,
+    /// The name in error messages.
+    title: String,
+    has_names: bool,
+    /// In the order of the encoding.
+    fields: Vec<Field>,
+}
+
+struct Field {
+    member: Member,
+    name: String,
+    /// Its variable in a pattern.
+    binding: Ident,
+    ty: Type,
+    /// The version that adds it, or 0.
+    since: u16,
+}
+
+pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
+    let (name, support) = (&item.ident, support());
+    reject_attribute(&item.attrs)?;
+    let shapes = match &item.data {
+        Data::Struct(data) => vec![Shape::parse(name, None, &data.fields)?],
+        Data::Enum(data) => {
+            let parse = |it: &syn::Variant| {
+                reject_attribute(&it.attrs)?;
+                Shape::parse(name, Some(&it.ident), &it.fields)
+            };
+            data.variants.iter().map(parse).collect::<Result<_>>()?
+        }
+        Data::Union(_) => return Err(Error::new(name.span(), "use an enum instead of a union")),
+    };
+    let mut generics = item.generics.clone();
+    generics.type_params_mut().for_each(|it| it.bounds.push(parse_quote!(#support::State)));
+    let (parameters, arguments, conditions) = generics.split_for_impl();
+
+    let constants = constants(&shapes);
+    let patterns: Vec<_> = shapes.iter().map(Shape::pattern).collect();
+    let (saves, resets) = (shapes.iter().map(Shape::save), shapes.iter().map(Shape::reset));
+    let commits = shapes.iter().map(Shape::commit);
+    let load = match &item.data {
+        Data::Struct(_) => shapes[0].load(),
+        _ => load_variant(&name.to_string(), &shapes),
+    };
+    Ok(quote! {
+        #[automatically_derived]
+        #[allow(unused_variables, reason = "a type may have no fields")]
+        impl #parameters #support::State for #name #arguments #conditions {
+            #constants
+
+            fn save(&self, output: &mut #support::Encoder) {
+                match self { #(#patterns => { #saves })* }
+            }
+
+            fn load(
+                input: &mut #support::Decoder<'_>,
+            ) -> ::core::result::Result<Self, #support::LoadError> {
+                #load
+            }
+
+            fn reset_added(&mut self, version: u16) {
+                match self { #(#patterns => { #resets })* }
+            }
+
+            #[inline]
+            fn commit(&mut self) {
+                match self { #(#patterns => { #commits })* }
+            }
+        }
+    })
+}
+
+fn constants(shapes: &[Shape]) -> TokenStream {
+    let support = support();
+    let (mut versions, mut messages) = (Vec::new(), Vec::new());
+    for shape in shapes {
+        for field in &shape.fields {
+            let (state, since) = (field.as_state(), field.since);
+            let message = format!(
+                "each write would copy the whole collection in the field `{}` of `{}`. Use `Map` or `Set` of \
+                 `hovercraft_sdk::typed`, such as `Map<u64, T>` for a list. Put a collection that rarely changes \
+                 into an `Arc`",
+                field.name, shape.title
+            );
+            versions.push(quote!(#since, #state::NEWEST));
+            messages.push(quote! {
+                if #state::COPIED.is_some() {
+                    ::core::option::Option::Some(#message)
+                } else {
+                    ::core::option::Option::None
+                }
+            });
+        }
+    }
+    quote! {
+        const NEWEST: u16 = #support::newest(&[#(#versions),*]);
+        const COPIED: ::core::option::Option<&'static str> = #support::first_message(&[#(#messages),*]);
+    }
+}
+
+fn load_variant(owner: &str, shapes: &[Shape]) -> TokenStream {
+    let support = support();
+    let arms = shapes.iter().map(|shape| {
+        let (name, has_fields, load) = (&shape.variant, !shape.fields.is_empty(), shape.load());
+        quote!((#name, #has_fields) => { #load })
+    });
+    quote! {
+        let (name, has_fields) = input.variant()?;
+        match (name.as_str(), has_fields) {
+            #(#arms)*
+            _ => ::core::result::Result::Err(#support::LoadError::unknown_variant(#owner, &name)),
+        }
+    }
+}
+
+impl Shape {
+    fn parse(owner: &Ident, variant: Option<&Ident>, source: &syn::Fields) -> Result<Self> {
+        let parse = |(place, (field, member))| Field::parse(owner, field, member, place);
+        let fields = source.iter().zip(source.members()).enumerate().map(parse);
+        let mut fields = fields.collect::<Result<Vec<_>>>()?;
+        let has_names = matches!(source, syn::Fields::Named(_));
+        if has_names {
+            // The order of keys in deterministic CBOR.
+            fields.sort_by_key(|field| (field.name.len(), field.name.clone()));
+        }
+        Ok(Self {
+            path: variant.map_or_else(|| quote!(Self), |variant| quote!(Self::#variant)),
+            variant: variant.map(|variant| variant.unraw().to_string()),
+            title: variant.map_or_else(|| owner.to_string(), |it| format!("{owner}::{it}")),
+            has_names,
+            fields,
+        })
+    }
+
+    fn pattern(&self) -> TokenStream {
+        let path = &self.path;
+        let members = self.fields.iter().map(|field| &field.member);
+        let bindings = self.fields.iter().map(|field| &field.binding);
+        quote!(#path { #(#members: #bindings),* })
+    }
+
+    /// Whether it is encoded as its name alone.
+    fn is_plain_variant(&self) -> bool {
+        self.variant.is_some() && self.fields.is_empty()
+    }
+
+    /// A struct without fields is an empty map, so that a later version can add some.
+    fn is_map(&self) -> bool {
+        self.has_names || self.fields.is_empty()
+    }
+
+    fn save(&self) -> TokenStream {
+        let (variant, len) = (self.variant.iter(), self.fields.len());
+        if self.is_plain_variant() {
+            return quote!(#(output.text(#variant);)*);
+        }
+        let bindings = self.fields.iter().map(|field| &field.binding);
+        let content = if self.is_map() {
+            let names = self.fields.iter().map(|field| &field.name);
+            let since: Vec<_> = self.fields.iter().map(|field| field.since).collect();
+            quote! {
+                output.fields(&[#(#since),*]);
+                #(output.field(#names, #since, #bindings);)*
+            }
+        } else {
+            let states = self.fields.iter().map(Field::as_state);
+            let head = (len > 1).then(|| quote!(output.array(#len);));
+            quote!(#head #(#states::save(#bindings, output);)*)
+        };
+        quote!(#(output.variant(#variant);)* #content)
+    }
+
+    fn load(&self) -> TokenStream {
+        let (title, len, pattern) = (&self.title, self.fields.len() as u64, self.pattern());
+        let loads = self.fields.iter().map(|field| {
+            let Field { name, binding, since, ty, .. } = field;
+            let state = field.as_state();
+            match (self.has_names, since) {
+                (false, _) => quote!(let #binding = #state::load(input)?;),
+                (true, 0) => quote!(let #binding = fields.field::<#ty>(#name)?;),
+                (true, _) => quote!(let #binding = fields.added_field::<#ty>(#name, #since)?;),
+            }
+        });
+        let statements = if self.is_plain_variant() {
+            TokenStream::new()
+        } else if self.is_map() {
+            let mutable = (len > 0).then(|| quote!(mut));
+            quote!(let #mutable fields = input.fields(#title)?; #(#loads)* fields.end()?;)
+        } else {
+            let head = (len > 1).then(|| quote!(input.tuple(#len)?;));
+            quote!(#head #(#loads)*)
+        };
+        quote!(#statements ::core::result::Result::Ok(#pattern))
+    }
+
+    fn reset(&self) -> TokenStream {
+        let reset = |field: &Field| {
+            let (state, binding, since) = (field.as_state(), &field.binding, field.since);
+            let added = (since > 0).then(|| {
+                quote!(if version == #since { *#binding = ::core::default::Default::default(); })
+            });
+            quote!(#added #state::reset_added(#binding, version);)
+        };
+        self.fields.iter().map(reset).collect()
+    }
+
+    fn commit(&self) -> TokenStream {
+        let commit = |field: &Field| {
+            let (state, binding) = (field.as_state(), &field.binding);
+            quote!(#state::commit(#binding);)
+        };
+        self.fields.iter().map(commit).collect()
+    }
+}
+
+impl Field {
+    fn parse(owner: &Ident, field: &syn::Field, member: Member, place: usize) -> Result<Self> {
+        if mentions(field.ty.to_token_stream(), owner) {
+            let text = "a state cannot contain its own type, because a deep value would overflow the stack. Keep the \
+                        nodes in a `Map`, and link them by their keys";
+            return Err(Error::new_spanned(&field.ty, text));
+        }
+        let mut since = 0;
+        for attribute in field.attrs.iter().filter(|it| it.path().is_ident("state")) {
+            attribute.parse_nested_meta(|option| {
+                if !option.path.is_ident("since") || field.ident.is_none() {
+                    return Err(option.error(ONLY_SINCE));
+                }
+                since = option.value()?.parse::<LitInt>()?.base10_parse()?;
+                if since < 2 { Err(option.error("`since` must be 2 or higher")) } else { Ok(()) }
+            })?;
+        }
+        let name = match &member {
+            Member::Named(name) => name.unraw().to_string(),
+            Member::Unnamed(place) => place.index.to_string(),
+        };
+        let binding = format_ident!("field_{place}");
+        Ok(Self { member, name, binding, ty: field.ty.clone(), since })
+    }
+
+    /// An error about a missing implementation points at the field's type.
+    fn as_state(&self) -> TokenStream {
+        let (ty, support) = (&self.ty, support());
+        quote_spanned!(ty.span()=> <#ty as #support::State>)
+    }
+}
+
+const ONLY_SINCE: &str = "the only option is `#[state(since = VERSION)]`, on a named field. Every field is saved, and a \
+                          new variant needs no option";
+
+fn reject_attribute(attributes: &[syn::Attribute]) -> Result<()> {
+    let found = attributes.iter().find(|it| it.path().is_ident("state"));
+    found.map_or(Ok(()), |attribute| Err(Error::new_spanned(attribute, ONLY_SINCE)))
+}
+
+/// Whether a type names `owner`. A name after `::` is that of another type.
+fn mentions(ty: TokenStream, owner: &Ident) -> bool {
+    let mut follows_colon = false;
+    ty.into_iter().any(|token| {
+        let is_qualified = follows_colon;
+        follows_colon = matches!(&token, TokenTree::Punct(mark) if mark.as_char() == ':');
+        match token {
+            TokenTree::Ident(name) => !is_qualified && (name == *owner || name == "Self"),
+            TokenTree::Group(group) => mentions(group.stream(), owner),
+            _ => false,
+        }
+    })
+}

@@ -1,0 +1,34 @@
+//! Runs a struct and its methods as a [`Machine`](hovercraft_machine::Machine).
+//!
+//! Programs use this crate through `hovercraft_sdk::typed`, which also has the macros, the clients and the tests of the
+//! whole. The hidden items are public only for the code that the macros generate.
+//!
+//! | module | job |
+//! |---|---|
+//! | `state` | the trait [`State`] and the encoding of snapshots |
+//! | `map`, `set` | ordered copy-on-write collections |
+//! | `message` | the encoding of requests, replies and events |
+//! | `service` | what `#[service]` implements |
+//! | `context`, `timers` | what a method can see and do |
+//! | `machine` | runs each write as a transaction |
+#![forbid(unsafe_code)]
+
+mod context;
+mod machine;
+pub mod map;
+#[doc(hidden)]
+pub mod message;
+#[doc(hidden)]
+pub mod service;
+mod set;
+#[doc(hidden)]
+pub mod state;
+mod timers;
+
+pub use context::{Context, EVENT_STREAM};
+pub use machine::Typed;
+pub use map::Map;
+pub use message::Rejection;
+pub use service::{OnTimer, TypedService};
+pub use set::Set;
+pub use state::State;

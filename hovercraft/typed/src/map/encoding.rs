@@ -1,0 +1,112 @@
+//! A map in snapshots and in messages.
+
+use core::ops::Bound;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Map, NODE_LEN};
+use crate::state::{Decoder, Deferred, Encoder, LoadError, Major, State, newest};
+
+pub(crate) const DUPLICATE_KEY: &str =
+    "two keys of a collection are equal. The order of a key's type must not change";
+
+/// Stops the compilation if a later version adds a field to this key. Returns 0.
+pub(crate) const fn check_key<K: State>() -> u16 {
+    assert!(K::NEWEST == 0, "a key cannot have a field with `#[state(since = ..)]`. Add a new map");
+    0
+}
+
+impl<K: State + Ord, V: State> State for Map<K, V> {
+    const NEWEST: u16 = newest(&[check_key::<K>(), V::NEWEST]);
+
+    fn save(&self, output: &mut Encoder) {
+        output.head(Major::Map, self.len as u64);
+        self.save_entries(output, |key, value, output| {
+            key.save(output);
+            value.save(output);
+        });
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        let len = input.head(Major::Map, "a map")?;
+        Self::load_entries(len, || Ok((K::load(input)?, V::load(input)?)))
+    }
+
+    fn reset_added(&mut self, version: u16) {
+        if V::NEWEST >= version {
+            self.values_mut().for_each(|value| value.reset_added(version));
+        }
+    }
+
+    #[inline]
+    fn commit(&mut self) {
+        self.apply_pending();
+    }
+}
+
+type SaveEntry<K, V> = fn(&K, &V, &mut Encoder);
+
+impl<K: State + Ord, V: State> Map<K, V> {
+    pub(crate) fn save_entries(&self, output: &mut Encoder, save: SaveEntry<K, V>) {
+        if self.len <= NODE_LEN {
+            self.iter().for_each(|(key, value)| save(key, value, output));
+        } else {
+            output.defer(Unsaved { map: self.clone(), start: Bound::Unbounded, save });
+        }
+    }
+
+    pub(crate) fn load_entries(
+        len: u64,
+        mut load: impl FnMut() -> Result<(K, V), LoadError>,
+    ) -> Result<Self, LoadError> {
+        let mut map = Self::new();
+        for _ in 0..len {
+            let (key, value) = load()?;
+            if map.insert(key, value).is_some() {
+                return Err(LoadError::new(DUPLICATE_KEY));
+            }
+        }
+        Ok(map)
+    }
+}
+
+/// The entries that a snapshot has yet to write.
+struct Unsaved<K: State + Ord, V: State> {
+    map: Map<K, V>,
+    start: Bound<K>,
+    save: SaveEntry<K, V>,
+}
+
+impl<K: State + Ord, V: State> Deferred for Unsaved<K, V> {
+    fn save_next(&mut self, output: &mut Encoder) -> bool {
+        for (key, value) in self.map.range((self.start.clone(), Bound::Unbounded)) {
+            (self.save)(key, value, output);
+            if output.is_full() {
+                self.start = Bound::Excluded(key.clone());
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl<K: State + Ord + Serialize, V: State + Serialize> Serialize for Map<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeMap as _;
+
+        let mut map = serializer.serialize_map(Some(self.len))?;
+        self.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        map.end()
+    }
+}
+
+impl<'de, K, V> Deserialize<'de> for Map<K, V>
+where
+    K: State + Ord + Deserialize<'de>,
+    V: State + Deserialize<'de>,
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        BTreeMap::deserialize(deserializer).map(Self::from_iter)
+    }
+}

@@ -1,0 +1,374 @@
+//! [`State`] for the types of the standard library.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::{
+    Decoder, Encoder, FALSE, FLOAT_32, FLOAT_64, LoadError, Major, State, TRUE, first_message,
+    newest,
+};
+use crate::map::{DUPLICATE_KEY, check_key};
+
+const COPIED: Option<&str> = Some("it is a collection of the standard library");
+
+macro_rules! unsigned {
+    ($($type:ty),*) => {$(
+        impl State for $type {
+            fn save(&self, output: &mut Encoder) {
+                output.integer(false, *self as u128);
+            }
+
+            fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+                input.integer()
+            }
+        }
+    )*};
+}
+unsigned!(u16, u32, u64, u128, usize);
+
+macro_rules! signed {
+    ($($type:ty),*) => {$(
+        impl State for $type {
+            fn save(&self, output: &mut Encoder) {
+                let is_negative = *self < 0;
+                output.integer(is_negative, self.unsigned_abs() as u128 - u128::from(is_negative));
+            }
+
+            fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+                input.integer()
+            }
+        }
+    )*};
+}
+signed!(i8, i16, i32, i64, i128, isize);
+
+impl State for u8 {
+    fn save(&self, output: &mut Encoder) {
+        output.integer(false, (*self).into());
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        input.integer()
+    }
+
+    fn save_all(items: &[Self], output: &mut Encoder) {
+        output.byte_string(items);
+    }
+
+    fn load_all(input: &mut Decoder<'_>) -> Result<Vec<Self>, LoadError> {
+        input.byte_string()
+    }
+}
+
+macro_rules! float {
+    ($type:ty, $first:ident, $nan:literal) => {
+        impl State for $type {
+            fn save(&self, output: &mut Encoder) {
+                // The bits of a computed NaN depend on the CPU and the compiler.
+                let bits = if self.is_nan() { $nan } else { self.to_bits() };
+                output.raw(&[$first]);
+                output.raw(&bits.to_be_bytes());
+            }
+
+            fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+                match input.raw()? {
+                    [$first] => Ok(Self::from_be_bytes(input.raw()?)),
+                    _ => Err(LoadError::mismatch(stringify!($type))),
+                }
+            }
+        }
+    };
+}
+float!(f32, FLOAT_32, 0x7fc0_0000);
+float!(f64, FLOAT_64, 0x7ff8_0000_0000_0000);
+
+impl State for bool {
+    fn save(&self, output: &mut Encoder) {
+        output.raw(&[if *self { TRUE } else { FALSE }]);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        match input.raw()? {
+            [TRUE] => Ok(true),
+            [FALSE] => Ok(false),
+            _ => Err(LoadError::mismatch("bool")),
+        }
+    }
+}
+
+impl State for char {
+    fn save(&self, output: &mut Encoder) {
+        output.text(self.encode_utf8(&mut [0; 4]));
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        input.text()?.parse().map_err(|_| LoadError::mismatch("char"))
+    }
+}
+
+impl State for String {
+    fn save(&self, output: &mut Encoder) {
+        output.text(self);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        input.text()
+    }
+}
+
+impl State for Arc<str> {
+    fn save(&self, output: &mut Encoder) {
+        output.text(self);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        input.text().map(Self::from)
+    }
+}
+
+impl State for Duration {
+    fn save(&self, output: &mut Encoder) {
+        (self.as_secs(), self.subsec_nanos()).save(output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        match State::load(input)? {
+            (seconds, nanoseconds @ 0..1_000_000_000) => Ok(Self::new(seconds, nanoseconds)),
+            _ => Err(LoadError::mismatch("a duration")),
+        }
+    }
+}
+
+/// The methods for a type whose `iter_mut` visits all values inside it.
+macro_rules! visit_items {
+    () => {
+        fn reset_added(&mut self, version: u16) {
+            self.iter_mut().for_each(|item| item.reset_added(version));
+        }
+
+        #[inline]
+        fn commit(&mut self) {
+            self.iter_mut().for_each(State::commit);
+        }
+    };
+}
+
+/// An array of at most one value, so that `Some(None)` differs from `None`.
+impl<T: State> State for Option<T> {
+    const NEWEST: u16 = T::NEWEST;
+    const COPIED: Option<&'static str> = T::COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        output.array(self.is_some().into());
+        self.iter().for_each(|value| value.save(output));
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        match input.array()? {
+            0 => Ok(None),
+            1 => T::load(input).map(Some),
+            _ => Err(LoadError::mismatch("an `Option`")),
+        }
+    }
+
+    visit_items!();
+}
+
+impl<T: State, const N: usize> State for [T; N] {
+    const NEWEST: u16 = T::NEWEST;
+    const COPIED: Option<&'static str> = T::COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save_all(self, output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        let wrong_length = |_| LoadError::mismatch(&format!("a sequence of {N} values"));
+        T::load_all(input)?.try_into().map_err(wrong_length)
+    }
+
+    visit_items!();
+}
+
+impl<T: State> State for Vec<T> {
+    const NEWEST: u16 = T::NEWEST;
+    const COPIED: Option<&'static str> = COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save_all(self, output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        T::load_all(input)
+    }
+
+    visit_items!();
+}
+
+impl<T: State> State for VecDeque<T> {
+    const NEWEST: u16 = T::NEWEST;
+    const COPIED: Option<&'static str> = COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save_all(self.clone().make_contiguous(), output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        T::load_all(input).map(Self::from)
+    }
+
+    visit_items!();
+}
+
+impl<K: State + Ord, V: State> State for BTreeMap<K, V> {
+    const NEWEST: u16 = newest(&[check_key::<K>(), V::NEWEST]);
+    const COPIED: Option<&'static str> = COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        output.head(Major::Map, self.len() as u64);
+        for (key, value) in self {
+            key.save(output);
+            value.save(output);
+        }
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        let mut map = Self::new();
+        for _ in 0..input.head(Major::Map, "a map")? {
+            if map.insert(K::load(input)?, V::load(input)?).is_some() {
+                return Err(LoadError::new(DUPLICATE_KEY));
+            }
+        }
+        Ok(map)
+    }
+
+    fn reset_added(&mut self, version: u16) {
+        self.values_mut().for_each(|value| value.reset_added(version));
+    }
+
+    fn commit(&mut self) {
+        self.values_mut().for_each(State::commit);
+    }
+}
+
+impl<K: State + Ord> State for BTreeSet<K> {
+    const NEWEST: u16 = check_key::<K>();
+    const COPIED: Option<&'static str> = COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        output.array(self.len());
+        self.iter().for_each(|key| key.save(output));
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        let mut set = Self::new();
+        for _ in 0..input.array()? {
+            if !set.insert(K::load(input)?) {
+                return Err(LoadError::new(DUPLICATE_KEY));
+            }
+        }
+        Ok(set)
+    }
+}
+
+impl<T: State> State for Box<T> {
+    const NEWEST: u16 = T::NEWEST;
+    const COPIED: Option<&'static str> = T::COPIED;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save(self, output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        T::load(input).map(Self::new)
+    }
+
+    fn reset_added(&mut self, version: u16) {
+        T::reset_added(self, version);
+    }
+
+    fn commit(&mut self) {
+        T::commit(self);
+    }
+}
+
+impl<T: State> State for Arc<T> {
+    const NEWEST: u16 = T::NEWEST;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save(self, output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        T::load(input).map(Self::new)
+    }
+
+    fn reset_added(&mut self, version: u16) {
+        if T::NEWEST >= version {
+            Self::make_mut(self).reset_added(version);
+        }
+    }
+}
+
+impl<T: State> State for Arc<[T]> {
+    const NEWEST: u16 = T::NEWEST;
+
+    fn save(&self, output: &mut Encoder) {
+        T::save_all(self, output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        T::load_all(input).map(Self::from)
+    }
+
+    fn reset_added(&mut self, version: u16) {
+        if T::NEWEST >= version {
+            Self::make_mut(self).iter_mut().for_each(|item| item.reset_added(version));
+        }
+    }
+}
+
+impl State for () {
+    fn save(&self, output: &mut Encoder) {
+        output.array(0);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        input.tuple(0)
+    }
+}
+
+macro_rules! tuple {
+    ($len:literal: $($type:ident $place:tt),*) => {
+        impl<$($type: State),*> State for ($($type,)*) {
+            const NEWEST: u16 = newest(&[$($type::NEWEST),*]);
+            const COPIED: Option<&'static str> = first_message(&[$($type::COPIED),*]);
+
+            fn save(&self, output: &mut Encoder) {
+                output.array($len);
+                $(self.$place.save(output);)*
+            }
+
+            fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+                input.tuple($len)?;
+                Ok(($($type::load(input)?,)*))
+            }
+
+            fn reset_added(&mut self, version: u16) {
+                $(self.$place.reset_added(version);)*
+            }
+
+            #[inline]
+            fn commit(&mut self) {
+                $(self.$place.commit();)*
+            }
+        }
+    };
+}
+tuple!(1: A 0);
+tuple!(2: A 0, B 1);
+tuple!(3: A 0, B 1, C 2);
+tuple!(4: A 0, B 1, C 2, D 3);
+tuple!(5: A 0, B 1, C 2, D 3, E 4);
+tuple!(6: A 0, B 1, C 2, D 3, E 4, F 5);

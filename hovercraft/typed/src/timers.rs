@@ -1,0 +1,95 @@
+//! Gives each typed timer one of the runtime's timer IDs.
+//!
+//! A timer's *name* is the encoded name of its method, followed by its encoded key.
+//!
+//! Invariants:
+//! - T1. `ids` is the inverse of `names`, and they have exactly the runtime's pending timers.
+
+use std::sync::Arc;
+
+use crate::state::{Decoder, Encoder, LoadError};
+use crate::{Context, Map, State, TypedService};
+
+/// Keys have no added fields, so every version encodes them alike.
+const ANY_VERSION: u16 = 1;
+
+#[derive(Clone, Default)]
+pub(crate) struct Timers {
+    names: Map<u64, Arc<[u8]>>,
+    ids: Map<Arc<[u8]>, u64>,
+}
+
+fn name<K: State>(method: &str, key: &K) -> Vec<u8> {
+    const {
+        assert!(K::NEWEST == 0, "a timer's key cannot have a field with `#[state(since = ..)]`");
+    }
+    let mut output = Encoder::new(ANY_VERSION);
+    output.text(method);
+    key.save(&mut output);
+    output.into_bytes()
+}
+
+impl Timers {
+    /// Returns the ID of a pending timer, or else a new one.
+    pub(crate) fn insert(&mut self, method: &str, key: &impl State) -> u64 {
+        let name = Arc::<[u8]>::from(name(method, key));
+        *self.ids.entry(Arc::clone(&name)).or_insert_with(|| {
+            let id = self.names.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.names.insert(id, name);
+            id
+        })
+    }
+
+    pub(crate) fn remove(&mut self, method: &str, key: &impl State) -> Option<u64> {
+        let id = self.ids.remove(name(method, key).as_slice())?;
+        self.names.remove(&id);
+        Some(id)
+    }
+
+    /// Removes a timer that has fired, and returns its name.
+    pub(crate) fn take(&mut self, id: u64) -> Arc<[u8]> {
+        let Some(name) = self.names.remove(&id) else { unreachable!("T1: timer {id} is unknown") };
+        self.ids.remove(&name);
+        name
+    }
+
+    #[inline]
+    pub(crate) fn commit(&mut self) {
+        self.names.commit();
+        self.ids.commit();
+    }
+
+    pub(crate) fn save(&self, output: &mut Encoder) {
+        self.names.save(output);
+    }
+
+    /// Fails if the service lacks the method of a timer.
+    pub(crate) fn load<S: TypedService>(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        let (names, mut ids) = (Map::<u64, Arc<[u8]>>::load(input)?, Map::new());
+        for (&id, name) in &names {
+            let method = Decoder::new(ANY_VERSION, &mut &name[..]).text()?;
+            if S::timer(&method).is_none() {
+                return Err(unknown_method(&method));
+            }
+            ids.insert(Arc::clone(name), id);
+        }
+        Ok(Self { names, ids })
+    }
+}
+
+/// Calls the method of a timer.
+pub(crate) fn fire<S: TypedService>(
+    state: &mut S,
+    context: &mut Context<'_, S>,
+    mut name: &[u8],
+) -> Result<(), LoadError> {
+    let mut input = Decoder::new(ANY_VERSION, &mut name);
+    let method = input.text()?;
+    S::timer(&method).ok_or_else(|| unknown_method(&method))?(state, context, &mut input)
+}
+
+fn unknown_method(method: &str) -> LoadError {
+    LoadError::new(format!(
+        "a timer is pending for the method {method:?}, which the service lacks. A `#[timer]` method must keep its name"
+    ))
+}
