@@ -1,11 +1,12 @@
-//! The requests, replies and events of the order book. Each is encoded as JSON.
-//!
-//! They are an example, so they can change in any release.
+//! The orders, events and settings of the order book.
 
+use std::num::NonZeroU32;
+
+use hovercraft_sdk::typed::{Settings, State};
 use serde::{Deserialize, Serialize};
 
 /// The side of an order.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, State)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Side {
@@ -16,11 +17,11 @@ pub enum Side {
 }
 
 /// A limit order.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, State)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Order {
-    /// The trader. This is also the ID of the trader's event stream.
+    /// The trader. This is also the key of the trader's events.
     pub trader: u32,
     /// The order's ID. The trader chooses it, and can therefore cancel the order before its reply has arrived.
     pub id: u32,
@@ -48,37 +49,8 @@ impl Order {
     }
 }
 
-/// A request. All requests are writes.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(deny_unknown_fields, rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Request {
-    /// Matches an order. Its remainder rests in the book.
-    Place(Order),
-    /// Removes a resting order.
-    Cancel {
-        /// The order's trader.
-        trader: u32,
-        /// The order's ID.
-        id: u32,
-    },
-}
-
-/// The reply to a request.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Response {
-    /// The order was accepted, and this quantity rests in the book.
-    Resting(u32),
-    /// The order was removed with this quantity left.
-    Cancelled(u32),
-    /// The request was rejected for this reason.
-    Rejected(String),
-}
-
-/// An event on a trader's stream.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+/// An event for one trader.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, State)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Notice {
@@ -98,4 +70,25 @@ pub enum Notice {
         /// The quantity that was left.
         quantity: u32,
     },
+}
+
+/// The lot size, from `settings: "lot = 10"`. The quantity of a new order must be a multiple of it.
+#[derive(Debug)]
+pub struct Lot(pub(crate) NonZeroU32);
+
+impl Default for Lot {
+    fn default() -> Self {
+        Self(NonZeroU32::MIN)
+    }
+}
+
+impl Settings for Lot {
+    fn parse(_version: u16, text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
+        let value = text.split_once('=').filter(|(name, _)| name.trim() == "lot");
+        let lot = value.and_then(|(_, value)| value.trim().parse().ok());
+        lot.map(Self).ok_or_else(|| "write `lot = N`, with a whole number N above 0".to_owned())
+    }
 }

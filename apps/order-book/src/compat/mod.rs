@@ -1,27 +1,23 @@
-//! An example [`Machine`]: a limit order book with price-time priority. `docs/guide/tutorial.md` explains it.
-//!
-//! Orders expire by timers. Each trader has an event stream that reports fills and expiries, so no client polls. The
-//! book believes the trader that a request names. A real one would derive the trader from [`Env::caller`].
+//! The service `book` of releases 0.2.0 and 0.3.0: the order book as a byte-level [`Machine`], with JSON messages and a
+//! stream for each trader. It stays so that their clusters, data and clients keep working.
 //!
 //! Invariants:
 //! 1. `queue` has exactly one entry for each order in `orders`.
 //! 2. Only a resting order has a timer. The timer's ID is the order's key.
 //! 3. The stream of every trader with a resting order is open.
-#![forbid(unsafe_code)]
 
-mod messages;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use hovercraft_sdk::service::{
-    Env, Machine, Metric, Outcome, Reply, ReplyWriter, RestoreError, Settings, Snapshot,
-    SnapshotBytes, SnapshotInput, StreamOptions,
+    Env, Machine, Metric, Outcome, Reply, ReplyWriter, RestoreError, Snapshot, SnapshotBytes,
+    SnapshotInput, StreamOptions,
 };
-pub use messages::{Notice, Order, Request, Response, Side};
 use serde::{Deserialize, Serialize};
+
+use crate::{Lot, Notice, Order, Side, key, priority};
 
 /// The limit on resting orders. It keeps the state small enough to serialize in one step.
 const ORDERS_MAX: usize = 10_000;
@@ -41,25 +37,33 @@ pub struct Book {
     trades: u64,
 }
 
-/// The lot size, from `settings: "lot = 10"`. The quantity of a new order must be a multiple of it.
-#[derive(Debug)]
-pub struct Lot(NonZeroU32);
-
-impl Default for Lot {
-    fn default() -> Self {
-        Self(NonZeroU32::MIN)
-    }
+/// A request. All requests are writes.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Request {
+    /// Matches an order. Its remainder rests in the book.
+    Place(Order),
+    /// Removes a resting order.
+    Cancel {
+        /// The order's trader.
+        trader: u32,
+        /// The order's ID.
+        id: u32,
+    },
 }
 
-impl Settings for Lot {
-    fn parse(_version: u16, text: &str) -> Result<Self, String> {
-        if text.trim().is_empty() {
-            return Ok(Self::default());
-        }
-        let value = text.split_once('=').filter(|(name, _)| name.trim() == "lot");
-        let lot = value.and_then(|(_, value)| value.trim().parse().ok());
-        lot.map(Self).ok_or_else(|| "write `lot = N`, with a whole number N above 0".to_owned())
-    }
+/// The reply to a request.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Response {
+    /// The order was accepted, and this quantity rests in the book.
+    Resting(u32),
+    /// The order was removed with this quantity left.
+    Cancelled(u32),
+    /// The request was rejected for this reason.
+    Rejected(String),
 }
 
 impl Machine for Book {
@@ -171,17 +175,6 @@ impl Book {
         env.cancel_timer(key);
         Some(order)
     }
-}
-
-/// Identifies an order among those of all traders.
-fn key(trader: u32, id: u32) -> u64 {
-    u64::from(trader) << 32 | u64::from(id)
-}
-
-/// Sorts each side's orders by price, best first, and then by arrival.
-fn priority(order: &Order, arrival: u64) -> (Side, u32, u64) {
-    let rank = if order.side == Side::Buy { u32::MAX - order.price } else { order.price };
-    (order.side, rank, arrival)
 }
 
 fn notify(env: &mut Env<Lot>, trader: u32, notice: Notice) {

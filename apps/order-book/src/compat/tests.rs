@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hovercraft_sdk::service::Runtime;
+use hovercraft_sdk::service::{Runtime, Settings as _};
 use hovercraft_sdk::testing::{Harness, Session};
 
 use super::Notice::{Expired, Filled};

@@ -1,17 +1,17 @@
 //! A client of the order book. It places and cancels orders, and prints a trader's events as they arrive.
 
+mod compat;
 mod load;
 
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
-use hovercraft_sdk::client::{
-    Client, ClientBuilder, Cluster, Kind, Listen, Listener, Notification, Sources, Start,
-};
-use order_book::{Notice, Order, Request, Response, Side};
+use hovercraft_sdk::client::{Client, ClientBuilder, Cluster, Start};
+use hovercraft_sdk::typed::{Events, Subscription};
+use order_book::{Notice, Order, OrderBook, OrderBookClient, Side};
 
 /// Long enough for a fail-over on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -71,15 +71,29 @@ fn main() -> Result<()> {
     let Arguments { config, trader, command } = Arguments::parse();
     let config = config.or_else(|| std::env::var_os("HOVERCRAFT_CONFIG").map(PathBuf::from));
     let cluster = Cluster::load(&config.unwrap_or_else(|| "cluster.ron".into()))?;
+    if cluster.groups[0].service == "book" {
+        return compat::run(&cluster, trader, command);
+    }
+    let book = || connect(&cluster).map(OrderBookClient::new);
     match command {
-        Command::Place(Place { side, quantity, price, id, ttl_ms }) => {
-            let side = if side == "buy" { Side::Buy } else { Side::Sell };
-            let order = Order::new(trader, id, side, quantity, price).with_ttl_ms(ttl_ms);
-            call(&cluster, Request::Place(order))
+        Command::Place(place) => print_resting(book()?.place(place.order(trader)).wait()?),
+        Command::Cancel { id } => println!("{} cancelled", book()?.cancel(trader, id).wait()?),
+        Command::Watch { count } => {
+            let mut events = listen(&cluster, trader, Start::Oldest)?;
+            for _ in 0..count.unwrap_or(u64::MAX) {
+                let event = events.next(Duration::MAX)?.context("no event has arrived")?;
+                print_notice(event.value)?;
+            }
         }
-        Command::Cancel { id } => call(&cluster, Request::Cancel { trader, id }),
-        Command::Watch { count } => watch(&cluster, trader, count.unwrap_or(u64::MAX)),
-        Command::Load => load::run(&cluster),
+        Command::Load => load::run(&cluster)?,
+    }
+    Ok(())
+}
+
+impl Place {
+    fn order(&self, trader: u32) -> Order {
+        let side = if self.side == "buy" { Side::Buy } else { Side::Sell };
+        Order::new(trader, self.id, side, self.quantity, self.price).with_ttl_ms(self.ttl_ms)
     }
 }
 
@@ -92,48 +106,22 @@ fn connect(cluster: &Cluster) -> Result<Client> {
     Ok(builder(cluster).ordered().connect()?)
 }
 
-fn call(cluster: &Cluster, request: Request) -> Result<()> {
-    let mut client = connect(cluster)?;
-    let answer = client.call(Kind::Write, &serde_json::to_vec(&request)?)?;
-    client.close(Duration::from_secs(1));
-    let response = serde_json::from_slice(&answer.body);
-    match response.context("the cluster does not run the order book")? {
-        Response::Resting(0) => println!("filled"),
-        Response::Resting(quantity) => println!("{quantity} resting"),
-        Response::Cancelled(quantity) => println!("{quantity} cancelled"),
-        Response::Rejected(reason) => bail!("rejected: {reason}"),
-        other => println!("{other:?}"),
-    }
-    Ok(())
+fn listen(cluster: &Cluster, trader: u32, start: Start) -> Result<Events<OrderBook>> {
+    let subscription = Subscription::<OrderBook>::new().key(trader.to_be_bytes()).start(start);
+    Ok(subscription.listen(&builder(cluster))?)
 }
 
-fn watch(cluster: &Cluster, trader: u32, count: u64) -> Result<()> {
-    let mut listener = listen(cluster, trader, Start::Oldest)?;
-    for _ in 0..count {
-        let line = match next_notice(&mut listener)? {
-            Notice::Filled { id, quantity, price } => {
-                format!("order {id}: {quantity} filled at {price}")
-            }
-            Notice::Expired { id, quantity } => format!("order {id}: {quantity} expired"),
-            other => format!("{other:?}"),
-        };
-        writeln!(std::io::stdout(), "{line}")?;
-    }
-    Ok(())
+fn print_resting(quantity: u32) {
+    if quantity == 0 { println!("filled") } else { println!("{quantity} resting") }
 }
 
-fn listen(cluster: &Cluster, trader: u32, start: Start) -> Result<Listener> {
-    let listen = Listen::stream(trader.into()).start(start);
-    Ok(builder(cluster).listen(listen, &Sources::default())?)
-}
-
-/// Blocks until a node sends the next event. If that node fails, the listener continues on another one.
-fn next_notice(listener: &mut Listener) -> Result<Notice> {
-    loop {
-        match listener.next(TIMEOUT)? {
-            Some(Notification::Event(event)) => return Ok(serde_json::from_slice(&event.body)?),
-            Some(Notification::Gap { .. }) => bail!("this client was too slow, and missed events"),
-            _ => {}
+fn print_notice(notice: Notice) -> Result<()> {
+    let line = match notice {
+        Notice::Filled { id, quantity, price } => {
+            format!("order {id}: {quantity} filled at {price}")
         }
-    }
+        Notice::Expired { id, quantity } => format!("order {id}: {quantity} expired"),
+        other => format!("{other:?}"),
+    };
+    Ok(writeln!(std::io::stdout(), "{line}")?)
 }

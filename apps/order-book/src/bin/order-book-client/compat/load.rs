@@ -1,8 +1,4 @@
-//! A load for `hovercraft-lab run --load`, which checks every reply and every event of the seller.
-//!
-//! Each round submits four requests without waiting for a reply: a sell order, a buy order that fills it, another sell
-//! order, and its cancel. Any other order of execution gives a wrong reply. The last order expires, which ends the
-//! seller's events.
+//! The load for the service `book`. Its rounds are those of `crate::load`, and they overlap.
 
 use std::sync::mpsc;
 use std::thread;
@@ -12,12 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 use hovercraft_sdk::client::{Client, Cluster, Kind, Listener, Start};
 use order_book::{Notice, Order, Request, Response, Side};
 
-use crate::{TIMEOUT, connect, listen, next_notice};
-
-const SELLER: u32 = 1;
-const BUYER: u32 = 2;
-const QUANTITY: u32 = 100;
-const PRICE: u32 = 50;
+use super::{listen, next_notice};
+use crate::load::{BUYER, PRICE, QUANTITY, SELLER, sell, variable};
+use crate::{TIMEOUT, connect};
 
 /// The replies to the requests of a round. A request's tag is its place in this list.
 const EXPECTED: [Response; 4] = [
@@ -61,15 +54,6 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     ensure!(fills == rounds, "{fills} fills arrived for {rounds} trades");
     println!("{fills} fills arrived once and in order, and no cancel overtook its order");
     Ok(())
-}
-
-fn variable(name: &str, default: u32) -> Result<u32> {
-    let value = std::env::var(name).map_or(Ok(default), |text| text.parse());
-    value.with_context(|| format!("{name} must be a whole number"))
-}
-
-fn sell(id: u32) -> Order {
-    Order::new(SELLER, id, Side::Sell, QUANTITY, PRICE)
 }
 
 fn submit_round(client: &mut Client, id: u32) -> Result<()> {
