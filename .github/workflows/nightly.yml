@@ -15,7 +15,7 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - only: full-*,p4-record,html
+          - only: full-*,typed-*,p4-record,html
           - only: search-*
           - only: sanitize-*,libfuzzer*,bpf-planted
           - only: quickstart*

@@ -39,16 +39,16 @@ fn listings(page: &str, language: &str) -> Vec<String> {
 #[test]
 fn the_listings_are_the_files_of_this_crate() {
     let rust = listings(PAGE, "rust");
-    assert_eq!(rust[..2], [read("src/main.rs"), read("src/bin/tickets-client.rs")]);
+    assert_eq!(rust[..3], ["src/lib.rs", "src/main.rs", "src/bin/tickets-client.rs"].map(read));
     assert_eq!(listings(PAGE, "ron"), [read("cluster.ron")]);
 }
 
 #[test]
 fn the_other_listings_are_parts_of_the_order_book() {
     let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let files = ["lib.rs", "tests.rs", "bin/order-book-client/main.rs"];
+    let files = ["lib.rs", "bin/order-book-client/main.rs"];
     let source = unindented(&files.map(|file| read(format!("../order-book/src/{file}"))).concat());
-    for listing in &listings(PAGE, "rust")[2..] {
+    for listing in &listings(PAGE, "rust")[3..] {
         assert!(source.contains(&unindented(listing)), "{listing}");
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! | module | to | start with |
 //! |---|---|---|
-//! | [`service`] | write a service | [`Service`](service::Service), [`Machine`](service::Machine) |
+//! | [`typed`] | write a service as a struct and its methods | [`service`](typed::service), [`State`](trait@typed::State) |
+//! | [`service`] | write one with its own wire format | [`Service`](service::Service), [`Machine`](service::Machine) |
 //! | [`node`] | run it | [`Node`](node::Node) |
 //! | [`client`] | call it | [`Client::builder`](client::Client::builder) |
 //! | [`testing`] | test it under faults | [`TestCluster`](testing::TestCluster), [`FaultSearch`](testing::FaultSearch) |
@@ -10,35 +11,25 @@
 //! This counter survives the loss of its leader:
 //!
 //! ```
-//! use hovercraft_sdk::service::*;
 //! use hovercraft_sdk::testing::TestCluster;
+//! use hovercraft_sdk::typed::{Runtime, State, service};
 //!
-//! /// A number that each write increments.
-//! #[derive(Default)]
+//! #[derive(Clone, Default, State)]
 //! struct Counter(u64);
 //!
-//! impl Service for Counter {
-//!     fn execute(&mut self, _: &Context, _request: &[u8], reply: &mut Reply<'_>) -> Outcome {
-//!         self.0 += 1;
-//!         reply.write(self.0.to_string().as_bytes());
-//!         Outcome::Done
-//!     }
-//!
-//!     fn snapshot(&self) -> Box<dyn Snapshot> {
-//!         Box::new(SnapshotBytes::new(self.0.to_be_bytes().to_vec()))
-//!     }
-//!
-//!     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-//!         let mut reader = SnapshotReader::new(snapshot);
-//!         self.0 = u64::from_be_bytes(reader.array()?);
-//!         reader.end()
+//! #[service(name = "counter")]
+//! impl Counter {
+//!     pub fn add(&mut self, amount: u64) -> u64 {
+//!         self.0 += amount;
+//!         self.0
 //!     }
 //! }
 //!
-//! let cluster = TestCluster::simulated(Counter::default).start();
-//! assert_eq!(cluster.write("next")?.body, b"1");
+//! let cluster = TestCluster::simulated(Runtime::<Counter>::default).start();
+//! let mut counter = CounterClient::new(cluster.client());
+//! assert_eq!(counter.add(5).wait()?, 5);
 //! cluster.kill(cluster.leader());
-//! assert_eq!(cluster.write("next")?.body, b"2");
+//! assert_eq!(counter.add(2).wait()?, 7);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -9,7 +9,7 @@
 //! | [`Service`] | writes and reads | `YourService::default` |
 //! | [`Machine`] | also timers, event streams, session events, settings and versions | `Runtime::<YourMachine>::default` |
 //!
-//! Choose [`Machine`] for a service that will be upgraded while it runs. The [crate's page](crate) shows a [`Service`].
+//! Choose [`Machine`] for a service that will be upgraded while it runs. A [typed service](crate::typed) is simpler.
 //!
 //! This lease ends after a second, or with its holder's session:
 //!

@@ -1,5 +1,7 @@
 //! The large state of the section on snapshots in docs/guide/service.md.
 
+mod readme;
+
 use std::sync::Arc;
 
 use hovercraft_sdk::service::{

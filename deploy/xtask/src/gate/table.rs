@@ -82,6 +82,8 @@ pub(super) const STEPS: &[Step] = &[
     long("full-fuzz", "FUZZ_SCALE=30 FUZZ_SEED=$SEED nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
     long("full-rest", "in_full nextest debug -E 'not package(/^(hovercraft-(node|lab|fuzz)|server-tests)$/)'").after("build"),
     long("full-api", "deploy/api.sh --all").only_with(&[DPDK]).programs("jq"),
+    long("typed-outside", "nextest debug --run-ignored only -E 'test(typed::outside::)'").after("build").programs("git"),
+    long("typed-cost", "cargo run --locked --release -p hovercraft-sdk --example typed_cost").programs("valgrind"),
     long("full-crates", "package_sdk"),
     long("full-etcd", "cargo clippy --locked -p hovercraft-lab --features etcd --all-targets -- -D warnings; \
         cargo test --locked -p hovercraft-lab --features etcd --lib etcd_client").programs("etcd:etcd-server"),
