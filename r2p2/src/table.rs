@@ -36,6 +36,13 @@ pub(crate) struct Mix(u64);
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Place(u32);
 
+impl Place {
+    /// A number below the table's capacity.
+    pub(crate) fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Table<K, V> {
     slots: Vec<Slot<K, V>>,
@@ -165,6 +172,10 @@ impl<K: Key, V> Table<K, V> {
         self.index.insert(hash, place.0);
         self.link(place, list);
         Some(place)
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.slots.len()
     }
 
     /// Takes an entry out.

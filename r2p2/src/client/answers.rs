@@ -49,7 +49,7 @@ impl Client {
                 self.requests.find(in_session).or_else(|| self.find_stale_read(0, number))
             }
         };
-        Some(self.requests.get(place?).submitted_at(self.config.give_up_after))
+        Some(self.requests.submitted_at(self.requests.get(place?), self.config.give_up_after))
     }
 
     /// Processes a packet that needs no further authentication.

@@ -129,7 +129,7 @@ impl Client {
             return false;
         };
         let above_floor = open.number - self.numbers.floor();
-        let is_late = self.now + open.limit_reserve(reserve) >= open.give_up_at;
+        let is_late = self.now + self.requests.limit_reserve(open, reserve) >= open.give_up_at;
         let (number, give_up_at) = (open.number, open.give_up_at);
         if is_late && above_floor == 0 {
             congestion.cancels = Some(number);
@@ -148,7 +148,9 @@ impl Client {
     pub(super) fn cancel_at(&self, place: Place) -> Instant {
         let open = self.requests.get(place);
         match self.congestion {
-            Some(_) => open.give_up_at.saturating_sub(open.limit_reserve(self.reserve())),
+            Some(_) => {
+                open.give_up_at.saturating_sub(self.requests.limit_reserve(open, self.reserve()))
+            }
             None => Instant::MAX,
         }
     }
@@ -172,7 +174,8 @@ impl Client {
             && self.shed_deadline().is_some_and(|due| due <= self.now)
         {
             // G2: a very short timeout says nothing about the cluster.
-            let is_evidence = self.requests.get(place).limit_reserve(reserve) == reserve;
+            let is_evidence =
+                self.requests.limit_reserve(self.requests.get(place), reserve) == reserve;
             self.end(place, |tag, number| Event::NotSent { tag, number });
             if let Some(congestion) = self.congestion.as_mut().filter(|_| is_evidence) {
                 congestion.shed_at = Some(self.now);
@@ -208,8 +211,9 @@ impl Client {
             return false;
         };
         let timeout = self.config.give_up_after;
-        let waited =
-            |place| self.now.saturating_sub(self.requests.get(place).submitted_at(timeout));
+        let waited = |place| {
+            self.now.saturating_sub(self.requests.submitted_at(self.requests.get(place), timeout))
+        };
         if waited(oldest) < self.reserve() || waited(newest) > congestion.pause {
             return false;
         }
@@ -232,8 +236,9 @@ impl Client {
     fn shed_deadline(&self) -> Option<Instant> {
         let congestion = self.congestion.as_ref()?;
         let open = self.requests.get(self.requests.oldest_fresh()?);
-        let late = open.give_up_at.saturating_sub(open.limit_reserve(self.reserve()));
-        let submitted = open.submitted_at(self.config.give_up_after);
+        let late =
+            open.give_up_at.saturating_sub(self.requests.limit_reserve(open, self.reserve()));
+        let submitted = self.requests.submitted_at(open, self.config.give_up_after);
         let sheds = congestion.shed_at.filter(|&at| submitted < at + congestion.unit() * QUIET);
         let brief = sheds.map(|_| submitted + congestion.unit() * BRIEFLY);
         (!open.closes).then(|| brief.map_or(late, |brief| brief.min(late)))

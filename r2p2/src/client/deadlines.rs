@@ -9,7 +9,7 @@
 
 use core::time::Duration;
 
-use super::requests::{Open, OwnTimeout};
+use super::requests::Open;
 use super::{Client, Event};
 use crate::Instant;
 use crate::table::Place;
@@ -33,12 +33,13 @@ impl Client {
     /// If that time overflows.
     pub fn set_timeout(&mut self, number: u64, since: Instant, timeout: Duration) -> bool {
         let Some(place) = self.requests.find(number) else { return false };
-        let open = self.requests.get_mut(place);
+        let open = self.requests.get(place);
         if open.has_left() || open.closes {
             return false;
         }
-        let submitted_at = open.submitted_at(self.config.give_up_after);
-        open.own_timeout = Some(OwnTimeout { submitted_at, length: timeout });
+        let submitted_at = self.requests.submitted_at(open, self.config.give_up_after);
+        self.requests.set_own_timeout(place, submitted_at, timeout);
+        let open = self.requests.get_mut(place);
         (open.give_up_at, open.repeat_until) = (since + timeout, since + timeout);
         let due = open.give_up_at.min(self.now + self.config.give_up_after);
         self.requests.scan_at = self.requests.scan_at.min(due);

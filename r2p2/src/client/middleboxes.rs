@@ -59,7 +59,7 @@ impl Client {
 
     /// Whether this attempt of a request bypasses the middlebox that keeps refusing it.
     pub(super) fn is_starved(&self, open: &Open) -> bool {
-        let submitted = || open.submitted_at(self.config.give_up_after);
+        let submitted = || self.requests.submitted_at(open, self.config.give_up_after);
         open.refusals >= REFUSALS
             && open.number == self.numbers.floor()
             && self.now >= submitted() + self.config.retry_after * PATIENCE

@@ -52,7 +52,7 @@ impl Client {
     pub(super) fn fallback_time(&self) -> Option<Instant> {
         let oldest = self.requests.get(self.requests.find(self.numbers.floor())?);
         let timeout = self.config.give_up_after;
-        Some((oldest.submitted_at(timeout) + timeout).saturating_sub(timeout / 2))
+        Some((self.requests.submitted_at(oldest, timeout) + timeout).saturating_sub(timeout / 2))
     }
 
     /// Whether this reply to the opening request rules out an optional session. A server that knows no sessions has
@@ -78,18 +78,18 @@ impl Client {
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         self.for_each_sent(|client, place| {
             client.stop_sending(place);
-            let open = client.requests.get_mut(place);
+            let open = client.requests.get(place);
             let give_up_at = open.give_up_at;
             let first_sent = match open.tries {
                 1 => open.sent_at,
-                _ => open.submitted_at(client.config.give_up_after),
+                _ => client.requests.submitted_at(open, client.config.give_up_after),
             };
             let moves = client.now <= first_sent + lost.expiry / 2
                 && open.sent_at <= first_sent + repeat_within
                 && open.tries < client.config.tries_max
                 && open.cancellation.is_none();
             if moves {
-                open.heard_at = None;
+                client.requests.get_mut(place).heard_at = None;
                 client.requests.wait_until(place, give_up_at);
             } else {
                 client.end_only(place, |tag, number| Event::Unknown { tag, number });

@@ -121,7 +121,7 @@ impl Client {
         let was_idle = !pause.round_trip.is_zero()
             && pause.first_packet_after.abs_diff(pause.round_trip) < target / TOLERANCE;
         let delay = if has_stalled || (open.tries > 1 && !was_idle) {
-            now.saturating_sub(open.submitted_at(timeout).max(pause.ends_at))
+            now.saturating_sub(self.requests.submitted_at(open, timeout).max(pause.ends_at))
         } else {
             pause.first_packet_after
         };

@@ -77,7 +77,7 @@ impl Client {
         let reserve = (self.period() * RESERVE).min(self.config.give_up_after / 4);
         while let Some(place) = self.requests.oldest_fresh()
             && let open = self.requests.get(place)
-            && open.give_up_at <= self.now + open.limit_reserve(reserve)
+            && open.give_up_at <= self.now + self.requests.limit_reserve(open, reserve)
         {
             self.end(place, |tag, number| Event::NotSent { tag, number }); // W4
         }

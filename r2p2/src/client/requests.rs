@@ -4,6 +4,7 @@
 //! that of its next attempt or its final timeout. Every operation takes constant time. A tick visits the buckets that
 //! are due.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::Instant;
@@ -34,11 +35,11 @@ const TURN: u64 = BUCKETS as u64;
 pub(super) struct Number(pub(super) u64);
 
 /// The timeout of a request that does not use the configured one.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct OwnTimeout {
-    pub(super) submitted_at: Instant,
+#[derive(Clone, Copy, Debug, Default)]
+struct OwnTimeout {
+    submitted_at: Instant,
     /// It may have begun before the submission.
-    pub(super) length: Duration,
+    length: Duration,
 }
 
 /// A request that has no outcome yet.
@@ -70,6 +71,8 @@ pub(super) struct Open {
     pub(super) is_early: bool,
     /// It waits for room in the congestion window.
     pub(super) is_held: bool,
+    /// Whether [`Requests::own_timeouts`] has an entry for it.
+    pub(super) has_own_timeout: bool,
     /// The number of its cancellation, once that was sent.
     pub(super) cancellation: Option<u64>,
     /// How often it was refused.
@@ -93,7 +96,6 @@ pub(super) struct Open {
     /// No try after this.
     pub(super) repeat_until: Instant,
     pub(super) give_up_at: Instant,
-    pub(super) own_timeout: Option<OwnTimeout>,
     /// Time in the wheel.
     due: Instant,
 }
@@ -107,6 +109,8 @@ pub(super) struct Requests {
     filled_from: u64,
     /// Before this time, the unsent requests time out in the order of their list.
     pub(super) scan_at: Instant,
+    /// By place. They are outside the table, because a larger entry slows down every request.
+    own_timeouts: Vec<OwnTimeout>,
 }
 
 impl Key for Number {
@@ -157,22 +161,9 @@ impl Open {
             heard_at: None,
             repeat_until: give_up_at,
             give_up_at,
-            own_timeout: None,
+            has_own_timeout: false,
             due: Instant::ZERO,
         }
-    }
-
-    /// When it was submitted, given the configured timeout.
-    pub(super) fn submitted_at(&self, give_up_after: Duration) -> Instant {
-        match self.own_timeout {
-            Some(own) => own.submitted_at,
-            None => self.give_up_at.saturating_sub(give_up_after),
-        }
-    }
-
-    /// Limits a time that is kept in reserve to a quarter of its own timeout.
-    pub(super) fn limit_reserve(&self, reserve: Duration) -> Duration {
-        self.own_timeout.map_or(reserve, |own| reserve.min(own.length / 4))
     }
 
     /// Whether it was ever sent. An ordered read that is queued again has no tries.
@@ -216,7 +207,13 @@ impl Requests {
     pub(super) fn new(capacity: usize, seed: u64, now: Instant) -> Self {
         let turned_to = ticks(now);
         let table = Table::new(capacity, LISTS, seed);
-        Self { table, turned_to, filled_from: u64::MAX, scan_at: Instant::MAX }
+        Self {
+            table,
+            turned_to,
+            filled_from: u64::MAX,
+            scan_at: Instant::MAX,
+            own_timeouts: Vec::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -234,6 +231,38 @@ impl Requests {
 
     pub(super) fn get_mut(&mut self, place: Place) -> &mut Open {
         self.table.value_mut(place)
+    }
+
+    /// Records that a request has a timeout of this length.
+    pub(super) fn set_own_timeout(
+        &mut self,
+        place: Place,
+        submitted_at: Instant,
+        length: Duration,
+    ) {
+        self.own_timeouts.resize(self.table.capacity(), OwnTimeout::default());
+        self.own_timeouts[place.index()] = OwnTimeout { submitted_at, length };
+        self.get_mut(place).has_own_timeout = true;
+    }
+
+    fn own_timeout(&self, open: &Open) -> Option<OwnTimeout> {
+        if !open.has_own_timeout {
+            return None;
+        }
+        Some(self.own_timeouts[self.find(open.number)?.index()])
+    }
+
+    /// When a request was submitted, given the configured timeout.
+    pub(super) fn submitted_at(&self, open: &Open, give_up_after: Duration) -> Instant {
+        match self.own_timeout(open) {
+            Some(own) => own.submitted_at,
+            None => open.give_up_at.saturating_sub(give_up_after),
+        }
+    }
+
+    /// Limits a time that is kept in reserve to a quarter of the request's own timeout.
+    pub(super) fn limit_reserve(&self, open: &Open, reserve: Duration) -> Duration {
+        self.own_timeout(open).map_or(reserve, |own| reserve.min(own.length / 4))
     }
 
     /// Adds a request to be sent. `None` when there are too many.

@@ -19,7 +19,7 @@ impl Client {
         let (sent_to, sent_at, refused) = (open.sent_to, open.sent_at, open.refused);
         let is_stale_read = open.stale_attempt.is_some();
         if open.give_up_at <= now {
-            if open.own_timeout.is_some() {
+            if open.has_own_timeout {
                 self.note_given_up(place);
             } else if !is_stale_read {
                 self.check_route(sent_at);

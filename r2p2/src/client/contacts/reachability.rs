@@ -205,7 +205,7 @@ impl Client {
         }
         let open = self.requests.get(self.requests.find(self.numbers.floor())?);
         let is_overdue = open.silent_tries() > 1 && !open.awaits_turn && open.heard_at.is_none();
-        let submitted = open.submitted_at(self.config.give_up_after);
+        let submitted = self.requests.submitted_at(open, self.config.give_up_after);
         is_overdue.then(|| submitted.min(stalled_at))
     }
 
