@@ -108,13 +108,14 @@ fn cancelling_in_an_idle_session_confuses_no_sessions() {
     let builder = options().builder(&server.cluster(&[]));
     let mut ordinary = builder.connect().unwrap();
     let number = ordinary.submit(Kind::Write, &increment(), 1).unwrap();
-    let mut kept_alive = builder.keep_alive().connect().unwrap();
+    // With a timeout above the client's age, its placeholder would stay in flight.
+    let mut kept_alive = builder.keep_alive().request_timeout(TIMEOUT / 2).connect().unwrap();
     let session = kept_alive.session();
     std::thread::sleep(Duration::from_millis(2_100));
 
     let unsent = kept_alive.submit(Kind::Write, &increment(), 1).unwrap();
     assert!(kept_alive.cancel(unsent));
-    kept_alive.call(Kind::Write, &increment()).unwrap();
+    kept_alive.call_within(Kind::Write, &increment(), SOON).unwrap();
     assert_eq!(kept_alive.session(), session);
 
     // The call gets the same number in the next session.
