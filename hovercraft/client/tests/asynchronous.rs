@@ -6,8 +6,9 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Waker};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use dataplane::clock::Clock;
 use futures_executor::{ThreadPool, block_on};
 use futures_util::future::join_all;
 use futures_util::task::SpawnExt as _;
@@ -115,10 +116,10 @@ fn f2_the_wait_for_the_window_counts_towards_the_timeout() {
     let client = block_on(builder.connect_async()).unwrap();
     server.faults().silent.store(true, Relaxed);
     let first = client.call_within(Kind::Write, &increment(), timeout * 2 / 3);
-    let begin = Instant::now();
+    let clock = Clock::start();
     assert_eq!(block_on(add(&client)), Err(CallError::Unknown));
-    assert!(begin.elapsed() >= timeout);
-    testing::timely!(begin.elapsed() < timeout * 3 / 2, "the call took {:?}", begin.elapsed());
+    assert!(clock.now() >= timeout);
+    testing::timely!(clock.now() < timeout * 3 / 2, "the call took {:?}", clock.now());
     assert_eq!(block_on(first), Err(CallError::Unknown));
 }
 
