@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use hovercraft_sdk::node::Node;
-use hovercraft_sdk::typed::{Context, Map, Set, State, service};
+use hovercraft_sdk::typed::{Context, Map, Set, Since, State, service};
 use serde::{Deserialize, Serialize};
 
 /// The replicated state.
@@ -12,15 +12,21 @@ use serde::{Deserialize, Serialize};
 pub struct Ledger {
     accounts: Map<u32, Account>,
     holds: Map<u64, Hold>,
-    #[state(since = 2)]
-    frozen: Set<u32>,
+    frozen: Since<2, Set<u32>>,
 }
 
 #[derive(Clone, Default, State)]
 struct Account {
     available: u64,
-    #[state(since = 2)]
-    open_holds: u64,
+    open_holds: Since<2, i64>,
+}
+
+impl Account {
+    fn count_holds(&mut self, context: &Context<'_, Ledger>, change: i64) {
+        if let Some(count) = self.open_holds.get_mut(context) {
+            *count += change;
+        }
+    }
 }
 
 /// Money that has left one account, and has not yet reached the other.
@@ -56,7 +62,7 @@ pub enum Refusal {
     Frozen,
 }
 
-#[service(name = "ledger", versions = 1..=2, events = Posting)]
+#[service(name = "ledger", versions = 1..=2, events = Posting, callers_from = 1)]
 impl Ledger {
     /// Adds money to an account, which is opened if necessary.
     #[operator]
@@ -77,7 +83,7 @@ impl Ledger {
         let payer = self.account(hold.from)?;
         payer.available =
             payer.available.checked_sub(hold.amount).ok_or(Refusal::InsufficientFunds)?;
-        payer.open_holds += 1;
+        payer.count_holds(context, 1);
         let id = context.index();
         self.holds.insert(id, hold);
         context.set_timer(id, ttl);
@@ -89,14 +95,14 @@ impl Ledger {
         let hold = self.holds.remove(&id).ok_or(Refusal::NoHold)?;
         context.cancel_timer(id);
         context.emit(Posting::Captured(hold));
-        self.settle(hold, hold.to)
+        self.settle(context, hold, hold.to)
     }
 
     #[timer]
     fn expire(&mut self, context: &mut Context<Self>, id: u64) {
         if let Some(hold) = self.holds.remove(&id) {
             context.emit(Posting::Expired(hold));
-            assert_eq!(self.settle(hold, hold.from), Ok(()), "an account is never closed");
+            assert_eq!(self.settle(context, hold, hold.from), Ok(()), "an account is never closed");
         }
     }
 
@@ -114,15 +120,17 @@ impl Ledger {
     /// Refuses further holds of an account, and returns the number of its open ones.
     #[since(2)]
     #[operator]
-    pub fn freeze(&mut self, account: u32) -> Result<u64, Refusal> {
-        self.frozen.insert(account);
-        Ok(self.account(account)?.open_holds)
+    pub fn freeze(&mut self, context: &mut Context<Self>, account: u32) -> Result<i64, Refusal> {
+        if let Some(frozen) = self.frozen.get_mut(context) {
+            frozen.insert(account);
+        }
+        Ok(*self.account(account)?.open_holds)
     }
 
     #[migrate(to = 2)]
-    fn count_open_holds(&mut self) {
+    fn count_open_holds(&mut self, context: &mut Context<Self>) {
         for hold in self.holds.values() {
-            self.accounts.entry(hold.from).or_default().open_holds += 1;
+            self.accounts.entry(hold.from).or_default().count_holds(context, 1);
         }
     }
 
@@ -130,10 +138,13 @@ impl Ledger {
         self.accounts.get_mut(&id).ok_or(Refusal::NoAccount)
     }
 
-    fn settle(&mut self, hold: Hold, receiver: u32) -> Result<(), Refusal> {
-        let payer = self.account(hold.from)?;
-        // Before version 2, the count may lack this hold.
-        payer.open_holds = payer.open_holds.saturating_sub(1);
+    fn settle(
+        &mut self,
+        context: &Context<Self>,
+        hold: Hold,
+        receiver: u32,
+    ) -> Result<(), Refusal> {
+        self.account(hold.from)?.count_holds(context, -1);
         self.account(receiver)?.available += hold.amount;
         Ok(())
     }

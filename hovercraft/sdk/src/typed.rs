@@ -52,7 +52,8 @@
 //! | `name = "locks"` | `service` in cluster.ron | |
 //! | `versions = 1..=2` | the versions that this program can run | `1..=1` |
 //! | `events = Type` | what [`Context::emit`] takes | `()` |
-//! | `event_bytes = 1 << 20` | how many bytes of events the nodes retain | 16 MiB |
+//! | `event_bytes = 1 << 20` | how many bytes of events the nodes retain. It must never change. | 16 MiB |
+//! | `callers_from = 1` | the first version with [`Caller`], `#[operator]` and `#[session_closed]` | none |
 //! | `settings = Type` | the [`Settings`] in cluster.ron | none |
 //!
 //! Each `pub` method is a call. Its arguments, its value and its error implement serde's traits. A parameter of the type
@@ -77,8 +78,7 @@
 //!
 //! # `#[derive(State)]`
 //!
-//! It saves every field. A field that a later version adds needs `#[state(since = 2)]`, and starts with the default of
-//! its type when that version takes effect.
+//! It saves every field. A field that a later version adds has the type [`Since`].
 
 mod call;
 mod events;
@@ -89,7 +89,7 @@ mod request;
 pub use hovercraft_machine::{Caller, Settings};
 pub use hovercraft_macros::{State, service};
 pub use hovercraft_typed::{
-    Context, EVENT_STREAM, Map, OnTimer, Rejection, Set, State, Typed, TypedService, map,
+    Context, EVENT_STREAM, Map, OnTimer, Rejection, Set, Since, State, Typed, TypedService, map,
 };
 pub use r2p2::service::Metric;
 

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `state` | the trait [`State`] and the encoding of snapshots |
 //! | `map`, `set` | ordered copy-on-write collections |
+//! | `since` | fields of later versions |
 //! | `message` | the encoding of requests, replies and events |
 //! | `service` | what `#[service]` implements |
 //! | `context`, `timers` | what a method can see and do |
@@ -21,6 +22,7 @@ pub mod message;
 #[doc(hidden)]
 pub mod service;
 mod set;
+mod since;
 #[doc(hidden)]
 pub mod state;
 mod timers;
@@ -31,4 +33,5 @@ pub use map::Map;
 pub use message::Rejection;
 pub use service::{OnTimer, TypedService};
 pub use set::Set;
+pub use since::Since;
 pub use state::State;

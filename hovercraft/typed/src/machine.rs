@@ -3,8 +3,6 @@
 //! Invariants:
 //! - A1. Every call that may change state is a transaction. If it fails or panics, the state, the timers and the events
 //!   are as they were before it.
-//! - A2. A field that version N adds is in no snapshot of an earlier version. It is reset when N takes effect, so its
-//!   earlier values do not matter, although they differ between nodes.
 
 use core::cell::Cell;
 use core::ops::{Deref, RangeInclusive};
@@ -120,7 +118,7 @@ impl<S: TypedService> Machine for Typed<S> {
 
     const VERSIONS: RangeInclusive<u16> = S::VERSIONS;
     const TRACKS_CLIENTS_FROM: Option<u16> = S::CALLERS_FROM;
-    const PERMISSIONS_FROM: Option<u16> = S::PERMISSIONS_FROM;
+    const PERMISSIONS_FROM: Option<u16> = S::CALLERS_FROM;
 
     #[inline]
     fn execute(
@@ -160,7 +158,7 @@ impl<S: TypedService> Machine for Typed<S> {
         // The runtime has consumed the timer, whatever its method does.
         let name = self.timers.take(id);
         self.callback(env, |state, context| {
-            if let Err(error) = timers::fire(state, context, &name) {
+            if let Err(error) = timers::dispatch(Some((state, context)), &name) {
                 panic!("cannot fire a timer: {error}");
             }
         });
@@ -173,7 +171,6 @@ impl<S: TypedService> Machine for Typed<S> {
     fn on_configure(&mut self, env: &mut Env<S::Settings>, previous_version: u16) {
         self.callback(env, |state, context| {
             for version in (previous_version..=context.version()).skip(1) {
-                state.reset_added(version); // A2
                 state.migrate_to(context, version);
             }
         });

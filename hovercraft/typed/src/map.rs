@@ -18,7 +18,6 @@ use core::borrow::Borrow;
 use core::fmt;
 use core::ops::{Bound, Index, RangeBounds};
 
-pub(crate) use self::encoding::{DUPLICATE_KEY, check_key};
 pub use self::iter::Iter;
 use self::iter::Merge;
 use crate::State;
@@ -47,6 +46,8 @@ struct Change<K, V> {
     key: K,
     /// `None` if the key is removed.
     value: Option<V>,
+    /// Whether `key` replaces an equal key in the tree. Equal keys can differ, for example in their case.
+    is_new_key: bool,
 }
 
 impl<K: State + Ord, V: State> Map<K, V> {
@@ -101,13 +102,17 @@ impl<K: State + Ord, V: State> Map<K, V> {
 
     /// Sets the value of a key, and returns the old one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let old = if self.defers_changes() {
-            self.pending_slot(key).replace(value)
+        // As in a `BTreeMap`, a key that is present stays.
+        if let Some(stored) = self.get_mut(&key) {
+            return Some(core::mem::replace(stored, value));
+        }
+        if self.defers_changes() {
+            self.pending_or_insert(key, || value);
         } else {
-            self.tree.insert_cow(key, value)
-        };
-        self.len += usize::from(old.is_none());
-        old
+            self.tree.insert_cow(key, value);
+            self.len += 1;
+        }
+        None
     }
 
     /// Removes a key, and returns its value.
@@ -234,21 +239,31 @@ impl<K: State + Ord, V: State> Map<K, V> {
             Ok(place) => place,
             Err(place) => {
                 let (key, value) = self.tree.get_full(key)?;
-                self.pending.insert(place, Change { key: key.clone(), value: Some(value.clone()) });
+                let (key, value) = (key.clone(), Some(value.clone()));
+                self.pending.insert(place, Change { key, value, is_new_key: false });
                 place
             }
         };
         Some(&mut self.pending[place].value)
     }
 
-    /// Like [`Self::pending_value`], also for a new key.
-    fn pending_slot(&mut self, key: K) -> &mut Option<V> {
-        let place = self.find_pending(&key).unwrap_or_else(|place| {
-            let value = self.tree.get(&key).cloned();
-            self.pending.insert(place, Change { key, value });
-            place
-        });
-        &mut self.pending[place].value
+    /// Like [`Self::pending_value`], but adds a missing key.
+    fn pending_or_insert(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
+        let is_present = self.pending_value(&key).is_some_and(|value| value.is_some());
+        let found = self.find_pending(&key);
+        if !is_present {
+            let change = Change { key, value: Some(make()), is_new_key: true };
+            match found {
+                Ok(place) => self.pending[place] = change,
+                Err(place) => self.pending.insert(place, change),
+            }
+            self.len += 1;
+        }
+        let (Ok(place) | Err(place)) = found;
+        let Some(value) = &mut self.pending[place].value else {
+            unreachable!("the key is present")
+        };
+        value
     }
 
     #[inline]
@@ -259,9 +274,9 @@ impl<K: State + Ord, V: State> Map<K, V> {
         debug_assert_eq!(self.len, self.tree.len(), "M3");
     }
 
-    fn apply(&mut self, Change { key, value }: Change<K, V>) {
+    fn apply(&mut self, Change { key, value, is_new_key }: Change<K, V>) {
         let Some(mut value) = value else { return drop(self.tree.remove_cow(&key)) };
-        if let Some(slot) = self.tree.get_mut_cow(&key) {
+        if !is_new_key && let Some(slot) = self.tree.get_mut_cow(&key) {
             // The old value shares the trees of nested maps, so it is dropped first.
             *slot = value;
             slot.commit();
@@ -283,21 +298,14 @@ impl<'a, K: State + Ord, V: State> Entry<'a, K, V> {
     /// The key's value, which is the result of `make` if it had none.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         let Self { map, key } = self;
+        if map.defers_changes() {
+            return map.pending_or_insert(key, make);
+        }
         let mut is_new = false;
-        let make = || {
+        let value = map.tree.get_or_insert_cow(key, || {
             is_new = true;
             make()
-        };
-        if map.defers_changes() {
-            let place = map.find_pending(&key).unwrap_or_else(|place| place);
-            map.pending_slot(key).get_or_insert_with(make);
-            map.len += usize::from(is_new);
-            let Some(value) = &mut map.pending[place].value else {
-                unreachable!("it was just set")
-            };
-            return value;
-        }
-        let value = map.tree.get_or_insert_cow(key, make);
+        });
         map.len += usize::from(is_new);
         value
     }

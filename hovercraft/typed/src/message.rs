@@ -39,7 +39,7 @@ pub enum Rejection {
     )]
     UnknownMethod,
     /// The method needs the permission `operate` or a caller, and the request lacks it.
-    #[error("the method needs a client key with `may: operate`, or a client with a session")]
+    #[error("the method needs a client key with `may: operate`, or needs to know its caller")]
     Forbidden,
     /// The method has panicked.
     #[error("the method has panicked, and changed nothing. The nodes' logs have the message")]

@@ -11,7 +11,7 @@ use crate::message::{Arguments, Rejection};
 use crate::state::{Decoder, LoadError};
 use crate::{Context, State};
 
-/// The default of `event_bytes`.
+/// The default of `event_bytes`. It is replicated state, so it must never change.
 pub const EVENT_BYTES: u64 = 16 << 20;
 
 /// A struct whose methods are replicated. `#[service]` implements this trait.
@@ -41,13 +41,9 @@ pub trait TypedService: State + Default {
     #[doc(hidden)]
     const HAS_TIMERS: bool;
 
-    /// The first version in which a method needs a [`Caller`].
+    /// The first version that gets callers, their permissions and the ends of their sessions.
     #[doc(hidden)]
     const CALLERS_FROM: Option<u16>;
-
-    /// The first version in which a method needs the permission `operate`.
-    #[doc(hidden)]
-    const PERMISSIONS_FROM: Option<u16>;
 
     #[doc(hidden)]
     fn method(name: &[u8], version: u16) -> Option<Method<Self>>;
@@ -78,9 +74,9 @@ pub trait OnTimer<K: State>: TypedService {
 /// The result of a method that has written its reply, or the reason that it was not called.
 pub type Handled = Result<Outcome, Rejection>;
 
-/// Decodes the key, and calls a `#[timer]` method.
+/// Decodes the key, and calls a `#[timer]` method. Without a state and a context, it only decodes the key.
 pub type TimerHandler<S> =
-    fn(&mut S, &mut Context<'_, S>, &mut Decoder<'_>) -> Result<(), LoadError>;
+    fn(Option<(&mut S, &mut Context<'_, S>)>, &mut Decoder<'_>) -> Result<(), LoadError>;
 
 /// A method that clients can call.
 #[non_exhaustive]
@@ -132,13 +128,10 @@ pub const fn check<S: TypedService>(newest: u16) {
     let versions = S::VERSIONS;
     let (first, last) = (*versions.start(), *versions.end());
     assert!(1 <= first && first <= last, "`versions` must be a range such as `1..=2`");
+    assert!(!matches!(S::CALLERS_FROM, Some(0)), "`callers_from` must be 1 or higher");
     assert!(
         S::NEWEST <= last && newest <= last,
         "a field or a method names a version that the service lacks. Add it to `#[service(versions = 1..=N)]`"
-    );
-    assert!(
-        S::Event::NEWEST == 0,
-        "an event cannot have a field with `#[state(since = ..)]`. Make the event an enum, and add a variant"
     );
     assert!(
         S::EVENT_BYTES >= 1 << 10 && S::EVENT_BYTES <= 1 << 29,

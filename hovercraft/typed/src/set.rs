@@ -112,7 +112,8 @@ impl<K: State + Ord> State for Set<K> {
     }
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
-        Map::load_entries(input.array()?, || Ok((K::load(input)?, ()))).map(Self)
+        let len = input.array()?;
+        input.keys(len)
     }
 
     #[inline]

@@ -20,7 +20,7 @@ pub(crate) use encoder::{Deferred, Serialized};
 /// It is implemented for:
 ///
 /// - `bool`, `char`, integers, floating-point numbers, `String` and `Duration`,
-/// - [`Map`](crate::Map) and [`Set`](crate::Set),
+/// - [`Map`](crate::Map), [`Set`](crate::Set) and [`Since`](crate::Since),
 /// - `Option`, `Box`, `Arc`, arrays and tuples of up to six such values, and `Arc<str>` and `Arc<[T]>`,
 /// - `Vec`, `VecDeque`, `BTreeMap` and `BTreeSet`. These must be inside a `Map` or an `Arc`, because each write copies
 ///   all other fields of the service.
@@ -33,7 +33,11 @@ pub(crate) use encoder::{Deferred, Serialized};
     note = "for a type of your own, add `#[derive(Clone, State)]`"
 )]
 pub trait State: Clone + Send + Sync + 'static {
-    /// The highest `since` of any field inside this type, or 0.
+    /// The first version whose snapshots have a field of this type.
+    #[doc(hidden)]
+    const SINCE: u16 = 0;
+
+    /// The highest [`Self::SINCE`] inside this type.
     #[doc(hidden)]
     const NEWEST: u16 = 0;
 
@@ -47,9 +51,11 @@ pub trait State: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError>;
 
-    /// Sets the fields that this version adds to their defaults.
+    /// The value of a field, if the snapshots of this version omit it.
     #[doc(hidden)]
-    fn reset_added(&mut self, _version: u16) {}
+    fn omitted_in(_version: u16) -> Option<Self> {
+        None
+    }
 
     /// Called after a write, when its clone is gone. It does not change the value.
     #[doc(hidden)]

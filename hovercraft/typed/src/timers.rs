@@ -21,7 +21,7 @@ pub(crate) struct Timers {
 
 fn name<K: State>(method: &str, key: &K) -> Vec<u8> {
     const {
-        assert!(K::NEWEST == 0, "a timer's key cannot have a field with `#[state(since = ..)]`");
+        assert!(K::NEWEST == 0, "a timer's key cannot have a field of the type `Since`");
     }
     let mut output = Encoder::new(ANY_VERSION);
     output.text(method);
@@ -63,33 +63,26 @@ impl Timers {
         self.names.save(output);
     }
 
-    /// Fails if the service lacks the method of a timer.
+    /// Fails if no method of the service takes a timer.
     pub(crate) fn load<S: TypedService>(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
         let (names, mut ids) = (Map::<u64, Arc<[u8]>>::load(input)?, Map::new());
         for (&id, name) in &names {
-            let method = Decoder::new(ANY_VERSION, &mut &name[..]).text()?;
-            if S::timer(&method).is_none() {
-                return Err(unknown_method(&method));
-            }
+            dispatch::<S>(None, name)?;
             ids.insert(Arc::clone(name), id);
         }
         Ok(Self { names, ids })
     }
 }
 
-/// Calls the method of a timer.
-pub(crate) fn fire<S: TypedService>(
-    state: &mut S,
-    context: &mut Context<'_, S>,
+/// Calls the method of a timer. Without a `target`, it only checks that it could.
+pub(crate) fn dispatch<S: TypedService>(
+    target: Option<(&mut S, &mut Context<'_, S>)>,
     mut name: &[u8],
 ) -> Result<(), LoadError> {
     let mut input = Decoder::new(ANY_VERSION, &mut name);
     let method = input.text()?;
-    S::timer(&method).ok_or_else(|| unknown_method(&method))?(state, context, &mut input)
-}
-
-fn unknown_method(method: &str) -> LoadError {
-    LoadError::new(format!(
-        "a timer is pending for the method {method:?}, which the service lacks. A `#[timer]` method must keep its name"
-    ))
+    let handler = S::timer(&method).ok_or_else(|| LoadError::new("the service lacks the method"));
+    handler.and_then(|handler| handler(target, &mut input)).map_err(|error| {
+        LoadError::new(format!("a timer for the `#[timer]` method {method:?} is pending: {error}"))
+    })
 }

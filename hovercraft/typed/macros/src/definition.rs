@@ -1,7 +1,9 @@
 //! Reads the options and the methods of a `#[service]` block.
 
+use std::collections::BTreeSet;
+
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
-use quote::{ToTokens as _, format_ident};
+use quote::{ToTokens, format_ident};
 use syn::ext::IdentExt as _;
 use syn::parse::Parser as _;
 use syn::{
@@ -26,6 +28,7 @@ pub(crate) struct Options {
     pub(crate) settings: Type,
     pub(crate) events: Type,
     pub(crate) event_bytes: Option<Expr>,
+    pub(crate) callers_from: Option<u16>,
 }
 
 /// A method that clients or the runtime call.
@@ -84,7 +87,30 @@ impl Definition {
         for (attributes, function) in functions {
             methods.extend(Method::parse(&state, &attributes, function)?);
         }
-        Ok(Self { state, options: Options::parse(options)?, methods })
+        let service = Self { state, options: Options::parse(options)?, methods };
+        service.check_callers().and_then(|()| service.check_timers()).map(|()| service)
+    }
+
+    /// Tracking callers changes the replicated state, so it must not begin by accident in a running version.
+    fn check_callers(&self) -> Result<()> {
+        let needs_callers =
+            |it: &&Method| it.has_caller() || it.needs_operator || it.role == Role::SessionClosed;
+        let lacks_them =
+            |it: &&Method| self.options.callers_from.is_none_or(|first| it.since < first);
+        let Some(method) = self.methods.iter().filter(needs_callers).find(lacks_them) else {
+            return Ok(());
+        };
+        let text = "this method needs callers. In a new service, add `callers_from = 1` to `#[service]`. A running \
+                    service needs a new version N, `callers_from = N`, and a new method with `#[since(N)]`";
+        Err(Error::new(method.ident.span(), text))
+    }
+
+    fn check_timers(&self) -> Result<()> {
+        let mut keys = BTreeSet::new();
+        let mut arguments = self.with_role(Role::Timer).flat_map(Method::arguments);
+        let repeated = arguments.find(|key| !keys.insert(key.ty.to_token_stream().to_string()));
+        let text = "another `#[timer]` method takes this type. Wrap the key in a struct of its own";
+        repeated.map_or(Ok(()), |key| Err(Error::new_spanned(&key.ty, text)))
     }
 
     pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Method> {
@@ -105,6 +131,7 @@ impl Options {
             settings: parse_quote!(()),
             events: parse_quote!(()),
             event_bytes: None,
+            callers_from: None,
         };
         let parser = syn::meta::parser(|option| {
             match option.path.require_ident()?.to_string().as_str() {
@@ -113,8 +140,12 @@ impl Options {
                 "settings" => options.settings = option.value()?.parse()?,
                 "events" => options.events = option.value()?.parse()?,
                 "event_bytes" => options.event_bytes = Some(option.value()?.parse()?),
+                "callers_from" => {
+                    options.callers_from = Some(option.value()?.parse::<LitInt>()?.base10_parse()?);
+                }
                 _ => {
-                    let text = "the options are `name`, `versions`, `settings`, `events` and `event_bytes`";
+                    let text = "the options are `name`, `versions`, `settings`, `events`, `event_bytes` and \
+                                `callers_from`";
                     return Err(option.error(text));
                 }
             }
@@ -181,13 +212,19 @@ impl Method {
         let is_callback =
             is_mutable && matches!(&self.returns, Type::Tuple(it) if it.elems.is_empty());
         let is_borrowed =
-            |it: &Argument| matches!(it.ty, Type::Reference(_)) && !it.is_text() && !it.is_bytes();
+            |it: &Argument| has_token(&it.ty, &["&"]) && !it.is_text() && !it.is_bytes();
+        let is_hashed = |ty: &Type| has_token(ty, &["HashMap", "HashSet"]);
+        let has_hash_table =
+            self.arguments().any(|it| is_hashed(&it.ty)) || is_hashed(&self.returns);
         Some(match self.role {
             Role::Write | Role::Read if self.arguments().any(is_borrowed) => {
                 "an argument must be an owned value, `&str` or `&[u8]`"
             }
-            Role::Write | Role::Read if has_reference(self.returns.to_token_stream()) => {
+            Role::Write | Role::Read if has_token(&self.returns, &["&"]) => {
                 "a call must return an owned value, such as `String` instead of `&str`"
+            }
+            Role::Write | Role::Read if has_hash_table => {
+                "use `BTreeMap` or `BTreeSet`, because a hash table has another order on each node"
             }
             Role::Write | Role::Read => return None,
             _ if self.needs_operator => "`#[operator]` applies only to a call",
@@ -330,11 +367,10 @@ fn last_name(ty: &Type) -> Option<&Ident> {
     }
 }
 
-fn has_reference(ty: TokenStream) -> bool {
-    ty.into_iter().any(|token| match token {
-        TokenTree::Punct(mark) => mark.as_char() == '&',
-        TokenTree::Group(group) => has_reference(group.stream()),
-        _ => false,
+fn has_token(tokens: &impl ToTokens, wanted: &[&str]) -> bool {
+    tokens.to_token_stream().into_iter().any(|token| match token {
+        TokenTree::Group(group) => has_token(&group.stream(), wanted),
+        other => wanted.contains(&other.to_string().as_str()),
     })
 }
 

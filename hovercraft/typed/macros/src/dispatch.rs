@@ -67,22 +67,10 @@ pub(crate) fn generate(service: &Definition) -> TokenStream {
 
 fn constants(service: &Definition) -> TokenStream {
     let (Options { name, versions, event_bytes, .. }, support) = (&service.options, support());
-    let first_version = |needs: fn(&Method) -> bool| match service
-        .methods
-        .iter()
-        .filter(|it| needs(it))
-        .map(|it| it.since)
-        .min()
-    {
+    let callers_from = match service.options.callers_from {
         Some(version) => quote!(::core::option::Option::Some(#version)),
         None => quote!(::core::option::Option::None),
     };
-    let callers_from =
-        first_version(|it| it.has_caller() || it.needs_operator || it.role == Role::SessionClosed);
-    // A method with a `Caller` may ask for its permission too.
-    let permissions_from = first_version(|it| {
-        it.role != Role::SessionClosed && (it.has_caller() || it.needs_operator)
-    });
     let has_timers = service.with_role(Role::Timer).next().is_some();
     let event_bytes = event_bytes.as_ref().map_or(quote!(#support::EVENT_BYTES), |it| quote!(#it));
     quote! {
@@ -92,7 +80,6 @@ fn constants(service: &Definition) -> TokenStream {
         const EVENT_BYTES: u64 = #event_bytes;
         const HAS_TIMERS: bool = #has_timers;
         const CALLERS_FROM: ::core::option::Option<u16> = #callers_from;
-        const PERMISSIONS_FROM: ::core::option::Option<u16> = #permissions_from;
     }
 }
 
@@ -160,9 +147,11 @@ fn timer_arm(method: &Method) -> TokenStream {
     let (name, support) = (method.name(), support());
     let invocation = invocation(method, &quote!(state));
     quote! {
-        #name => ::core::option::Option::Some(|state, context, input| {
+        #name => ::core::option::Option::Some(|target, input| {
             let argument_0 = #support::State::load(input)?;
-            #invocation;
+            if let ::core::option::Option::Some((state, context)) = target {
+                #invocation;
+            }
             ::core::result::Result::Ok(())
         }),
     }

@@ -15,7 +15,7 @@ use syn::{DeriveInput, ItemImpl, parse_macro_input};
 use crate::definition::Definition;
 
 /// Saves and restores every field of a struct or an enum.
-#[proc_macro_derive(State, attributes(state))]
+#[proc_macro_derive(State)]
 pub fn derive_state(item: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let item = parse_macro_input!(item as DeriveInput);
     state::derive(&item).unwrap_or_else(syn::Error::into_compile_error).into()

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
-use syn::{Data, DeriveInput, Error, LitInt, Member, Result, Type, parse_quote};
+use syn::{Data, DeriveInput, Error, Member, Result, Type, parse_quote};
 
 use crate::support;
 
@@ -27,20 +27,14 @@ struct Field {
     /// Its variable in a pattern.
     binding: Ident,
     ty: Type,
-    /// The version that adds it, or 0.
-    since: u16,
 }
 
 pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
     let (name, support) = (&item.ident, support());
-    reject_attribute(&item.attrs)?;
     let shapes = match &item.data {
         Data::Struct(data) => vec![Shape::parse(name, None, &data.fields)?],
         Data::Enum(data) => {
-            let parse = |it: &syn::Variant| {
-                reject_attribute(&it.attrs)?;
-                Shape::parse(name, Some(&it.ident), &it.fields)
-            };
+            let parse = |it: &syn::Variant| Shape::parse(name, Some(&it.ident), &it.fields);
             data.variants.iter().map(parse).collect::<Result<_>>()?
         }
         Data::Union(_) => return Err(Error::new(name.span(), "use an enum instead of a union")),
@@ -51,7 +45,7 @@ pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
 
     let constants = constants(&shapes);
     let patterns: Vec<_> = shapes.iter().map(Shape::pattern).collect();
-    let (saves, resets) = (shapes.iter().map(Shape::save), shapes.iter().map(Shape::reset));
+    let saves = shapes.iter().map(Shape::save);
     let commits = shapes.iter().map(Shape::commit);
     let load = match &item.data {
         Data::Struct(_) => shapes[0].load(),
@@ -73,10 +67,6 @@ pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
                 #load
             }
 
-            fn reset_added(&mut self, version: u16) {
-                match self { #(#patterns => { #resets })* }
-            }
-
             #[inline]
             fn commit(&mut self) {
                 match self { #(#patterns => { #commits })* }
@@ -90,14 +80,14 @@ fn constants(shapes: &[Shape]) -> TokenStream {
     let (mut versions, mut messages) = (Vec::new(), Vec::new());
     for shape in shapes {
         for field in &shape.fields {
-            let (state, since) = (field.as_state(), field.since);
+            let state = field.as_state();
             let message = format!(
                 "each write would copy the whole collection in the field `{}` of `{}`. Use `Map` or `Set` of \
                  `hovercraft_sdk::typed`, such as `Map<u64, T>` for a list. Put a collection that rarely changes \
                  into an `Arc`",
                 field.name, shape.title
             );
-            versions.push(quote!(#since, #state::NEWEST));
+            versions.push(quote!(#state::NEWEST));
             messages.push(quote! {
                 if #state::COPIED.is_some() {
                     ::core::option::Option::Some(#message)
@@ -107,8 +97,18 @@ fn constants(shapes: &[Shape]) -> TokenStream {
             });
         }
     }
+    // Earlier versions would write such a variant as an empty map, and the earlier release as its name.
+    let variants = shapes.iter().filter(|it| it.variant.is_some() && !it.fields.is_empty()).map(|shape| {
+        let states = shape.fields.iter().map(Field::as_state);
+        quote! {
+            ::core::assert!(#(#states::SINCE == 0)||*, "a variant without fields cannot get any. Add a new variant");
+        }
+    });
     quote! {
-        const NEWEST: u16 = #support::newest(&[#(#versions),*]);
+        const NEWEST: u16 = {
+            #(#variants)*
+            #support::newest(&[#(#versions),*])
+        };
         const COPIED: ::core::option::Option<&'static str> = #support::first_message(&[#(#messages),*]);
     }
 }
@@ -172,10 +172,10 @@ impl Shape {
         let bindings = self.fields.iter().map(|field| &field.binding);
         let content = if self.is_map() {
             let names = self.fields.iter().map(|field| &field.name);
-            let since: Vec<_> = self.fields.iter().map(|field| field.since).collect();
+            let states = self.fields.iter().map(Field::as_state);
             quote! {
-                output.fields(&[#(#since),*]);
-                #(output.field(#names, #since, #bindings);)*
+                output.fields(&[#(#states::SINCE),*]);
+                #(output.field(#names, #bindings);)*
             }
         } else {
             let states = self.fields.iter().map(Field::as_state);
@@ -188,12 +188,11 @@ impl Shape {
     fn load(&self) -> TokenStream {
         let (title, len, pattern) = (&self.title, self.fields.len() as u64, self.pattern());
         let loads = self.fields.iter().map(|field| {
-            let Field { name, binding, since, ty, .. } = field;
-            let state = field.as_state();
-            match (self.has_names, since) {
-                (false, _) => quote!(let #binding = #state::load(input)?;),
-                (true, 0) => quote!(let #binding = fields.field::<#ty>(#name)?;),
-                (true, _) => quote!(let #binding = fields.added_field::<#ty>(#name, #since)?;),
+            let (Field { name, binding, ty, .. }, state) = (field, field.as_state());
+            if self.has_names {
+                quote!(let #binding = fields.field::<#ty>(#name)?;)
+            } else {
+                quote!(let #binding = #state::load(input)?;)
             }
         });
         let statements = if self.is_plain_variant() {
@@ -206,17 +205,6 @@ impl Shape {
             quote!(#head #(#loads)*)
         };
         quote!(#statements ::core::result::Result::Ok(#pattern))
-    }
-
-    fn reset(&self) -> TokenStream {
-        let reset = |field: &Field| {
-            let (state, binding, since) = (field.as_state(), &field.binding, field.since);
-            let added = (since > 0).then(|| {
-                quote!(if version == #since { *#binding = ::core::default::Default::default(); })
-            });
-            quote!(#added #state::reset_added(#binding, version);)
-        };
-        self.fields.iter().map(reset).collect()
     }
 
     fn commit(&self) -> TokenStream {
@@ -235,22 +223,12 @@ impl Field {
                         nodes in a `Map`, and link them by their keys";
             return Err(Error::new_spanned(&field.ty, text));
         }
-        let mut since = 0;
-        for attribute in field.attrs.iter().filter(|it| it.path().is_ident("state")) {
-            attribute.parse_nested_meta(|option| {
-                if !option.path.is_ident("since") || field.ident.is_none() {
-                    return Err(option.error(ONLY_SINCE));
-                }
-                since = option.value()?.parse::<LitInt>()?.base10_parse()?;
-                if since < 2 { Err(option.error("`since` must be 2 or higher")) } else { Ok(()) }
-            })?;
-        }
         let name = match &member {
             Member::Named(name) => name.unraw().to_string(),
             Member::Unnamed(place) => place.index.to_string(),
         };
         let binding = format_ident!("field_{place}");
-        Ok(Self { member, name, binding, ty: field.ty.clone(), since })
+        Ok(Self { member, name, binding, ty: field.ty.clone() })
     }
 
     /// An error about a missing implementation points at the field's type.
@@ -260,24 +238,14 @@ impl Field {
     }
 }
 
-const ONLY_SINCE: &str = "the only option is `#[state(since = VERSION)]`, on a named field. Every field is saved, and a \
-                          new variant needs no option";
-
-fn reject_attribute(attributes: &[syn::Attribute]) -> Result<()> {
-    let found = attributes.iter().find(|it| it.path().is_ident("state"));
-    found.map_or(Ok(()), |attribute| Err(Error::new_spanned(attribute, ONLY_SINCE)))
-}
-
-/// Whether a type names `owner`. A name after `::` is that of another type.
+/// Whether a type names `owner`. A name beside `::` is part of another item's path.
 fn mentions(ty: TokenStream, owner: &Ident) -> bool {
-    let mut follows_colon = false;
-    ty.into_iter().any(|token| {
-        let is_qualified = follows_colon;
-        follows_colon = matches!(&token, TokenTree::Punct(mark) if mark.as_char() == ':');
-        match token {
-            TokenTree::Ident(name) => !is_qualified && (name == *owner || name == "Self"),
-            TokenTree::Group(group) => mentions(group.stream(), owner),
-            _ => false,
-        }
+    let tokens = Vec::from_iter(ty);
+    let is_colon = |place: Option<usize>| matches!(place.and_then(|it| tokens.get(it)), Some(TokenTree::Punct(mark)) if mark.as_char() == ':');
+    tokens.iter().enumerate().any(|(place, token)| match token {
+        TokenTree::Ident(_) if is_colon(place.checked_sub(1)) || is_colon(Some(place + 1)) => false,
+        TokenTree::Ident(name) => name == owner || name == "Self",
+        TokenTree::Group(group) => mentions(group.stream(), owner),
+        _ => false,
     })
 }

@@ -8,17 +8,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Map, NODE_LEN};
 use crate::state::{Decoder, Deferred, Encoder, LoadError, Major, State, newest};
 
-pub(crate) const DUPLICATE_KEY: &str =
-    "two keys of a collection are equal. The order of a key's type must not change";
-
-/// Stops the compilation if a later version adds a field to this key. Returns 0.
-pub(crate) const fn check_key<K: State>() -> u16 {
-    assert!(K::NEWEST == 0, "a key cannot have a field with `#[state(since = ..)]`. Add a new map");
-    0
-}
+/// The tree builds its nodes on the stack.
+const ENTRY_SIZE_MAX: usize = 2 << 10;
 
 impl<K: State + Ord, V: State> State for Map<K, V> {
-    const NEWEST: u16 = newest(&[check_key::<K>(), V::NEWEST]);
+    const NEWEST: u16 = {
+        assert!(
+            size_of::<K>() + size_of::<V>() <= ENTRY_SIZE_MAX,
+            "a key and a value of a `Map` may have 2 KiB inline. Put a large array into an `Arc`"
+        );
+        newest(&[K::NEWEST, V::NEWEST])
+    };
 
     fn save(&self, output: &mut Encoder) {
         output.head(Major::Map, self.len as u64);
@@ -30,13 +30,7 @@ impl<K: State + Ord, V: State> State for Map<K, V> {
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
         let len = input.head(Major::Map, "a map")?;
-        Self::load_entries(len, || Ok((K::load(input)?, V::load(input)?)))
-    }
-
-    fn reset_added(&mut self, version: u16) {
-        if V::NEWEST >= version {
-            self.values_mut().for_each(|value| value.reset_added(version));
-        }
+        input.entries(len)
     }
 
     #[inline]
@@ -54,20 +48,6 @@ impl<K: State + Ord, V: State> Map<K, V> {
         } else {
             output.defer(Unsaved { map: self.clone(), start: Bound::Unbounded, save });
         }
-    }
-
-    pub(crate) fn load_entries(
-        len: u64,
-        mut load: impl FnMut() -> Result<(K, V), LoadError>,
-    ) -> Result<Self, LoadError> {
-        let mut map = Self::new();
-        for _ in 0..len {
-            let (key, value) = load()?;
-            if map.insert(key, value).is_some() {
-                return Err(LoadError::new(DUPLICATE_KEY));
-            }
-        }
-        Ok(map)
     }
 }
 

@@ -6,6 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
+use crate::state::{Decoder, Encoder, LoadError};
 
 #[derive(Clone, Default)]
 struct Pair {
@@ -114,4 +115,64 @@ fn a_committed_write_changes_nested_trees_in_place() {
     drop(before);
     map.commit();
     assert_eq!((address(&map), map[&7][&9]), (old_address, 1));
+}
+
+/// Equal whatever its case.
+#[derive(Clone, Debug)]
+struct Letter(char);
+
+impl Ord for Letter {
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        self.0.to_ascii_lowercase().cmp(&other.0.to_ascii_lowercase())
+    }
+}
+
+impl PartialOrd for Letter {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Letter {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Letter {}
+
+impl State for Letter {
+    fn save(&self, output: &mut Encoder) {
+        self.0.save(output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        char::load(input).map(Self)
+    }
+}
+
+#[test]
+fn m1_the_same_one_of_two_equal_keys_stays_with_and_without_a_clone() {
+    for is_shared in [false, true] {
+        let mut map = Map::from_iter("abc".chars().map(|letter| (Letter(letter), ())));
+        let clone = is_shared.then(|| map.clone());
+        map.insert(Letter('A'), ());
+        map.entry(Letter('B')).or_default();
+        map.remove(&Letter('c'));
+        map.insert(Letter('C'), ());
+        let keys = |map: &Map<Letter, ()>| String::from_iter(map.keys().map(|key| key.0));
+        assert_eq!(keys(&map), "abC");
+        drop(clone);
+        map.commit();
+        assert_eq!(keys(&map), "abC");
+    }
+}
+
+/// A test's thread has the stack size of a node's.
+#[test]
+fn the_largest_entries_fit_the_stack() {
+    let mut map = Map::from_iter((0..20_000_u64).map(|key| (key, [1_u8; 2_040])));
+    let shared = map.clone();
+    map.retain(|key, _| key % 100 == 0);
+    assert_eq!((map.len(), shared.len(), Map::<u64, [u8; 2_040]>::NEWEST), (200, 20_000, 0));
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::{Major, NEGATIVE_BIGNUM, POSITIVE_BIGNUM, State};
 
 const KEEP_FIELDS: &str =
-    "A field must keep its name and its type, and a new field needs `#[state(since = VERSION)]`";
+    "A field must keep its name and its type, and a new field needs the type `Since<VERSION, T>`";
 
 /// Why a snapshot does not fit the program's types.
 #[derive(Debug, Error)]
@@ -136,6 +136,35 @@ impl<'a> Decoder<'a> {
         self.head(Major::Array, "a sequence")
     }
 
+    /// Reads the entries of a map.
+    pub(crate) fn entries<K: State + Ord, V: State, C: FromIterator<(K, V)>>(
+        &mut self,
+        len: u64,
+    ) -> Result<C, LoadError> {
+        let mut last = None;
+        (0..len).map(|_| Ok((self.key(&mut last)?, V::load(self)?))).collect()
+    }
+
+    /// Reads the values of a set.
+    pub(crate) fn keys<K: State + Ord, C: FromIterator<K>>(
+        &mut self,
+        len: u64,
+    ) -> Result<C, LoadError> {
+        let mut last = None;
+        (0..len).map(|_| self.key(&mut last)).collect()
+    }
+
+    /// A release with another order of keys would iterate differently than the snapshot's writer.
+    fn key<K: State + Ord>(&mut self, last: &mut Option<K>) -> Result<K, LoadError> {
+        let key = K::load(self)?;
+        if last.replace(key.clone()).is_some_and(|last| last >= key) {
+            return Err(LoadError::new(
+                "the keys of a collection are not ascending. A key's fields and variants must keep their order",
+            ));
+        }
+        Ok(key)
+    }
+
     /// Begins an array of this length.
     ///
     /// # Errors
@@ -184,28 +213,18 @@ pub struct Fields<'a, 'b> {
 }
 
 impl Fields<'_, '_> {
-    /// Reads the next field.
+    /// Reads the next field, unless a later version adds it.
     ///
     /// # Errors
     ///
     /// If it has another name or type.
     pub fn field<T: State>(&mut self, name: &str) -> Result<T, LoadError> {
+        if let Some(default) = T::omitted_in(self.input.version) {
+            return Ok(default);
+        }
         self.expect(name)?;
         T::load(self.input)
             .map_err(|error| LoadError::new(format!("{}.{name}: {error}", self.owner)))
-    }
-
-    /// Like [`Self::field`], for a field that the snapshots of versions before `since` lack.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::field`].
-    pub fn added_field<T: State + Default>(
-        &mut self,
-        name: &str,
-        since: u16,
-    ) -> Result<T, LoadError> {
-        if since <= self.input.version { self.field(name) } else { Ok(T::default()) }
     }
 
     fn expect(&mut self, name: &str) -> Result<(), LoadError> {

@@ -90,8 +90,8 @@ impl Encoder {
     }
 
     /// Writes a field, unless a later version adds it.
-    pub fn field(&mut self, name: &str, since: u16, value: &impl State) {
-        if since <= self.version {
+    pub fn field<T: State>(&mut self, name: &str, value: &T) {
+        if T::SINCE <= self.version {
             self.text(name);
             value.save(self);
         }

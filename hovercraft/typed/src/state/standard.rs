@@ -8,7 +8,6 @@ use super::{
     Decoder, Encoder, FALSE, FLOAT_32, FLOAT_64, LoadError, Major, State, TRUE, first_message,
     newest,
 };
-use crate::map::{DUPLICATE_KEY, check_key};
 
 const COPIED: Option<&str> = Some("it is a collection of the standard library");
 
@@ -62,13 +61,11 @@ impl State for u8 {
 }
 
 macro_rules! float {
-    ($type:ty, $first:ident, $nan:literal) => {
+    ($type:ty, $first:ident) => {
         impl State for $type {
             fn save(&self, output: &mut Encoder) {
-                // The bits of a computed NaN depend on the CPU and the compiler.
-                let bits = if self.is_nan() { $nan } else { self.to_bits() };
                 output.raw(&[$first]);
-                output.raw(&bits.to_be_bytes());
+                output.raw(&self.to_be_bytes());
             }
 
             fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
@@ -80,8 +77,8 @@ macro_rules! float {
         }
     };
 }
-float!(f32, FLOAT_32, 0x7fc0_0000);
-float!(f64, FLOAT_64, 0x7ff8_0000_0000_0000);
+float!(f32, FLOAT_32);
+float!(f64, FLOAT_64);
 
 impl State for bool {
     fn save(&self, output: &mut Encoder) {
@@ -140,20 +137,6 @@ impl State for Duration {
     }
 }
 
-/// The methods for a type whose `iter_mut` visits all values inside it.
-macro_rules! visit_items {
-    () => {
-        fn reset_added(&mut self, version: u16) {
-            self.iter_mut().for_each(|item| item.reset_added(version));
-        }
-
-        #[inline]
-        fn commit(&mut self) {
-            self.iter_mut().for_each(State::commit);
-        }
-    };
-}
-
 /// An array of at most one value, so that `Some(None)` differs from `None`.
 impl<T: State> State for Option<T> {
     const NEWEST: u16 = T::NEWEST;
@@ -172,7 +155,10 @@ impl<T: State> State for Option<T> {
         }
     }
 
-    visit_items!();
+    #[inline]
+    fn commit(&mut self) {
+        self.iter_mut().for_each(State::commit);
+    }
 }
 
 impl<T: State, const N: usize> State for [T; N] {
@@ -188,7 +174,10 @@ impl<T: State, const N: usize> State for [T; N] {
         T::load_all(input)?.try_into().map_err(wrong_length)
     }
 
-    visit_items!();
+    #[inline]
+    fn commit(&mut self) {
+        self.iter_mut().for_each(State::commit);
+    }
 }
 
 impl<T: State> State for Vec<T> {
@@ -203,7 +192,10 @@ impl<T: State> State for Vec<T> {
         T::load_all(input)
     }
 
-    visit_items!();
+    #[inline]
+    fn commit(&mut self) {
+        self.iter_mut().for_each(State::commit);
+    }
 }
 
 impl<T: State> State for VecDeque<T> {
@@ -218,11 +210,14 @@ impl<T: State> State for VecDeque<T> {
         T::load_all(input).map(Self::from)
     }
 
-    visit_items!();
+    #[inline]
+    fn commit(&mut self) {
+        self.iter_mut().for_each(State::commit);
+    }
 }
 
 impl<K: State + Ord, V: State> State for BTreeMap<K, V> {
-    const NEWEST: u16 = newest(&[check_key::<K>(), V::NEWEST]);
+    const NEWEST: u16 = newest(&[K::NEWEST, V::NEWEST]);
     const COPIED: Option<&'static str> = COPIED;
 
     fn save(&self, output: &mut Encoder) {
@@ -234,17 +229,8 @@ impl<K: State + Ord, V: State> State for BTreeMap<K, V> {
     }
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
-        let mut map = Self::new();
-        for _ in 0..input.head(Major::Map, "a map")? {
-            if map.insert(K::load(input)?, V::load(input)?).is_some() {
-                return Err(LoadError::new(DUPLICATE_KEY));
-            }
-        }
-        Ok(map)
-    }
-
-    fn reset_added(&mut self, version: u16) {
-        self.values_mut().for_each(|value| value.reset_added(version));
+        let len = input.head(Major::Map, "a map")?;
+        input.entries(len)
     }
 
     fn commit(&mut self) {
@@ -253,7 +239,7 @@ impl<K: State + Ord, V: State> State for BTreeMap<K, V> {
 }
 
 impl<K: State + Ord> State for BTreeSet<K> {
-    const NEWEST: u16 = check_key::<K>();
+    const NEWEST: u16 = K::NEWEST;
     const COPIED: Option<&'static str> = COPIED;
 
     fn save(&self, output: &mut Encoder) {
@@ -262,13 +248,8 @@ impl<K: State + Ord> State for BTreeSet<K> {
     }
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
-        let mut set = Self::new();
-        for _ in 0..input.array()? {
-            if !set.insert(K::load(input)?) {
-                return Err(LoadError::new(DUPLICATE_KEY));
-            }
-        }
-        Ok(set)
+        let len = input.array()?;
+        input.keys(len)
     }
 }
 
@@ -282,10 +263,6 @@ impl<T: State> State for Box<T> {
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
         T::load(input).map(Self::new)
-    }
-
-    fn reset_added(&mut self, version: u16) {
-        T::reset_added(self, version);
     }
 
     fn commit(&mut self) {
@@ -303,12 +280,6 @@ impl<T: State> State for Arc<T> {
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
         T::load(input).map(Self::new)
     }
-
-    fn reset_added(&mut self, version: u16) {
-        if T::NEWEST >= version {
-            Self::make_mut(self).reset_added(version);
-        }
-    }
 }
 
 impl<T: State> State for Arc<[T]> {
@@ -320,12 +291,6 @@ impl<T: State> State for Arc<[T]> {
 
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
         T::load_all(input).map(Self::from)
-    }
-
-    fn reset_added(&mut self, version: u16) {
-        if T::NEWEST >= version {
-            Self::make_mut(self).iter_mut().for_each(|item| item.reset_added(version));
-        }
     }
 }
 
@@ -353,10 +318,6 @@ macro_rules! tuple {
             fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
                 input.tuple($len)?;
                 Ok(($($type::load(input)?,)*))
-            }
-
-            fn reset_added(&mut self, version: u16) {
-                $(self.$place.reset_added(version);)*
             }
 
             #[inline]

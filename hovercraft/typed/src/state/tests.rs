@@ -42,7 +42,7 @@ fn numbers_have_their_shortest_form() {
     check(i128::MIN, &[&b"\xc3\x50\x7f"[..], &[0xff; 15]].concat());
     check(1.5_f32, b"\xfa\x3f\xc0\0\0");
     check(-2.0_f64, b"\xfb\xc0\0\0\0\0\0\0\0");
-    assert_eq!(encoded(&-f32::NAN).into_bytes(), b"\xfa\x7f\xc0\0\0");
+    assert_eq!(encoded(&-f32::NAN).into_bytes(), b"\xfa\xff\xc0\0\0");
 }
 
 #[test]
@@ -65,7 +65,8 @@ fn a_value_that_does_not_fit_is_refused() {
     starts(load::<u8>(b"\x19\x01\x00").map(drop), "the value is not u8");
     starts(load::<u64>(b"\x20").map(drop), "the value is not u64");
     starts(load::<String>(b"\x61\xff").map(drop), "the value is not UTF-8");
-    starts(load::<Set<u8>>(b"\x82\x01\x01").map(drop), "two keys");
+    starts(load::<Set<u8>>(b"\x82\x01\x01").map(drop), "the keys");
+    starts(load::<Map<u8, u8>>(b"\xa2\x02\x00\x01\x00").map(drop), "the keys");
     starts(load::<u8>(b"\x01\x01").map(drop), "bytes follow");
     starts(load::<Vec<u8>>(b"\x5b\xff\xff\xff\xff\xff\xff\xff\xff").map(drop), "the snapshot ends");
     starts(load::<Vec<()>>(b"\x9b\xff\xff\xff\xff\xff\xff\xff\xff").map(drop), "the snapshot ends");

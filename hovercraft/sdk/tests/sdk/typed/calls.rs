@@ -28,7 +28,7 @@ struct Nested(Vec<Nested>);
 
 const SECOND: Duration = Duration::from_secs(1);
 
-#[service(name = "notes", events = u64)]
+#[service(name = "notes", events = u64, callers_from = 1)]
 impl Notes {
     pub fn change(
         &mut self,

@@ -19,15 +19,21 @@ use super::ledger::*;
 const LEDGER: &str = include_str!("../../../examples/ledger.rs");
 
 /// A field, the content of the `#[service]` block, and a part of the compiler's message.
-const MISTAKES: [(&str, &str, &str); 14] = [
+const MISTAKES: [(&str, &str, &str); 16] = [
     ("a: std::collections::HashMap<u8, u8>", "", "use `Map` or `Set`"),
     ("a: Option<std::time::Instant>", "", "store the `Duration` that `Context::now` returns"),
     ("a: std::cell::Cell<u8>", "", "use a plain value"),
     ("a: Map<u8, std::sync::Arc<std::sync::Mutex<u8>>>", "", "use a plain value"),
     ("log: Vec<u8>", "", "copy the whole collection in the field `log` of `Bad`"),
     ("next: Option<Box<Bad>>", "", "cannot contain its own type"),
-    ("#[state(skip)] a: u8", "", "Every field is saved"),
-    ("#[state(since = 2)] a: u8", "", "names a version that the service lacks"),
+    ("a: Map<u8, [u8; 4096]>", "", "may have 2 KiB inline"),
+    ("", "#[operator] pub fn f(&mut self) {}", "add `callers_from = 1`"),
+    (
+        "",
+        "pub fn f(&mut self, _: std::collections::HashSet<u8>) {}",
+        "use `BTreeMap` or `BTreeSet`",
+    ),
+    ("a: Since<2, u8>", "", "names a version that the service lacks"),
     ("", "#[since(2)] pub fn f(&self) {}", "names a version that the service lacks"),
     ("a: u8", "pub fn f(&self) { self.a = 1; }", "cannot assign to `self.a`"),
     ("", "pub fn f(&mut self) -> Outcome { Ok(()) }", "write this type as `Result<T, E>`"),
@@ -71,15 +77,16 @@ impl UserCrate {
 
 /// The ledger without all that version 2 adds.
 fn first_release() -> String {
-    let mut source = LEDGER.replace("versions = 1..=2, ", "").replace(" Set,", "");
+    let mut source = LEDGER.replace("versions = 1..=2, ", "");
     for (start, end) in [
-        ("    #[state(since = 2)]\n    frozen", "Set<u32>,\n"),
-        ("    #[state(since = 2)]\n    open_holds", "u64,\n"),
+        ("    frozen: Since", "\n"),
+        ("    open_holds: Since", "\n"),
+        ("impl Account", "\n}\n"),
         ("        if self.frozen", "}\n"),
-        ("        payer.open_holds += 1", ";\n"),
+        ("        payer.count_holds", "\n"),
         ("    /// Refuses further holds", "\n    }\n"),
         ("    #[migrate", "\n    }\n"),
-        ("        let payer = self.account(hold.from)?;\n        // Before", "(1);\n"),
+        ("        self.account(hold.from)?.count_holds", "\n"),
     ] {
         let from = source.find(start).unwrap();
         source.replace_range(from..from + source[from..].find(end).unwrap() + end.len(), "");

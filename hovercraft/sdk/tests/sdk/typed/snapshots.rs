@@ -27,8 +27,7 @@ struct Shapes {
     zeta: [Option<Shape>; 4],
     r#type: Pair<u8>,
     id: Id,
-    #[state(since = 2)]
-    new: u8,
+    new: Since<2, u8>,
     unit: Unit,
 }
 
@@ -59,10 +58,10 @@ fn s1_structs_and_enums_have_their_documented_form() {
                  \x81\xa1\x64Line\x82\x05\x06\x81\xa1\x64Rect\xa2\x61h\x08\x61w\x07";
     let zeta =
         [Shape::Dot, Shape::Ring(4), Shape::Line(5, 6), Shape::Rect { w: 7, h: 8 }].map(Some);
-    let first = Shapes { zeta, r#type: Pair(2, 3), id: Id(1), new: 0, unit: Unit };
+    let first = Shapes { zeta, r#type: Pair(2, 3), id: Id(1), new: Since::default(), unit: Unit };
     assert_eq!(*restored::<Shapes>(1, &[&b"\xa4\x62id\x01"[..], rest].concat()).unwrap(), first);
     let second = restored::<Shapes>(2, &[&b"\xa5\x62id\x01\x63new\x09"[..], rest].concat());
-    assert_eq!(*second.unwrap(), Shapes { new: 9, ..first });
+    assert_eq!(*second.unwrap().new, 9);
 }
 
 #[test]
@@ -109,45 +108,59 @@ mod first {
 
 #[derive(Clone, Default, State)]
 struct Shop {
-    #[state(since = 2)]
-    value: u8,
+    value: Since<2, u8>,
     stock: Map<u8, Item>,
 }
 
 #[derive(Clone, Default, State)]
 struct Item {
     count: u8,
-    #[state(since = 2)]
-    added_lately: u8,
+    added_lately: Since<2, u8>,
     price: u8,
 }
 
 #[service(name = "shop", versions = 1..=2)]
 impl Shop {
-    /// It changes the new fields in version 1 too.
-    pub fn add(&mut self, id: u8, price: u8) -> u8 {
+    pub fn add(&mut self, context: &mut Context<Self>, id: u8, price: u8) -> u8 {
         let item = self.stock.entry(id).or_default();
-        (item.price, item.count, item.added_lately) =
-            (price, item.count + 1, item.added_lately + 1);
-        self.value = self.value.wrapping_add(price);
+        (item.price, item.count) = (price, item.count + 1);
+        item.added_lately.get_mut(context).into_iter().for_each(|count| *count += 1);
+        self.value.get_mut(context).into_iter().for_each(|value| *value += price);
         item.count
     }
 
     #[since(2)]
     pub fn report(&self, id: u8) -> (u8, u8) {
-        (self.value, self.stock[&id].added_lately)
+        (*self.value, *self.stock[&id].added_lately)
     }
 
     #[migrate(to = 2)]
-    fn add_up(&mut self) {
-        for item in self.stock.values() {
-            self.value = self.value.checked_add(item.price * item.count).unwrap();
-        }
+    fn add_up(&mut self, context: &mut Context<Self>) {
+        let value = self.stock.values().map(|item| item.price * item.count).sum();
+        *self.value.get_mut(context).unwrap() = value;
     }
+
+    #[timer]
+    fn remind(&mut self, _id: u8) {}
 }
 
 #[test]
-fn a2_a_release_with_new_fields_serves_beside_the_old_one_and_migrates() {
+fn a_pending_timer_needs_its_method_and_its_type_of_key() {
+    let restore = |timer: &[u8]| {
+        let (mut shop, state) =
+            (Typed::<Shop>::default(), b"\x83\x01\xa1\x65stock\xa0\xa1\x00\x48");
+        let _ = shop.restore(1, &mut SnapshotBytes::new([state, timer].concat()));
+        shop.restore_error().map(str::to_owned)
+    };
+    assert_eq!(restore(b"\x66remind\x07"), None);
+    assert!(
+        restore(b"\x66remind\x60").unwrap().contains("\"remind\" is pending: the value is not u8")
+    );
+    assert!(restore(b"\x66forget\x07").unwrap().ends_with("the service lacks the method"));
+}
+
+#[test]
+fn v1_a_release_with_new_fields_serves_beside_the_old_one_and_migrates() {
     let releases =
         Harness::with_releases(Runtime::<first::Shop>::default(), Runtime::<Shop>::default, 1);
     let mut shop = Replicas::new(releases, 1);
