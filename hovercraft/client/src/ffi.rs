@@ -25,9 +25,9 @@ impl Process {
         Self(FORKS.load(Ordering::Relaxed))
     }
 
-    /// The number of forks between the first process that used this library and this one.
-    pub(crate) fn generation(self) -> u64 {
-        self.0
+    /// The number of forks between the first process that used this library and this one, modulo 256.
+    pub(crate) fn generation(self) -> u8 {
+        self.0.to_le_bytes()[0]
     }
 
     /// Whether the caller runs in a child of it.

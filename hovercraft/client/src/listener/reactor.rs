@@ -31,11 +31,13 @@ const EVENTS_MAX: usize = 256;
 /// A longer timeout ends early, so that no deadline overflows.
 const TIMEOUT_MAX: Duration = Duration::from_mins(1);
 
-const GENERATIONS: u64 = 16;
+const GENERATIONS: u8 = 16;
+
+/// A reactor, and the process that has started it.
+type Started = (Process, Weak<Owner>);
 
 /// The running reactor, by the generation of the process. A child does not take the lock that its parent uses (R3).
-static RUNNING: [Mutex<Option<(Process, Weak<Owner>)>>; GENERATIONS as usize] =
-    [const { Mutex::new(None) }; _];
+static RUNNING: [Mutex<Option<Started>>; GENERATIONS as usize] = [const { Mutex::new(None) }; _];
 
 /// A listener's entry in the reactor. It is created by the first wait.
 #[derive(Debug, Default)]
@@ -125,7 +127,7 @@ impl Slot {
 impl Owner {
     /// The reactor of this process, which is started if necessary.
     fn of(process: Process) -> io::Result<Arc<Self>> {
-        let running = &RUNNING[(process.generation() % GENERATIONS) as usize];
+        let running = &RUNNING[usize::from(process.generation() % GENERATIONS)];
         let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
         let own = running.as_ref().filter(|(starter, _)| !starter.has_forked());
         if let Some(owner) = own.and_then(|(_, owner)| owner.upgrade()) {

@@ -49,11 +49,11 @@ impl Default for Options {
 }
 
 /// Builds the node's plan, and finds its service.
-pub(super) fn plan<'a>(
-    services: &'a Services,
+pub(super) fn plan(
+    services: &Services,
     cluster: Cluster,
     options: Options,
-) -> Result<(&'a Known, Plan), Box<dyn Error>> {
+) -> Result<(&Known, Plan), Box<dyn Error>> {
     let plan = Plan::new(cluster, options.group.as_deref(), options.id)?;
     plan.cluster.require_resolved(plan.member.data)?;
     plan.cluster.require_resolved(plan.member.admin)?;

@@ -3,8 +3,8 @@
 use std::os::unix::net::UnixDatagram;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use std::{env, fs, task};
+use std::time::Duration;
+use std::{env, fs, task, thread};
 
 use futures_executor::{block_on, block_on_stream};
 use futures_util::FutureExt as _;
@@ -13,7 +13,7 @@ use hovercraft_sdk::node::*;
 use hovercraft_sdk::service::*;
 use hovercraft_sdk::testing::TestCluster;
 use hovercraft_testkit::PATIENCE;
-use hovercraft_testkit::os::{wait_for, wait_until};
+use hovercraft_testkit::os::{wait_for, wait_until, wait_within};
 
 use crate::support::*;
 
@@ -114,9 +114,8 @@ fn a_drop_does_not_wait_for_a_graceful_shutdown() {
     let shutdown = node.shutdown_async();
     drop(node.shutdown_async());
     assert_eq!(node.wait_stopped(Duration::from_millis(300)), None);
-    let began = Instant::now();
-    drop(node);
-    assert!(began.elapsed() < Duration::from_secs(30));
+    let dropping = thread::spawn(move || drop(node));
+    wait_within(Duration::from_secs(30), "the drop", || dropping.is_finished().then_some(()));
     assert_eq!(block_on(shutdown), Ok(()));
     std::net::TcpListener::bind(cluster.admin(2)).unwrap();
     std::net::UdpSocket::bind(cluster.data(2)).unwrap();
@@ -180,7 +179,7 @@ fn a_panic_of_the_service_is_reported_and_leaves_the_admin_port_open() {
 #[test]
 fn a_waker_may_own_the_handle() {
     struct Task(#[expect(dead_code, reason = "it is only dropped")] NodeHandle);
-    #[expect(clippy::manual_noop_waker, reason = "waking drops the task")]
+    /// Waking drops the task.
     impl task::Wake for Task {
         fn wake(self: Arc<Self>) {}
     }
