@@ -168,6 +168,16 @@ impl Builder {
     ///
     /// [`Error::Unsupported`] without root, or without the programs `ip`, `nft`, `nsenter` and `unshare`.
     pub fn namespaces(self) -> Result<Self, Error> {
+        let builder = self.namespaces_without_faults()?;
+        super::network::require("command -v nft", "the program nft").map(|()| builder)
+    }
+
+    /// Like [`namespaces`](Self::namespaces), for a test that needs interfaces but drops no packets.
+    ///
+    /// # Errors
+    ///
+    /// The same, except that `nft` is not needed.
+    pub fn namespaces_without_faults(self) -> Result<Self, Error> {
         let hosts = (1..=self.nodes).chain(OBSERVER..OBSERVER + self.observers);
         Ok(Self { network: Some(Network::enter(hosts)?), ..self })
     }

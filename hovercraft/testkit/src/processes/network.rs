@@ -36,6 +36,12 @@ fn namespace() -> Process {
     holder
 }
 
+/// Fails unless the shell command `probe` succeeds.
+pub(super) fn require(probe: &str, need: &str) -> Result<(), Error> {
+    let has_it = run(Command::new("sh").args(["-c", probe])).is_success();
+    if has_it { Ok(()) } else { Err(Error::Unsupported(format!("needs {need}"))) }
+}
+
 fn enter(namespace: &File) {
     let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
     must("enter a network namespace", entered);
@@ -49,16 +55,9 @@ impl Network {
 
     /// Moves the calling thread into the client's namespace, until the value is dropped.
     pub(super) fn enter(nodes: impl Iterator<Item = u8>) -> Result<Self, Error> {
-        for (probe, need) in [
-            ("unshare --net true", "root with the right to create network namespaces"),
-            ("command -v ip", "the program ip"),
-            ("command -v nft", "the program nft"),
-            ("command -v nsenter", "the program nsenter"),
-        ] {
-            if !run(Command::new("sh").args(["-c", probe])).is_success() {
-                return Err(Error::Unsupported(format!("needs {need}")));
-            }
-        }
+        require("unshare --net true", "root with the right to create network namespaces")?;
+        require("command -v ip", "the program ip")?;
+        require("command -v nsenter", "the program nsenter")?;
         let hosts = [Self::BRIDGE, Self::CLIENT].into_iter().chain(nodes);
         let network = Self {
             holders: hosts.map(|host| (host, namespace())).collect(),
@@ -102,6 +101,15 @@ impl Network {
     #[track_caller]
     pub fn run(&self, host: u8, script: &str) {
         run(self.command(host, "sh").args(["-ec", script])).succeeds();
+    }
+
+    /// Calls `open` in a host's namespace. The sockets that it opens stay there.
+    pub fn on_host<T>(&self, host: u8, open: impl FnOnce() -> T) -> T {
+        let own = must("open a namespace", File::open("/proc/thread-self/ns/net"));
+        enter(&must("open a namespace", File::open(self.path(host))));
+        let opened = open();
+        enter(&own);
+        opened
     }
 
     /// Drops the packets to a host that match an nftables expression, in place of those dropped so far.
