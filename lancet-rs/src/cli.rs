@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap::builder::TypedValueParser as _;
 use clap::{Parser, ValueEnum};
+use hovercraft_client::queues::DPDK_PORTS;
 use hovercraft_config::{Cluster, Mode, cluster_file, text, usual_cluster_file};
 use hovercraft_types::limits::Limits;
 use r2p2::client::PLAIN_IDS;
@@ -298,9 +299,6 @@ pub(crate) fn sessions_per_thread(arguments: &Arguments) -> Result<u32, PlanErro
     }
     Ok(sessions.div_ceil(threads))
 }
-
-/// Any of these UDP ports will do, because the source address is not shared.
-const DPDK_PORTS: core::ops::Range<u16> = 32_768..60_999;
 
 fn dpdk(arguments: &Arguments) -> Result<Option<DpdkPlan>, PlanError> {
     let Some(eal) = arguments.dpdk.clone() else { return Ok(None) };

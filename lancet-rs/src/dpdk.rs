@@ -61,31 +61,18 @@ pub(crate) fn connect(
     subnet: Subnet,
     opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
-    use dataplane::dpdk::port::PortOptions;
-    use dataplane::dpdk::{Dpdk, DpdkConfig, Eal, choose_port_for};
+    use dataplane::dpdk::Eal;
     use dataplane::nic::Routing;
+    use hovercraft_client::queues::{dpdk_config, open_dpdk};
 
     const GIVE_SUBNET: &str = "Describe the subnet of --from with --prefix and --gateway";
 
     let plan = opening.plan;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Dpdk(error.to_string());
     let eal = Eal::start(&wanted.eal).map_err(|error| told(&error))?;
-    let device = choose_port_for(&eal, &wanted.port, Some(wanted.from.ip()))
-        .map_err(|error| told(&error))?;
     let group = &plan.cluster.groups[plan.group];
-    let network = group.node.dpdk;
-    let mut config = DpdkConfig {
-        vlan: network.vlan,
-        datagram_max: group.datagram_max(),
-        hold_for: group.limits.packet_life / 2,
-        clock: opening.clock(),
-        ..DpdkConfig::new(wanted.from, network.prefix, device)
-    };
-    config.port.mtu = network.mtu;
-    config.port.rx_descriptors = network.receive_descriptors;
-    config.port.tx_descriptors = network.transmit_descriptors;
-    config.port.tx_queues = 1;
-    let port_options = PortOptions::new(None, group.node.nic.offloads);
+    let config = dpdk_config(&eal, &wanted.port, group, wanted.from, opening.clock())
+        .map_err(|error| told(&error))?;
     let (own, shared) = (wanted.from.ip(), config.port.device.shared_nic(&eal, config.vlan));
     let routing = Routing::new(own, subnet.over(group.subnets_at(own), own), shared.as_ref());
     routing.check().map_err(|cause| told(&format_args!("{cause}. {GIVE_SUBNET}")))?;
@@ -95,9 +82,7 @@ pub(crate) fn connect(
     for peer in group.peers(own).filter(|peer| !routing.reaches(peer.address)) {
         stdio::eprintln!("warning: no route to {peer}: lancet has {routing}. {GIVE_SUBNET}");
     }
-    let mut queue = Dpdk::open_routed(&eal, config, port_options, None, &[routing], None)
-        .map_err(|error| told(&error))?;
-    queue.claim_addresses().map_err(|error| told(&error))?;
+    let queue = open_dpdk(&eal, config, group, routing).map_err(|error| told(&error))?;
     // Pin after opening the port, so that the port's background thread does not inherit this core.
     if let [core] = eal.lcores()[0].cpus[..] {
         let mut cores = rustix::thread::CpuSet::new();

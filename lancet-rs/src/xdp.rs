@@ -10,11 +10,6 @@ use crate::run::Opening;
 /// [`ConnectionsError`] if the kernel refuses, with a remedy, or if no node responds.
 #[cfg(feature = "xdp")]
 pub(crate) fn connect(card: &str, opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
-    use core::net::SocketAddr;
-
-    use dataplane::udp::{UdpConfig, interface_of};
-    use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
-
     let Opening { plan, tick, .. } = opening;
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Xdp(error.to_string());
     let group = &plan.cluster.groups[plan.group];
@@ -22,16 +17,8 @@ pub(crate) fn connect(card: &str, opening: Opening<'_>) -> Result<Connections, C
         Some(from) => from,
         None => group.source_address(plan.plain).map_err(|error| told(&error))?,
     };
-    let card =
-        if card.is_empty() { interface_of(from).unwrap_or_default() } else { card.to_owned() };
-    let sockets = UdpConfig {
-        datagram_max: group.datagram_max(),
-        clock: opening.clock(),
-        ..UdpConfig::new(SocketAddr::new(from, 0))
-    };
-    let options = XdpOptions::new(group.node.nic.zero_copy);
-    let queue =
-        Xdp::open_with(XdpConfig::new(&card, sockets), options).map_err(|error| told(&error))?;
+    let queue = hovercraft_client::queues::open_xdp(group, from, card, opening.clock())
+        .map_err(|error| told(&error))?;
     let own = queue.own();
     Connections::on_queue(Box::new(queue), own, &opening.builder(), tick)
 }

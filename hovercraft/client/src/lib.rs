@@ -62,6 +62,7 @@
 //!
 //! - `tc` (default): with `fan_out: tc`, a BPF program copies each request to all nodes. Without this feature, or
 //!   without the privileges to load the program, the client sends the copies itself.
+//! - `xdp` and `dpdk`: `ClientBuilder::connect_xdp` and `ClientBuilder::connect_dpdk`.
 //! - `test-server`: a single-node server for tests.
 //!
 //! # Invariants
@@ -82,6 +83,8 @@ mod error;
 mod ffi;
 #[allow(clippy::disallowed_methods, reason = "it drives TCP sockets in real time")]
 mod listener;
+#[doc(hidden)]
+pub mod queues;
 mod setup;
 #[cfg(feature = "test-server")]
 pub mod test_server;

@@ -65,13 +65,17 @@ pub(crate) fn check_prefix(own: IpAddr, group: &Group) -> Result<(), ConnectErro
     })
 }
 
+/// The kernel's address from which the client sends.
+pub(crate) fn source_address(
+    group: &Group,
+    builder: &ClientBuilder,
+) -> Result<IpAddr, ConnectError> {
+    let from = builder.from.map_or_else(|| group.source_address(builder.plain), Ok);
+    from.map_err(|cause| ConnectError::NoRoute { to: first_member(group), cause })
+}
+
 pub(crate) fn open_socket(group: &Group, builder: &ClientBuilder) -> Result<Udp, ConnectError> {
-    let from = match builder.from {
-        Some(from) => from,
-        None => group
-            .source_address(builder.plain)
-            .map_err(|cause| ConnectError::NoRoute { to: first_member(group), cause })?,
-    };
+    let from = source_address(group, builder)?;
     let config = UdpConfig {
         receive_buffer: builder.socket_buffer,
         send_buffer: builder.socket_buffer,

@@ -37,6 +37,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub use dataplane::backend::Queue;
+#[cfg(feature = "dpdk")]
+pub use dataplane::dpdk::Dpdk;
+pub use dataplane::udp::Udp;
+#[cfg(feature = "xdp")]
+pub use dataplane::xdp::Xdp;
 pub use hovercraft_client::{
     Answer, AsyncClient, AsyncListener, CallError, Client, ClientBuilder, Completion, ConnectError,
     Cursor, Event, Kind, Listen, ListenError, Listener, Notification, Reader, Reason, Retry,

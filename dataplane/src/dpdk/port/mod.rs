@@ -17,6 +17,7 @@ mod ffi;
 mod gate;
 mod monitor;
 mod queues;
+mod shared_eal;
 mod sharing;
 mod start;
 mod supervisor;
@@ -35,6 +36,7 @@ use std::time::Instant;
 
 pub use monitor::Stall;
 pub use queues::{RxQueue, TxQueue};
+pub use shared_eal::{SharedEalError, shared_eal};
 pub(super) use survey::{Survey, buffer_mtu, nics};
 pub use types::{
     Abilities, Device, Hearing, Link, PortConfig, PortError, PortHistory, PortOptions, PortStats,

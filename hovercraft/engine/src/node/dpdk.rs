@@ -36,7 +36,8 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
     // Other threads compare the published times with this clock. It started before the EAL, so no frame came before its
     // zero.
     let clock = plan.udp.clock;
-    let eal = Eal::start(&options.eal)?;
+    let eal =
+        if plan.is_embedded { port::shared_eal(&options.eal)? } else { Eal::start(&options.eal)? };
     if let [Lcore { id, .. }] = eal.lcores()
         && !plan.is_inline()
     {

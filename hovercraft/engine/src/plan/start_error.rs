@@ -122,6 +122,9 @@ pub enum DpdkStartError {
     /// The EAL arguments are invalid, or this machine lacks the resources for them.
     #[error("--dpdk: {0}")]
     Eal(#[from] dataplane::dpdk::EalError),
+    /// The EAL of an application cannot be used.
+    #[error("--dpdk: {0}")]
+    SharedEal(#[from] dataplane::dpdk::port::SharedEalError),
     /// The port cannot be opened.
     #[error("--dpdk: {0}")]
     Queue(#[from] dataplane::dpdk::DpdkError),

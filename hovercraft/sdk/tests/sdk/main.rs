@@ -2,6 +2,8 @@
 #![cfg(feature = "testing")]
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
+#[cfg(any(feature = "dpdk", feature = "xdp"))]
+mod back_ends;
 mod embedded;
 mod listeners;
 mod support;

@@ -1,5 +1,7 @@
 //! A service and clusters for the tests.
 
+use std::ffi::OsStr;
+use std::io::Write as _;
 use std::process::Command;
 use std::{env, fs, thread};
 
@@ -11,6 +13,9 @@ use hovercraft_testkit::processes::run_as_node;
 use hovercraft_testkit::{Builder, Program};
 
 pub(crate) const STREAM: u64 = 1;
+
+/// The environment variable that marks a test's own process.
+pub(crate) const ALONE: &str = "HOVERCRAFT_TEST_ALONE";
 
 /// Counts writes, and emits each request on [`STREAM`]. The request `close` closes the stream.
 #[derive(Default)]
@@ -64,16 +69,19 @@ pub(crate) fn cluster_in_memory() -> Builder {
 /// Runs the calling test in a process of its own, where no other test changes the threads and descriptors. As under a
 /// service manager, that process has a low limit on open files, and a path in `NOTIFY_SOCKET`.
 pub(crate) fn alone(test: impl FnOnce()) {
-    const VARIABLE: &str = "HOVERCRAFT_TEST_ALONE";
-    if env::var_os(VARIABLE).is_some() {
-        return test();
-    }
+    if env::var_os(ALONE).is_some() { test() } else { run_again("1".as_ref()) }
+}
+
+/// Runs the calling test in a new process, with `value` in [`ALONE`].
+pub(crate) fn run_again(value: &OsStr) {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", r#"ulimit -Sn 1000 && exec "$@""#, "sh"]).arg(env::current_exe().unwrap());
     command.env("NOTIFY_SOCKET", directory.path().join("notify"));
     command.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
-    run(command.env(VARIABLE, "1")).succeeds().prints("1 passed");
+    let output = run(command.env(ALONE, value)).succeeds().prints("1 passed");
+    // It may report a skipped check.
+    std::io::stderr().write_all(output.stderr.as_bytes()).unwrap();
 }
 
 /// The names of this process's threads, in alphabetical order.
