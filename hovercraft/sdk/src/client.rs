@@ -37,9 +37,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-pub use dataplane::backend::Queue;
+pub use dataplane::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
+pub use dataplane::clock::Clock;
 #[cfg(feature = "dpdk")]
 pub use dataplane::dpdk::Dpdk;
+pub use dataplane::error::BackendError;
+pub use dataplane::timestamps::{Timestamp, TimestampCounts, Timestamps};
 pub use dataplane::udp::Udp;
 #[cfg(feature = "xdp")]
 pub use dataplane::xdp::Xdp;
@@ -48,4 +51,20 @@ pub use hovercraft_client::{
     Cursor, Event, Kind, Listen, ListenError, Listener, Notification, Reader, Reason, Retry,
     SessionEnd, Sources, Start, SubmitError, UnknownGroup,
 };
-pub use hovercraft_config::{Cluster, usual_cluster_file};
+pub use hovercraft_client::{InvalidCursor, Options, ReadIndexCounters, SessionOptions};
+pub use hovercraft_config::{Cluster, ConfigError, usual_cluster_file};
+pub use r2p2::buffer::Body;
+pub use r2p2::client::{ClientCounters, ConfigError as OptionsError};
+pub use r2p2::drops::{DropCounters, DropReason};
+pub use r2p2::service::Outcome;
+
+/// The parts of a [`Cluster`] and of a [`ConfigError`].
+pub mod cluster_config {
+    pub use hovercraft_config::{
+        Clients, Durability, Encryption, Fabric, Group, KeyFile, Member, Mode, Named, Position,
+        Problem, Warning,
+    };
+    pub use hovercraft_types::access::AccessList;
+    pub use hovercraft_types::keys::ClusterKeys;
+    pub use raft_core::ids::NodeId;
+}

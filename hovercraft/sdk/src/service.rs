@@ -75,7 +75,12 @@ pub use hovercraft_machine::io::{ReplyWriter, SnapshotInput};
 pub use hovercraft_machine::{
     Caller, CloseReason, Env, Machine, Runtime, Settings, StreamError, StreamOptions, TooManyTimers,
 };
+pub use hovercraft_machine::{EVENT_MAX, EVENT_OVERHEAD, STREAM_BYTES_MAX, TIMERS_MAX};
+pub use r2p2::request_id::ClientAddress;
 pub use r2p2::service::{
     ChangesState, Context, Metric, NextPiece, Outcome, Pieces, Reply, RestoreError, Service,
     Snapshot, SnapshotBytes, SnapshotReader, Upcoming,
 };
+// `Event` would be ambiguous for a program that also imports all of `client`.
+pub use r2p2::service::events::{Event as ServiceEvent, MachineInfo, MachineStatus, Support};
+pub use r2p2::signed::KeyId;

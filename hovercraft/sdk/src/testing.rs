@@ -72,8 +72,12 @@
 //! ```
 
 pub use hovercraft_config::Encryption;
+pub use hovercraft_engine::report::NodeStatus;
+pub use hovercraft_machine::harness::{Answer as HarnessAnswer, Failure as HarnessFailure};
 pub use hovercraft_machine::harness::{Harness, Session};
-pub use hovercraft_testkit::simulated::{
-    Failure, FaultSearch, Random, Request, Simulated, SimulatedQueue,
-};
+pub use hovercraft_testkit::os::{Output, Process, Signal};
+pub use hovercraft_testkit::processes::{Network, Processes};
+pub use hovercraft_testkit::simulated::{SimulatedBuilder, SimulatedQueue};
+pub use hovercraft_testkit::simulated::{Failure, FaultSearch, Random, Request, Simulated};
+pub use hovercraft_testkit::{Backend, Builder, Events, Program, Status};
 pub use hovercraft_testkit::{Error, Reply, TestCluster};

@@ -5,6 +5,7 @@
 #[cfg(any(feature = "dpdk", feature = "xdp"))]
 mod back_ends;
 mod embedded;
+mod exports;
 mod listeners;
 mod support;
 mod typed;

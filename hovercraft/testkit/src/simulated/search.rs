@@ -330,3 +330,10 @@ impl fmt::Debug for Failure {
         f.write_str(&self.text)
     }
 }
+
+/// Lets one test use `?` on both a `Harness` and a search. The [seed](Failure::seed) of the result is 0.
+impl From<hovercraft_machine::harness::Failure> for Failure {
+    fn from(failure: hovercraft_machine::harness::Failure) -> Self {
+        Self { seed: 0, text: failure.to_string() }
+    }
+}
