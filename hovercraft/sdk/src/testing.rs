@@ -77,7 +77,7 @@ pub use hovercraft_machine::harness::{Answer as HarnessAnswer, Failure as Harnes
 pub use hovercraft_machine::harness::{Harness, Session};
 pub use hovercraft_testkit::os::{Output, Process, Signal};
 pub use hovercraft_testkit::processes::{Network, Processes};
-pub use hovercraft_testkit::simulated::{SimulatedBuilder, SimulatedQueue};
 pub use hovercraft_testkit::simulated::{Failure, FaultSearch, Random, Request, Simulated};
+pub use hovercraft_testkit::simulated::{SimulatedBuilder, SimulatedQueue};
 pub use hovercraft_testkit::{Backend, Builder, Events, Program, Status};
 pub use hovercraft_testkit::{Error, Reply, TestCluster};
