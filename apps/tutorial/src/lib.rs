@@ -31,7 +31,7 @@ fn a_ticket_survives_the_leader() {
     use hovercraft_sdk::typed::Runtime;
 
     let cluster = TestCluster::simulated(Runtime::<Tickets>::default).lossy().start();
-    let mut tickets = TicketsClient::new(cluster.client());
+    let mut tickets = TicketsClient::new(cluster.connect());
     assert_eq!(tickets.take("ann".into()).wait(), Ok(1));
     cluster.kill(cluster.leader());
     assert_eq!(tickets.take("bob".into()).wait(), Ok(2));

@@ -26,7 +26,7 @@
 //! }
 //!
 //! let cluster = TestCluster::simulated(Runtime::<Counter>::default).start();
-//! let mut counter = CounterClient::new(cluster.client());
+//! let mut counter = CounterClient::new(cluster.connect());
 //! assert_eq!(counter.add(5).wait()?, 5);
 //! cluster.kill(cluster.leader());
 //! assert_eq!(counter.add(2).wait()?, 7);

@@ -34,7 +34,7 @@
 //! }
 //!
 //! let cluster = TestCluster::simulated(Runtime::<Locks>::default).start();
-//! let mut locks = LocksClient::new(cluster.client());
+//! let mut locks = LocksClient::new(cluster.connect());
 //! locks.lock("printer".into(), 7).wait()?;
 //! assert_eq!(locks.lock("printer".into(), 8).wait(), Err(Error::Service(7)));
 //! assert_eq!(locks.owner("printer").wait()?, Some(7));

@@ -27,7 +27,7 @@ fn the_readme_shows_this_service_and_it_counts() {
     assert!(include_str!("readme.rs").contains(&crate::listings("../../README.md", "rust")[0]));
     let runtime = hovercraft_sdk::typed::Runtime::<Votes>::default;
     let cluster = hovercraft_sdk::testing::TestCluster::simulated(runtime).start();
-    let mut votes = VotesClient::new(cluster.client());
+    let mut votes = VotesClient::new(cluster.connect());
     votes.vote("ann".into()).wait().unwrap();
     assert_eq!([votes.count("ann").wait(), votes.count("bob").wait()], [Ok(1), Ok(0)]);
 }

@@ -28,7 +28,7 @@ thread_local! {
     static CLUSTERS: RefCell<BTreeMap<u64, Weak<RefCell<Cluster<Services>>>>> = RefCell::default();
 }
 
-/// The network and the clock of a client from [`TestCluster::client`]. The cluster runs while the client waits.
+/// The network and the clock of a client from [`TestCluster::connect`]. The cluster runs while the client waits.
 #[derive(Debug)]
 pub struct SimulatedQueue {
     id: u64,
@@ -46,17 +46,17 @@ impl TestCluster<Simulated> {
     /// If the cluster opens no session.
     #[must_use]
     #[track_caller]
-    pub fn client(&self) -> Client<SimulatedQueue> {
-        self.client_with(|builder| builder)
+    pub fn connect(&self) -> Client<SimulatedQueue> {
+        self.connect_with(|builder| builder)
     }
 
-    /// Like [`Self::client`], with other settings.
+    /// Like [`Self::connect`], with other settings.
     ///
     /// # Panics
     ///
     /// If the cluster opens no session.
     #[track_caller]
-    pub fn client_with(
+    pub fn connect_with(
         &self,
         adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Client<SimulatedQueue> {

@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 fn pay_through_faults(seed: u64) -> (Vec<u64>, Duration) {
     let cluster =
         TestCluster::simulated(Runtime::<Ledger>::default).version(1).lossy().seed(seed).start();
-    let mut ledger = LedgerClient::new(cluster.client());
+    let mut ledger = LedgerClient::new(cluster.connect());
     ledger.deposit(1, 1_000).wait().unwrap();
     ledger.deposit(2, 0).wait().unwrap();
     ledger.hold(HOLD, HOUR).wait().unwrap();
@@ -51,7 +51,7 @@ fn requests_depend_on_replies_through_faults_and_an_upgrade() {
 #[test]
 fn a_timeout_counts_in_virtual_time() {
     let cluster = TestCluster::simulated(Runtime::<Ledger>::default).start();
-    let mut ledger = LedgerClient::new(cluster.client());
+    let mut ledger = LedgerClient::new(cluster.connect());
     cluster.followers().into_iter().for_each(|node| cluster.kill(node));
     for timeout in [Duration::from_millis(30), Duration::from_secs(8)] {
         let began = ledger.now();
@@ -64,7 +64,7 @@ fn a_timeout_counts_in_virtual_time() {
 #[test]
 fn a_failed_capture_keeps_its_hold_until_that_expires() {
     let cluster = TestCluster::simulated(Runtime::<Ledger>::default).start();
-    let mut ledger = LedgerClient::new(cluster.client());
+    let mut ledger = LedgerClient::new(cluster.connect());
     ledger.deposit(1, 10).wait().unwrap();
     let id = ledger.hold(HOLD, Duration::from_secs(2)).indexed().wait().unwrap();
     assert_eq!(id.value, id.index);
