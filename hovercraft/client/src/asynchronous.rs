@@ -21,6 +21,8 @@
 //! - F2. Every call ends within its timeout, which counts from the time at which it was queued.
 //! - F3. When the last clone is dropped and the last call has ended, the session is closed and the thread exits.
 //! - F4. Calls are submitted in the order in which they were queued.
+//! - F5. A call that has spent nearly all its time in the queue is not sent. Under a lasting backlog, every call would
+//!   otherwise leave too late for its reply.
 
 use core::net::SocketAddr;
 use core::time::Duration;

@@ -16,6 +16,7 @@ use hovercraft_client::test_server::TestServer;
 use hovercraft_client::{AsyncClient, CallError, ConnectError, Kind, Options};
 use hovercraft_config::Mode;
 use kv::{Kv, Request, Response};
+use r2p2::service::{self, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
 
 /// Thousands of calls wait seconds for space in a small window, even without a stall.
 const SOON: Duration = Duration::from_secs(25);
@@ -217,4 +218,38 @@ fn nobody_there_is_an_error_that_others_need_not_wait_for() {
     assert!(matches!(connected, Err(ConnectError::NoAnswer(_))));
     server.faults().silent.store(false, Relaxed);
     assert!(block_on(connecting).is_ok());
+}
+
+/// The server takes 20 ms for a call, and calls arrive twice as fast.
+#[test]
+fn f5_a_backlog_is_shed_before_it_is_sent() {
+    let server = TestServer::start(Mode::Raft, Box::new(Slow), 64);
+    let builder = hovercraft_client::Client::builder(&server.cluster(&[])).open_max(1);
+    let client = block_on(builder.connect_timeout(SOON).connect_async()).unwrap();
+    let call = |_| {
+        thread::sleep(Duration::from_millis(10));
+        client.call_within(Kind::Write, b"", Duration::from_millis(300))
+    };
+    let results = block_on(join_all(Vec::from_iter((0..150).map(call))));
+    let count = |error| results.iter().filter(|it| it.as_ref().err() == Some(&error)).count();
+    let (shed, unknown) = (count(CallError::NotSent), count(CallError::Unknown));
+    assert!(shed > 0, "there was no backlog");
+    testing::timely!(unknown < 15, "{unknown} calls were sent too late, and {shed} were not sent");
+}
+
+struct Slow;
+
+impl Service for Slow {
+    fn execute(&mut self, _: &service::Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
+        thread::sleep(Duration::from_millis(20));
+        Outcome::Done
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        Box::new(SnapshotBytes::default())
+    }
+
+    fn restore(&mut self, _: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        Ok(())
+    }
 }

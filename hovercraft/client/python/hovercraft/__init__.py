@@ -226,7 +226,9 @@ class _Call:
     future: asyncio.Future[Answer]
     deadline: float
     has_own_timeout: bool
+    queued_at: float
     submitted: bool = False
+    submitted_at: float = 0.0
 
 
 class AsyncClient(_Connecting):
@@ -241,6 +243,8 @@ class AsyncClient(_Connecting):
         self._open: dict[int, _Call] = {}
         # No call has an earlier deadline.
         self._expires_at = math.inf
+        # How long the last completed call was in flight.
+        self._latency = 0.0
         self._reopening: asyncio.Future[AsyncClient] | None = None
         self._wake = _weakly(self._turn)
         self._waiting: deque[tuple[int, int, bytes]] = deque()
@@ -319,7 +323,7 @@ class AsyncClient(_Connecting):
         _check_kind(self._session, kind)
         self._tag += 1
         tag, future = self._tag, self._loop.create_future()
-        self._open[tag] = _Call(future, deadline, timeout is not None)
+        self._open[tag] = _Call(future, deadline, timeout is not None, self._loop.time())
         self._expires_at = min(self._expires_at, deadline)
         if is_urgent:
             self._waiting.appendleft((tag, kind, body))
@@ -401,14 +405,16 @@ class AsyncClient(_Connecting):
             tag, kind, body = self._waiting[0]
             call = self._open.get(tag)
             if call is not None and not call.future.cancelled():
-                left = call.deadline - self._loop.time()
-                if left <= 0:
-                    self._give_up(tag, "the timeout has passed")
+                now = self._loop.time()
+                left = call.deadline - now
+                # Under a lasting backlog, every call would otherwise leave too late for its reply.
+                if left <= max(0.0, min(3 * self._latency, (call.deadline - call.queued_at) / 4)):
+                    self._give_up(tag, "too little of the timeout is left")
                     continue
                 taken = session.submit(kind, body, tag, left if call.has_own_timeout else None)
                 if taken == _library.FULL:
                     return
-                call.submitted = True
+                call.submitted, call.submitted_at = True, now
                 if taken == _library.TOO_LONG:
                     self._end(tag, NotExecuted(TOO_LONG))
             else:
@@ -419,6 +425,8 @@ class AsyncClient(_Connecting):
         call = self._open.pop(tag, None)
         if call is None or call.future.done():
             return
+        if call.submitted:
+            self._latency = self._loop.time() - call.submitted_at
         future = call.future
         if isinstance(ended, Exception):
             future.set_exception(ended)

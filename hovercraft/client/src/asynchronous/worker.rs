@@ -23,6 +23,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(1);
 /// A call that the client has accepted.
 struct InFlight {
     number: u64,
+    sent_at: Instant,
     ended: Ended,
     is_cancelable: bool,
 }
@@ -42,6 +43,8 @@ pub(super) struct Worker {
     waiting_stale: VecDeque<Call>,
     /// When to search the waiting calls for those that have timed out. `None` if no call waits.
     sweep_at: Option<Instant>,
+    /// How long the last completed call was in flight.
+    latency: Duration,
     /// Swapped with the inbox's vector, so that both allocations are reused.
     taken: Vec<Call>,
 }
@@ -59,6 +62,7 @@ impl Worker {
             waiting,
             waiting_stale,
             sweep_at: None,
+            latency: Duration::ZERO,
             taken,
         }
     }
@@ -164,8 +168,8 @@ impl Worker {
         let mut submitted = false;
         while let Some(call) = queue(self).pop_front() {
             let now = self.client.now();
-            if call.is_dropped() || now >= call.deadline.at {
-                call.fail(CallError::NotSent); // F1, F2
+            if call.is_dropped() || call.deadline.is_too_close(now, self.latency) {
+                call.fail(CallError::NotSent); // F1, F2, F5
                 continue;
             }
             let tag = self.free.last().copied().unwrap_or(self.in_flight.len() as u64);
@@ -177,7 +181,7 @@ impl Worker {
                 Ok(number) => {
                     let Call { ended, is_cancelable, deadline, .. } = call;
                     self.client.set_deadline(number, deadline);
-                    self.keep(tag, InFlight { number, ended, is_cancelable });
+                    self.keep(tag, InFlight { number, sent_at: now, ended, is_cancelable });
                     submitted = true;
                 }
                 Err(SubmitError::Full) => {
@@ -200,9 +204,10 @@ impl Worker {
     }
 
     fn end(&mut self, completion: Completion) {
-        let Completion { tag, result, .. } = completion;
+        let Completion { tag, result, at, .. } = completion;
         if let Some(call) = self.slot(tag).and_then(Option::take) {
             self.free.push(tag);
+            self.latency = at.saturating_sub(call.sent_at);
             // The receiver is gone if the call was dropped.
             let _ = call.ended.send(result);
         }

@@ -20,6 +20,12 @@ impl Deadline {
     pub(crate) fn after(since: Instant, timeout: Duration) -> Self {
         Self { since, at: since + timeout.min(TIME_MAX) }
     }
+
+    /// Whether a reply would probably miss it, if replies take `latency`. A call with a quarter of its time left always
+    /// gets its chance, which also renews an outdated `latency`.
+    pub(crate) fn is_too_close(&self, now: Instant, latency: Duration) -> bool {
+        now + (3 * latency).min(self.at.saturating_sub(self.since) / 4) >= self.at
+    }
 }
 
 impl<Q: Queue> Client<Q> {
