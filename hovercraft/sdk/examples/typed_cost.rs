@@ -3,6 +3,7 @@
 //! ```sh
 //! cargo run --release -p hovercraft-sdk --example typed_cost
 //! ```
+#![allow(clippy::disallowed_methods, reason = "it measures real time")]
 
 use std::error::Error;
 use std::hint::black_box;

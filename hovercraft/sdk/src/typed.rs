@@ -80,7 +80,9 @@
 //!
 //! It saves every field. A field that a later version adds has the type [`Since`].
 
+#[allow(clippy::disallowed_methods, reason = "a deadline is a real time")]
 mod call;
+#[allow(clippy::disallowed_methods, reason = "a listener waits in real time")]
 mod events;
 #[cfg(feature = "node")]
 mod node;

@@ -135,7 +135,9 @@ fn report_changes(handle: &Handle, ended: &Receiver<()>, report: &dyn Fn(&Status
             report(reported.insert(status.clone()));
         }
         if !is_running {
-            return;
+            // The threads can take seconds to stop, and another node may lead meanwhile.
+            let not_ready = Some("the node is stopping".to_owned());
+            return report(&Status { not_ready, leader: None, is_leader: false, ..status });
         }
         // One more round follows the end, so that the final state is reported.
         is_running = ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout);

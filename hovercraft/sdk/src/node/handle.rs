@@ -28,6 +28,8 @@ pub struct NodeHandle {
     shared: Arc<Shared>,
     /// A second request would cut the graceful shutdown short.
     shutdown: Once,
+    /// A child process has none of the node's threads.
+    process: u32,
 }
 
 impl NodeHandle {
@@ -53,7 +55,7 @@ impl NodeHandle {
         })?;
         shared
             .block(|state| state.status.as_ref().map(|_| Ok(())).or_else(|| state.end.clone()))?;
-        Ok(Self { requests, shared, shutdown: Once::new() })
+        Ok(Self { requests, shared, shutdown: Once::new(), process: std::process::id() })
     }
 
     /// Whether the node serves clients, as `GET /readyz` reports it. A ready node has joined its cluster, knows a
@@ -151,6 +153,9 @@ impl NodeHandle {
 
 impl Drop for NodeHandle {
     fn drop(&mut self) {
+        if std::process::id() != self.process {
+            return;
+        }
         self.request(Request::Stop);
         // A waker can be the last owner of a task that has this handle.
         if !is_reporter() {

@@ -1,4 +1,5 @@
 //! The generated clients and the listeners, with real nodes.
+#![allow(clippy::disallowed_methods, reason = "a deadline is a real time")]
 
 use std::time::{Duration, Instant};
 

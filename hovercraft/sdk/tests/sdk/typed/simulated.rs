@@ -57,7 +57,7 @@ fn a_timeout_counts_in_virtual_time() {
         let began = ledger.now();
         let error = ledger.deposit(1, 1).timeout(timeout).wait().unwrap_err();
         assert_eq!(error, Error::Call(CallError::Unknown));
-        assert!((ledger.now() - began).abs_diff(timeout) < Duration::from_millis(1));
+        assert!(ledger.now().abs_diff(began + timeout) < Duration::from_millis(1));
     }
 }
 
