@@ -63,8 +63,8 @@ pub trait TypedService: State + Default {
 
 /// The service has a `#[timer]` method whose argument is a `K`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` has no timer for `{K}`",
-    note = "add a method such as `#[timer] fn expire(&mut self, key: {K})` to its `#[service]` block"
+    message = "`{Self}` has no timer for this type of key",
+    note = "add a method such as `#[timer] fn expire(&mut self, key: Key)` to its `#[service]` block"
 )]
 pub trait OnTimer<K: State>: TypedService {
     #[doc(hidden)]

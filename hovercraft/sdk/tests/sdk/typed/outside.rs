@@ -41,7 +41,7 @@ const MISTAKES: [(&str, &str, &str); 16] = [
     (
         "",
         "pub fn f(&mut self, c: &mut Context<Self>) { c.cancel_timer(1_u8); }",
-        "has no timer for `u8`",
+        "has no timer for this type of key",
     ),
     ("", "#[timer] fn f(&mut self, _: u8) -> bool { true }", "write `#[timer] fn name"),
 ];
@@ -68,9 +68,10 @@ impl UserCrate {
         let path = self.0.path();
         fs::write(path.join(format!("src/bin/{name}.rs")), source).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--target-dir", "target", "--bin", name]).current_dir(path);
+        let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside");
+        cargo.args(["build", "--bin", name, "--target-dir"]).arg(&target).current_dir(path);
         let output = cargo.output().unwrap();
-        let program = output.status.success().then(|| path.join("target/debug").join(name));
+        let program = output.status.success().then(|| target.join("debug").join(name));
         program.ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
