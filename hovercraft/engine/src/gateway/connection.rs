@@ -128,8 +128,9 @@ impl Connection {
 
     fn begin(&mut self, now: Instant, frame: &Frame<'_>, host: &HostStatus) {
         if !self.authenticate(frame, host) {
-            // A node that has not joined its cluster does not know the keys yet.
-            let end = if host.cluster == 0 { End::Unavailable } else { End::Forbidden };
+            // A node learns the keys from the log.
+            let is_behind = host.cluster == 0 || host.access.lacks_keys() || host.stall.is_some();
+            let end = if is_behind { End::Unavailable } else { End::Forbidden };
             return self.end(now, end, "the node does not know this client key");
         }
         let Some(request) = Request::parse(frame.payload) else {

@@ -78,3 +78,19 @@ fn a_stream_continues_after_an_outage() {
     let item = std::iter::repeat_with(next).take(300).find(|item| !is_outage(item));
     assert_eq!(item, Some(Ok("back".into())));
 }
+
+#[test]
+fn a_node_that_has_yet_to_learn_the_keys_does_not_forbid_a_listener() {
+    let cluster = cluster().start();
+    cluster.client().call(Kind::Write, b"first").unwrap();
+    cluster.kill(3);
+    std::fs::remove_dir_all(cluster.path("data/3")).unwrap();
+    let builder = patient(&cluster.config()).retry_max(Duration::from_millis(10));
+    let (listen, sources) = (Listen::stream(STREAM), Sources::only(vec![cluster.admin(3)]));
+    std::thread::scope(|scope| {
+        let connect = |_| scope.spawn(|| builder.listen(listen.clone(), &sources).map(drop));
+        let listeners = Vec::from_iter((0..10).map(connect));
+        cluster.start(3);
+        listeners.into_iter().for_each(|it| assert_eq!(it.join().unwrap(), Ok(())));
+    });
+}
