@@ -20,6 +20,8 @@ pub(crate) struct Definition {
     pub(crate) state: Ident,
     pub(crate) options: Options,
     pub(crate) methods: Vec<Method>,
+    /// The rest is still generated, so that each mistake causes few further errors.
+    pub(crate) errors: Vec<Error>,
 }
 
 pub(crate) struct Options {
@@ -83,12 +85,17 @@ impl Definition {
             let text = "`#[service]` needs a block such as `impl Ledger`, without a trait, a path or generics";
             return Err(Error::new_spanned(&block.self_ty, text));
         };
-        let mut methods = Vec::new();
+        let (mut methods, mut errors) = (Vec::new(), Vec::new());
         for (attributes, function) in functions {
-            methods.extend(Method::parse(&state, &attributes, function)?);
+            match Method::parse(&state, &attributes, function) {
+                Ok(method) => methods.extend(method),
+                Err(error) => errors.push(error),
+            }
         }
-        let service = Self { state, options: Options::parse(options)?, methods };
-        service.check_callers().and_then(|()| service.check_timers()).map(|()| service)
+        let mut service = Self { state, options: Options::parse(options)?, methods, errors };
+        let checks = [service.check_callers(), service.check_timers()];
+        service.errors.extend(checks.into_iter().filter_map(Result::err));
+        Ok(service)
     }
 
     /// Tracking callers changes the replicated state, so it must not begin by accident in a running version.
@@ -231,7 +238,7 @@ impl Method {
             Role::Timer
                 if !is_callback || arguments != 1 || self.has_caller() || self.since > 1 =>
             {
-                "write `#[timer] fn name(&mut self, context: &mut Context<Self>, key: Key)`, without `#[since]`"
+                "write `#[timer] fn name(&mut self, context: &mut Context<Self>, key: Key)`, without a return type or `#[since]`"
             }
             Role::Migration if !is_callback || arguments > 0 || self.has_caller() => {
                 "write `#[migrate(to = VERSION)] fn name(&mut self, context: &mut Context<Self>)`. It fails by panicking"

@@ -30,7 +30,8 @@ pub fn service(
     let mut block = parse_macro_input!(block as ItemImpl);
     let generated = match Definition::parse(options.into(), &mut block) {
         Ok(service) => {
-            TokenStream::from_iter([dispatch::generate(&service), clients::generate(&service)])
+            let errors = service.errors.iter().map(syn::Error::to_compile_error);
+            errors.chain([dispatch::generate(&service), clients::generate(&service)]).collect()
         }
         Err(error) => error.into_compile_error(),
     };
