@@ -181,6 +181,7 @@ impl Conversation {
         let defaults = ClientConfig::new(mode, servers.collect());
         let config = ClientConfig {
             group: words.contains(&"group").then(|| address("group")),
+            or_copies: words.contains(&"or-copies"),
             middleboxes: words.contains(&"middlebox").then(|| address("s9")).into_iter().collect(),
             members_every: Some(value(words, "members_ms", 0))
                 .filter(|&ms| ms > 0)

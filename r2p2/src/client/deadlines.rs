@@ -5,7 +5,7 @@
 //!   HC22c, HC28f).
 //! - T2. No timeout weakens at-most-once execution. A session refuses retries once it has expired (HC7b). Other retries
 //!   are bounded by the time since the submission or the first attempt (HC7c, HC7g).
-//! - T3. The client leaves a silent server, even if every request ends before its retry timer expires.
+//! - T3. The client leaves a silent server or group, even if every request ends before its retry timer expires.
 
 use core::time::Duration;
 
@@ -106,6 +106,7 @@ impl Client {
         if self.now >= since + self.loss.timeout {
             self.silence = None;
             self.note_missed_by(sent_to);
+            self.note_unanswered(place);
             self.try_another(sent_to, sent_at);
             self.check_route(sent_at);
         }

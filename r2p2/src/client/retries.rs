@@ -22,6 +22,7 @@ impl Client {
             if open.has_own_timeout {
                 self.note_given_up(place);
             } else if !is_stale_read {
+                self.note_unanswered(place);
                 self.check_route(sent_at);
             }
             self.end(place, |tag, number| Event::Unknown { tag, number });

@@ -59,6 +59,7 @@ pub(crate) fn address(name: &str) -> SocketAddr {
 pub(crate) fn name(address: SocketAddr) -> String {
     match address.ip().to_string().split('.').collect::<Vec<_>>()[..] {
         ["239", ..] => "group".to_owned(),
+        ["0", "0", "0", "0"] => "each".to_owned(),
         ["10", "0", "0", number] => format!("s{number}"),
         ["10", "0", "1", number] => format!("c{number}"),
         _ => address.to_string(),
