@@ -204,3 +204,9 @@ fn hc27_seeds_with_rare_stalls_pass() {
 fn a_read_index_read_after_a_restore_is_no_divergence() {
     assert_eq!(simulation().run(91_007_383).found, Ok(()));
 }
+
+/// An overload during the liveness check makes more journals than a slow gateway applies in time.
+#[test]
+fn listeners_catch_up_after_an_overload() {
+    assert_eq!(simulation().run(963_007_687).found, Ok(()));
+}

@@ -99,7 +99,10 @@ impl Cluster<Services> {
             gateway.overflows |= random.chance(1);
             gateway.follow(&node.application);
             let Some(mirror) = &mut gateway.mirror else { continue };
-            while let Some(journal) = gateway.journals.pop_front_if(|_| random.chance(90)) {
+            // A slow gateway is a fault. It applies about nine journals per turn, which is less than an overload makes.
+            while let Some(journal) =
+                gateway.journals.pop_front_if(|_| is_undisturbed || random.chance(90))
+            {
                 let mut found = Ok(());
                 mirror.apply(&journal, |mirror, closing| {
                     let source = Source { mirror, commit, is_closing: true, histories };
