@@ -132,7 +132,8 @@ impl Shrunk {
     fn plainer_cluster(&mut self, budget: Budget<'_>) {
         let places = self.knobs.clock_rates.len();
         let plainer: [fn(&mut Knobs, usize); 3] = [
-            |knobs, _| knobs.key = false,
+            // Client keys need a cluster key (HC16).
+            |knobs, _| knobs.key &= knobs.closed,
             |knobs, places| knobs.clock_rates = vec![TRUE_RATE; places],
             |knobs, places| knobs.application_delays = vec![Duration::from_micros(1); places],
         ];
