@@ -126,6 +126,8 @@ impl<W: Workload> Cluster<W> {
             (is_timed && back_at <= began + 3 * TIMEOUT).into(),
         );
         W::expect_delivery(self);
+        // A leader that was elected since the last comparison is no change during service.
+        self.compare_now()?;
         let (before, since) = (self.lasting().leaders, self.now);
         while self.now < since + STABLE_FOR || !W::is_delivered(self) {
             if self.now >= since + STABLE_FOR {

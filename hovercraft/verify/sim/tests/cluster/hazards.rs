@@ -121,6 +121,12 @@ fn hc12_leaders_that_lag_equally_do_not_pass_leadership_around() {
     assert_eq!(hovercraft_sim::run::run(960_001_036).found, Ok(()));
 }
 
+/// A leader is elected just before service returns. It and its successor hear no multicast, so each transfers once.
+#[test]
+fn an_election_before_service_returns_is_no_change_during_service() {
+    assert_eq!(hovercraft_sim::run::run(962_005_888).found, Ok(()));
+}
+
 /// Multicast that misses the leader only: it lives and orders nothing. A follower says so, and clients wait no longer than for an election.
 #[test]
 fn a_leader_whom_multicast_does_not_reach_hands_over() {

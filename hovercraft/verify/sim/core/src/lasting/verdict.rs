@@ -98,15 +98,21 @@ impl<W: Workload> Cluster<W> {
             self.run_until(end.min(self.now + COMPARE_EVERY))?;
             let compare_at = self.lasting().truth.compare_at;
             if self.now >= compare_at {
-                let mut truth = self.lasting().truth.clone();
-                self.compare_with(&mut truth)?;
-                if truth.leader != self.lasting().truth.leader && truth.leader.0 > 0 {
-                    self.lasting().leaders += 1;
-                    self.tell_lasting(format!("term {} has a leader", truth.leader.1));
-                }
-                self.lasting().truth = Truth { compare_at: self.now + COMPARE_EVERY, ..truth };
+                self.compare_now()?;
             }
         }
+        Ok(())
+    }
+
+    /// Checks V1, and counts a new leader.
+    pub(super) fn compare_now(&mut self) -> Found {
+        let mut truth = self.lasting().truth.clone();
+        self.compare_with(&mut truth)?;
+        if truth.leader != self.lasting().truth.leader && truth.leader.0 > 0 {
+            self.lasting().leaders += 1;
+            self.tell_lasting(format!("term {} has a leader", truth.leader.1));
+        }
+        self.lasting().truth = Truth { compare_at: self.now + COMPARE_EVERY, ..truth };
         Ok(())
     }
 
