@@ -53,11 +53,11 @@ pub use self::{ChangeError as Unwilling, MemberChange as Wish};
 /// A membership change that an operator requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MemberChange {
-    /// Adds a node as a learner.
+    /// Adds a node as a learner. It replaces a pending addition with the same ID or data address.
     Add(MemberAddress),
     /// Promotes a learner to a voter.
     Promote(NodeId),
-    /// Removes a member.
+    /// Removes a member, or cancels its pending addition.
     Remove(NodeId),
     /// Gives a member's ID to a node at another address, which joins like a node that lost its state.
     Replace(MemberAddress),
@@ -235,7 +235,12 @@ impl Roster {
         at: &Standing<'_, F, G>,
     ) -> Result<(), ChangeError> {
         let configuration = at.configuration;
-        if self.wish.is_some() || configuration.is_joint() {
+        let pending = self.awaited().filter(|&pending| match wish {
+            MemberChange::Add(new) => new.id == pending.id || new.data == pending.data,
+            MemberChange::Remove(id) => id == pending.id,
+            MemberChange::Promote(_) | MemberChange::Replace(_) => false,
+        });
+        if (self.wish.is_some() && pending.is_none()) || configuration.is_joint() {
             return Err(ChangeError::Busy);
         }
         let voter = |id| configuration.voters.iter().copied().find(|member| member.id == id);
@@ -248,6 +253,7 @@ impl Roster {
                 return Err(ChangeError::Taken(id));
             }
             MemberChange::Add(_) => {}
+            MemberChange::Remove(_) if pending.is_some() => {}
             MemberChange::Promote(id) => {
                 let member = learner(id).ok_or_else(|| {
                     voter(id).map_or(ChangeError::NoMember(id), |_| ChangeError::Votes(id))
@@ -278,7 +284,10 @@ impl Roster {
                 }
             }
         }
-        self.wish = Some((wish, at.now));
+        // A reply from the earlier address says nothing about the corrected one (M2).
+        pending.inspect(|pending| self.forget(pending.id));
+        let cancels = pending.is_some() && matches!(wish, MemberChange::Remove(_));
+        self.wish = (!cancels).then_some((wish, at.now));
         Ok(())
     }
 

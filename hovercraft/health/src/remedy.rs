@@ -91,6 +91,9 @@ pub enum Remedy {
     },
     KeepDisputed,
     StartChangedNode,
+    StartOrCancel {
+        id: u8,
+    },
     /// Tells the leader the new address of a member.
     Readdress {
         id: u8,

@@ -3,6 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
+use hovercraft_config::Encryption;
+
 use crate::support::*;
 
 /// Runs a change that reaches its `--timeout`. The last membership query has only 100 ms, so a stall makes it report no
@@ -54,6 +56,32 @@ fn a_fourth_node_comes_votes_and_goes() {
     all_vote(cluster, "", &Vec::from_iter((1..=4).filter(|&id| id != leader)));
     cluster.ctl("members list").succeeds().prints("is not a member");
     increment(&mut client, b"n", 200);
+}
+
+#[test]
+fn a_mistyped_addition_is_cancelled_or_corrected() {
+    // The leader keeps a pending change for 30 election timeouts, which is longer than these commands wait.
+    let cluster = &nodes(3).steady().on_disk().encryption(Encryption::Required).start();
+    cluster.variant("four.ron", &[(&cluster.entries(&ALL), &cluster.entries(&[1, 2, 3, 4]))]);
+    cluster.start_with(4, "--config four.ron");
+    let (data, admin) = (cluster.data(4), cluster.admin(4));
+    let mistype = || {
+        let line = format!("members add --id 4 --data {}:8201 --admin {admin}", data.ip());
+        cluster.ctl_until(&format!("{line} --no-wait"), Output::is_success);
+    };
+    let pending = || cluster.ctl("members list --json").json()["wish"].clone();
+
+    mistype();
+    assert_eq!(pending()["id"], 4);
+    health_says(cluster, "`hovercraft-ctl members remove --id 4`");
+    let cancelled = cluster.ctl("members remove --id 4").succeeds().prints("is cancelled");
+    assert!(!cancelled.text().contains("in progress") && pending().is_null(), "{cancelled}");
+
+    mistype();
+    let added = cluster.ctl(&format!("members add --id 4 --data {data} --admin {admin}"));
+    let added = added.succeeds().prints("node 4 is a learner");
+    assert!(!added.text().contains("in progress"), "{added}");
+    assert_eq!(added.stdout.matches("was asked").count(), 1, "{added}");
 }
 
 #[test]

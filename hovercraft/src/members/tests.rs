@@ -201,3 +201,30 @@ fn hc13_a_recorded_question_of_a_dead_life_takes_no_place_from_a_later_one() {
     // Nothing was heard of the later one for long: its clock may have been wrong.
     assert!(roster.asks(at(2_100), member(3, 5)).is_some());
 }
+
+#[test]
+fn a_pending_addition_is_corrected_or_cancelled_and_blocks_other_changes() {
+    use MemberChange::{Add, Promote, Remove};
+
+    let (three, four) = (three(), address(4));
+    let now = standing(&three, at(1_000), true);
+    let other_port = MemberAddress { data: ([10, 0, 0, 4], 800).into(), ..four };
+    let other_id = MemberAddress { id: address(5).id, ..four };
+    let taken = MemberAddress { id: address(3).id, ..four };
+    for (wish, result, left) in [
+        (Add(other_port), Ok(()), Some(Add(other_port))),
+        (Add(other_id), Ok(()), Some(Add(other_id))),
+        (Remove(four.id), Ok(()), None),
+        (Add(taken), Err(ChangeError::Taken(taken.id)), Some(Add(four))),
+        (Add(address(5)), Err(ChangeError::Busy), Some(Add(four))),
+        (Remove(taken.id), Err(ChangeError::Busy), Some(Add(four))),
+        (Promote(four.id), Err(ChangeError::Busy), Some(Add(four))),
+    ] {
+        let mut roster = Roster::new(7);
+        roster.take(Add(four), &now).unwrap();
+        let nonce = roster.asks(at(1_000), member(4, 9)).unwrap();
+        roster.answers(at(1_000), member(4, 9), nonce);
+        assert_eq!((roster.take(wish, &now), roster.wish()), (result, left), "{wish:?}");
+        assert_eq!(roster.next(&now).is_some(), result.is_err(), "{wish:?}");
+    }
+}

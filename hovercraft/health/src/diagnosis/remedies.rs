@@ -175,6 +175,9 @@ impl<'a> Situation<'a> {
                 Remedy::SettleDispute { states: states.clone(), is_on_disk }
             }
             Cause::StatesDiffer { .. } => Remedy::KeepDisputed,
+            Cause::ChangePending(ref change) if change.what == "add" => {
+                Remedy::StartOrCancel { id: change.id }
+            }
             Cause::ChangePending(_) => Remedy::StartChangedNode,
             Cause::WrongAddress { sender, from, .. } => {
                 // A member that counts has not moved, so the sender is a copy.

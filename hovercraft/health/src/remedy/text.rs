@@ -82,6 +82,10 @@ impl Display for Remedy {
                 end_entry(f, *index, *is_on_disk, slow.as_ref())
             }
             Self::SettleDispute { states, is_on_disk } => f.write_str(&states.remedy(*is_on_disk)),
+            Self::StartOrCancel { id } => write!(
+                f,
+                "If it is down, start that node. To cancel the addition, run `hovercraft-ctl members remove --id {id}`"
+            ),
             Self::Readdress { id, data, admin } => write!(
                 f,
                 "If that node runs on a copy of a data directory, stop it. If the member has moved there, run \

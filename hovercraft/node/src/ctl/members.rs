@@ -29,7 +29,7 @@ pub(super) enum MembersCommand {
     Promote(NodeArgs),
     /// Give a member's ID to a node at another address. The old node must be stopped
     Replace(AddressArgs),
-    /// Remove a member from the cluster
+    /// Remove a member from the cluster, or cancel its pending addition
     Remove(NodeArgs),
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Senders {
     /// The leader, and the source address of its newest round.
     leader: Option<(NodeId, SocketAddr)>,
     newest: (Term, Round),
-    moves: u64,
+    pub(super) moves: u64,
     /// The sender of the current or last message, for routing votes. Appends, acknowledgements and
     /// aggregates do not update it.
     pub(super) current: Option<(NodeId, SocketAddr)>,

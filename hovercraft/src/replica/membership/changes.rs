@@ -48,6 +48,8 @@ impl Replica {
             roster.take(wish, &self.members_standing(now, core))
         };
         self.membership.roster = roster;
+        // A corrected addition changes the address of the awaited node.
+        self.membership.senders.moves += u64::from(taken.is_ok());
         self.check_members(now);
         taken
     }

@@ -40,6 +40,8 @@ pub(super) struct Change<'a> {
     /// A node may have accepted the request.
     asked: bool,
     accepted: bool,
+    /// The node to remove is only a pending addition.
+    cancels: bool,
 }
 
 impl<'a> Change<'a> {
@@ -61,6 +63,7 @@ impl<'a> Change<'a> {
             leader: None,
             asked: false,
             accepted: false,
+            cancels: false,
         }
     }
 
@@ -116,7 +119,10 @@ impl<'a> Change<'a> {
             (self.asked, self.accepted) = (true, true);
             self.step(format!("node {} already has this change", leader.node));
         }
-        if self.asked && self.is_reached(leader, seen) {
+        // A leader of release 0.3.0 refuses to cancel an addition, but soon drops it.
+        self.cancels |= self.would_cancel(leader);
+        self.cancels &= leader.lives(self.id).next().is_none();
+        if (self.asked || self.cancels) && self.is_reached(leader, seen) {
             if !leader.is_settled() {
                 return None;
             }
@@ -175,9 +181,12 @@ impl<'a> Change<'a> {
     /// Whether the leader's configuration has the result of the change.
     fn is_reached(&mut self, leader: &Members, seen: &Survey) -> bool {
         match self.what {
-            "add" => leader.lives(self.id).next().is_some(),
+            // Another request may have given the ID to another node.
+            "add" => {
+                leader.lives(self.id).any(|one| self.address.is_some_and(|at| one.data == at.0))
+            }
             "promote" => leader.lives(self.id).any(MemberReport::votes),
-            "remove" => leader.lives(self.id).next().is_none(),
+            "remove" => leader.lives(self.id).next().is_none() && !self.would_cancel(leader),
             _ => {
                 let moved = self.is_moved(leader);
                 if moved {
@@ -200,6 +209,11 @@ impl<'a> Change<'a> {
         }
     }
 
+    fn would_cancel(&self, leader: &Members) -> bool {
+        let is_its_addition = |wish: &ChangeReport| wish.what == "add" && wish.id == self.id;
+        self.what == "remove" && leader.wish.as_ref().is_some_and(is_its_addition)
+    }
+
     fn is_moved(&self, leader: &Members) -> bool {
         let mut lives = leader.lives(self.id);
         self.address.is_some_and(|at| lives.any(|one| (one.data, one.admin) == at))
@@ -213,7 +227,7 @@ impl<'a> Change<'a> {
     /// Whether the accepted request is still active. A leader drops a request that waits too long, and a new leader
     /// does not know it.
     fn is_active(&self, leader: &Members) -> bool {
-        leader.wish.is_some() || self.is_begun(leader)
+        (leader.wish.is_some() && !self.would_cancel(leader)) || self.is_begun(leader)
     }
 
     /// Whether the change is in a configuration entry. From then on it survives a change of leader.
@@ -228,6 +242,10 @@ impl<'a> Change<'a> {
                 "node {id} is a learner and receives the log. `members promote --id {id}` makes it a voter"
             ),
             "promote" => format!("node {id} votes"),
+            "remove" if self.cancels => format!(
+                "the addition of node {id} is cancelled. Interrupt any `members add` that still waits, because it \
+                 repeats its request"
+            ),
             "remove" => format!(
                 "node {id} is no longer a member. Stop its process, and remove it from the file"
             ),
