@@ -288,6 +288,13 @@ impl Cluster {
         self.error_of(&format!("clients.keys: {}", paths.join(" or ")), Problem::Missing { remedy })
     }
 
+    /// The paths of all key files that a node reads.
+    #[must_use]
+    pub fn key_paths(&self) -> Vec<PathBuf> {
+        let keys = self.clients.iter().flat_map(|all| &all.written.keys);
+        self.key_path().into_iter().chain(keys.map(|key| self.beside(&key.file))).collect()
+    }
+
     fn beside(&self, file: &str) -> PathBuf {
         self.file.parent().unwrap_or(Path::new("")).join(file)
     }

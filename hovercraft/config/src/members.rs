@@ -1,4 +1,4 @@
-//! Validates a group's members and their addresses.
+//! Validates a group's members and their addresses, and writes the file of a joining member.
 
 use core::net::SocketAddr;
 
@@ -6,11 +6,13 @@ use raft_core::ids::NodeId;
 
 use crate::bounds::Check;
 use crate::check::Taken;
-use crate::cluster::Member;
+use crate::cluster::{Cluster, Member};
 use crate::error::{Bound, ConfigError, Problem};
-use crate::family;
-use crate::file::MemberFile;
+use crate::file::{File, MemberFile};
+use crate::position::Positions;
 use crate::quantity::Quantity;
+use crate::settings::ron_options;
+use crate::{family, text};
 
 /// The members in ascending order of ID, and their secondary addresses.
 type Checked = (Vec<Member>, Vec<(NodeId, SocketAddr)>);
@@ -97,5 +99,72 @@ impl Check<'_> {
         }
         self.differs(field, found, taken, "give each member a unique address or port")?;
         Ok(found)
+    }
+}
+
+impl Cluster {
+    /// The text of this file with other members in its first group, and the cluster that it describes. The members are
+    /// `members` and `entry`, which is in RON. A member that the file has at the same addresses keeps its text, and so its
+    /// host names and its own settings.
+    ///
+    /// # Errors
+    ///
+    /// As [`Cluster::load`], for the file and for the result.
+    pub fn with_members(
+        &self,
+        members: &[Member],
+        entry: &str,
+    ) -> Result<(String, Self), ConfigError> {
+        const LIST: &str = "groups[0].members";
+        let text = text::read(&self.file)
+            .map_err(|error| self.error_of("", Problem::Unreadable(error)))?;
+        let mut text = text::straight(&text).into_owned();
+        let positions = Positions::of(&text);
+        let file = ron_options().from_str::<File>(&text).ok();
+        let written = |member: &Member| {
+            self.groups[0].members.contains(member).then_some(())?;
+            let mut listed = file.as_ref()?.groups.first()?.members.iter();
+            let place = listed.position(|it| it.id == u64::from(member.id.number()))?;
+            let entry = &text[positions.extent(&format!("{LIST}[{place}]"))?];
+            // A comment may follow the last entry.
+            Some(if entry.ends_with(',') {
+                entry.to_owned()
+            } else {
+                format!("{},", entry.trim_end_matches(' '))
+            })
+        };
+        let line = |member: &Member| {
+            let (id, Member { data, admin, .. }) = (member.id.number(), member);
+            let new = || format!(r#"(id: {id}, data: "{data}", admin: "{admin}"),"#);
+            format!("      {}\n", written(member).unwrap_or_else(new))
+        };
+        let lines: String = members.iter().map(line).collect();
+        let remedy = "the file has changed since it was read";
+        let list = positions.extent(LIST);
+        let list = list.ok_or_else(|| self.error_of(LIST, Problem::Missing { remedy }))?;
+        text.replace_range(list, &format!("members: [\n{lines}      {entry},\n    ],"));
+        let cluster = Self::from_str_at(&self.file, &text)?;
+        Ok((text, cluster))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_keeps_its_text_in_any_layout() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("cluster.ron");
+        let entry = |id| format!(r#"(id: {id}, data: "localhost:{id}", admin: "localhost:{id}")"#);
+        for end in ["", ",", " // last\n", " /* last */ ,"] {
+            let list = format!("{}, {}, {}{end}", entry(3), entry(2), entry(1));
+            std::fs::write(&file, format!("(groups: [(mode: raft, members: [{list}])])")).unwrap();
+            let cluster = Cluster::load(&file).unwrap();
+            let kept = &cluster.groups[0].members[..2];
+            let (text, with) = cluster.with_members(kept, &entry(4)).unwrap();
+            assert_eq!([1, 2, 3, 4].map(|id| text.contains(&entry(id))), [true, true, false, true]);
+            assert_eq!(&with.groups[0].members[..2], kept);
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! `hovercraft-ctl members`, `health`, `drain` and `top` on processes: a fourth node is added, promoted and removed.
 
+mod add_host;
+
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 

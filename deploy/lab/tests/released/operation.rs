@@ -103,12 +103,14 @@ fn outages() {
     cases.poll("absent learner", &[
         "hovercraft-ctl --json members add --id 4 --data {subnet}.4:8200 --admin {subnet}.4:9200 --timeout 1s",
     ]);
+    cases.once("absent host", &["hovercraft-ctl --json members add {subnet}.4:8200 --no-wait"]);
     cluster.variant("four.ron", &[(&cluster.entries(&[3]), &cluster.entries(&[3, 4]))]);
     let _learner = cluster.spawn_node(4, "--config four.ron");
     wait_until("the new node", || cluster.try_get(4, "/members").is_ok());
     cases.poll("new member", &[
         "hovercraft-ctl --json members add --id 4 --data {subnet}.4:8200 --admin {subnet}.4:9200",
         "hovercraft-ctl --json members promote --id 4",
+        "hovercraft-ctl --json members add {subnet}.4:8200",
         "hovercraft-ctl --json members remove --id 4",
     ]);
     let dead = cluster.followers()[0];

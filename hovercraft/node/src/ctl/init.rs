@@ -4,6 +4,7 @@
 
 mod dpdk;
 mod hosts;
+pub(super) mod newcomer;
 mod steps;
 
 use std::fs::{self, OpenOptions};
@@ -174,11 +175,7 @@ fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setu
     let is_common = hosts.iter().all(|host| setting(host) == setting(&hosts[0]));
     let common = setting(&hosts[0]).filter(|_| is_common);
     let common = common.map(|it| format!("    {it},\n")).unwrap_or_default();
-    let member = |(id, host): (u8, &Host)| {
-        let own = setting(host).filter(|_| !is_common);
-        let own = own.map(|it| format!(", {it}")).unwrap_or_default();
-        format!("      (id: {id}, data: {:?}, admin: {:?}{own}),\n", host.data(), host.admin())
-    };
+    let member = |(id, host): (u8, &Host)| format!("      {},\n", host.entry(id, !is_common));
     let members: String = (1..).zip(hosts).map(member).collect();
     let data = if setup == Setup::Local { LOCAL_DATA } else { "/var/lib/hovercraft" };
     let [cluster, app, operator] = KEY_FILES;
@@ -246,7 +243,7 @@ fn write_all(directory: &Path, files: &[(&str, String, u32)]) -> Result<(), Stri
 mod tests {
     use super::*;
 
-    fn init_in(directory: &Path, hosts: &str) -> Result<String, Failure> {
+    pub(super) fn init_in(directory: &Path, hosts: &str) -> Result<String, Failure> {
         let dpdk = hosts.starts_with("--dpdk ");
         let hosts = hosts.split(' ').skip(dpdk.into()).map(str::to_owned).collect();
         let (service, name) = ("kv".to_owned(), "orders".to_owned());

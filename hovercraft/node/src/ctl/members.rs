@@ -1,6 +1,8 @@
 //! `hovercraft-ctl members`: lists and changes the membership.
 
+mod add_host;
 mod change;
+mod progress;
 
 use std::net::SocketAddr;
 
@@ -11,7 +13,9 @@ use serde::Serialize;
 use stdio::eprintln;
 
 use self::change::Change;
-use super::{Context, NO_LEADER, SOME_SILENT, Timeouts, aligned, say};
+use self::progress::Progress;
+use super::init::newcomer::Request;
+use super::{Context, NO_LEADER, SOME_SILENT, Timeouts, WRONG, aligned, say};
 use crate::report::{ChangeReport, MemberReport};
 
 /// Subcommands of `members`.
@@ -23,14 +27,43 @@ pub(super) enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Add a node as a learner, which does not vote. Start it first, with a file that lists it and the others
-    Add(AddressArgs),
+    /// Add a node. With HOST, print how to set it up, wait for it, and make it a voter
+    #[command(override_usage = ADD_USAGE)]
+    Add(AddArgs),
     /// Promote a learner to a voter, after waiting for it to catch up
     Promote(NodeArgs),
     /// Give a member's ID to a node at another address. The old node must be stopped
     Replace(AddressArgs),
     /// Remove a member from the cluster, or cancel its pending addition
     Remove(NodeArgs),
+}
+
+const ADD_USAGE: &str =
+    "hovercraft-ctl members add [OPTIONS] --data <ADDRESS> --admin <ADDRESS> --id <N>
+       hovercraft-ctl members add [OPTIONS] <HOST>";
+
+/// The two forms of `members add`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct AddArgs {
+    /// The new node's host, as for `init`: a name or IP address, or HOST:PORT. No other node's file has to change. The
+    /// default timeout is 1 h. With --no-wait, the command prints the setup and exits with 1 if the node is not running
+    #[arg(value_name = "HOST", required_unless_present = "data", conflicts_with_all = ["data", "admin"])]
+    host: Option<String>,
+    /// The node runs on DPDK. HOST is then written as for `init --dpdk`
+    #[arg(long, conflicts_with = "data")]
+    dpdk: bool,
+    /// Instead of HOST: the address and UDP port of a running node's data plane. Its file must list it and the others.
+    /// It becomes a learner, which does not vote
+    #[arg(long, value_name = "ADDRESS", value_parser = place, requires_all = ["admin", "id"])]
+    data: Option<SocketAddr>,
+    /// With --data: the address and TCP port of its admin endpoint
+    #[arg(long, value_name = "ADDRESS", value_parser = place, requires = "data")]
+    admin: Option<SocketAddr>,
+    /// The member's ID, 1 to 15. With HOST, the default is the next unused one
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
+    id: Option<u8>,
+    #[command(flatten)]
+    change: ChangeArgs,
 }
 
 /// A member and its addresses.
@@ -52,6 +85,13 @@ pub(super) struct NodeArgs {
     /// The member's ID, 1 to 15
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     id: u8,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+/// The options of every change.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ChangeArgs {
     /// The default timeout is 30 s
     #[command(flatten)]
     patience: Timeouts,
@@ -73,15 +113,26 @@ fn place(text: &str) -> Result<SocketAddr, String> {
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, command: &MembersCommand) -> u8 {
-    let change = |what, node: &NodeArgs, address: Option<&AddressArgs>| {
-        Change::new(cli, what, node, address).run()
+    let change = |what, id, address, args: &ChangeArgs| {
+        let mut progress = Progress::new(args.json);
+        let code = Change::new(cli, &mut progress, what, id, address).run(args);
+        progress.finish(code)
     };
     match command {
         MembersCommand::List { json } => list(cli, *json),
-        MembersCommand::Add(args) => change("add", &args.node, Some(args)),
-        MembersCommand::Replace(args) => change("replace", &args.node, Some(args)),
-        MembersCommand::Promote(args) => change("promote", args, None),
-        MembersCommand::Remove(args) => change("remove", args, None),
+        MembersCommand::Add(args) => match (&args.host, args.id, args.data.zip(args.admin)) {
+            (Some(host), id, _) => {
+                add_host::run(cli, &Request { host, dpdk: args.dpdk, id }, &args.change)
+            }
+            (None, Some(id), Some(address)) => change("add", id, Some(address), &args.change),
+            // The parser has refused this.
+            _ => WRONG,
+        },
+        MembersCommand::Replace(AddressArgs { data, admin, node }) => {
+            change("replace", node.id, Some((*data, *admin)), &node.change)
+        }
+        MembersCommand::Promote(node) => change("promote", node.id, None, &node.change),
+        MembersCommand::Remove(node) => change("remove", node.id, None, &node.change),
     }
 }
 

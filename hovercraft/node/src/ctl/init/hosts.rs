@@ -43,6 +43,13 @@ impl Host {
     pub(super) fn admin(&self) -> String {
         format!("{}:{}", self.name, self.admin_port())
     }
+
+    /// Its entry in the list `members` of cluster.ron.
+    pub(super) fn entry(&self, id: u8, with_network: bool) -> String {
+        let own = self.network.filter(|_| with_network).map(|it| format!(", {}", it.setting()));
+        let (data, admin) = (self.data(), self.admin());
+        format!("(id: {id}, data: {data:?}, admin: {admin:?}{})", own.unwrap_or_default())
+    }
 }
 
 /// A node without a port gets the lowest one from [`FIRST_PORT`] on that no other node of its host has.

@@ -1,10 +1,10 @@
-//! The commands that start the cluster which `init` has written.
+//! The commands that start the cluster which `init` has written, or a node that joins a cluster.
 
 use core::fmt;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use hovercraft_config::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE};
+use hovercraft_config::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE, Cluster};
 use hovercraft_engine::program::cli::shell_word;
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ const BUNDLED: [&str; 3] = ["kv", "redis", "synthetic"];
 
 /// An instruction, and its shell commands.
 #[derive(Debug, Serialize)]
-pub(super) struct Step {
+pub(in crate::ctl) struct Step {
     text: String,
     commands: Vec<String>,
 }
@@ -39,18 +39,7 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
         _ => (units(setup, hosts, args.dpdk), |name| format!("sudo {name}")),
     };
     if !BUNDLED.contains(&service) {
-        let remedy = match setup {
-            Setup::Local => "Replace YOUR_PROGRAM with the program that has it",
-            _ if args.dpdk => {
-                "Build your own program with `--features hovercraft-sdk/dpdk`. Name it in ExecStart, with \
-                 `systemctl edit hovercraft-node-dpdk@`"
-            }
-            _ => {
-                "Name your own program in ExecStart, with `systemctl edit --full hovercraft-node@`"
-            }
-        };
-        let text = format!("hovercraft-node has no service {service}. {remedy}.");
-        steps.insert(0, step(text, []));
+        steps.insert(0, own_program(service, setup, args.dpdk));
     }
     let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
     let health = format!("{} health", program("hovercraft-ctl"));
@@ -128,14 +117,107 @@ fn units(setup: Setup, hosts: &[Host], dpdk: bool) -> Vec<Step> {
     let (udp, tcp) = (ports(|host| host.port), ports(Host::admin_port));
     let firewall =
         step(format!("Firewalls must allow UDP to port {udp}, and TCP to port {tcp}."), []);
-    let start = |(id, host): (u8, &Host)| {
-        if dpdk {
-            return start_on_dpdk(id, host);
+    let starts = (1..).zip(hosts).map(|(id, host)| start(id, host, dpdk));
+    [install, firewall].into_iter().chain(starts).collect()
+}
+
+fn start(id: u8, host: &Host, dpdk: bool) -> Step {
+    if dpdk {
+        return start_on_dpdk(id, host);
+    }
+    let command = format!("sudo systemctl enable --now hovercraft-node@{id}");
+    step(format!("On {}:", host.name), [command])
+}
+
+fn own_program(service: &str, setup: Setup, dpdk: bool) -> Step {
+    let remedy = match setup {
+        Setup::Local => "Replace YOUR_PROGRAM with the program that has it",
+        _ if dpdk => {
+            "Build your own program with `--features hovercraft-sdk/dpdk`. Name it in ExecStart, with \
+             `systemctl edit hovercraft-node-dpdk@`"
         }
-        let command = format!("sudo systemctl enable --now hovercraft-node@{id}");
-        step(format!("On {}:", host.name), [command])
+        _ => "Name your own program in ExecStart, with `systemctl edit --full hovercraft-node@`",
     };
-    [install, firewall].into_iter().chain((1..).zip(hosts).map(start)).collect()
+    step(format!("hovercraft-node has no service {service}. {remedy}."), [])
+}
+
+/// What a joining node needs for a service that is not in [`BUNDLED`].
+fn service_of(cluster: &Cluster, setup: Setup, dpdk: bool) -> Option<Step> {
+    match cluster.groups[0].service.as_str() {
+        "server" => Some(step("Install the server as on the members (docs/guide/servers.md).", [])),
+        service => (!BUNDLED.contains(&service)).then(|| own_program(service, setup, dpdk)),
+    }
+}
+
+/// A command with this text as its standard input.
+fn with_input(command: &str, text: &str) -> String {
+    format!("{command} <<'END_OF_FILE'\n{}\nEND_OF_FILE", text.trim_end())
+}
+
+/// Starts a node on this machine. Its file goes beside `cluster`'s, so that relative paths hold.
+pub(super) fn join_locally(cluster: &Cluster, text: &str, id: u8) -> Vec<Step> {
+    let file = std::path::absolute(&cluster.file).unwrap_or_else(|_| cluster.file.clone());
+    let [file, log] =
+        ["ron", "log"].map(|it| quoted(&file.with_file_name(format!("node{id}.{it}"))));
+    let service = cluster.groups[0].service.as_str();
+    let is_bundled = service == "server" || BUNDLED.contains(&service);
+    let program = if is_bundled { &beside_this_program("hovercraft-node") } else { "YOUR_PROGRAM" };
+    let start = format!("{program} --udp -- --config {file} --id {id} 2>>{log} &");
+    let commands = [with_input(&format!("cat >{file}"), text), start];
+    let start = step("Write the node's file, and start it:", commands);
+    service_of(cluster, Setup::Local, false).into_iter().chain([start]).collect()
+}
+
+/// Installs `text` as the cluster.ron of a host, and starts a node there. `is_shared` says that the host has a member.
+pub(super) fn join(
+    mut cluster: Cluster,
+    text: &str,
+    (id, host): (u8, &Host),
+    dpdk: bool,
+    is_shared: bool,
+) -> Vec<Step> {
+    cluster.file = CLUSTER_FILE.into();
+    let name = |path: &PathBuf| quoted(Path::new(path.file_name().unwrap_or_default()));
+    let keys = if is_shared { Vec::new() } else { cluster.key_paths() };
+    let certificate =
+        Vec::from_iter(cluster.certificate_files(&id.to_string()).into_iter().flatten());
+    let mut what = if is_shared {
+        format!("{} has a member already, so these nodes fail together.", host.name)
+    } else {
+        let packages = if dpdk { "packages hovercraft and hovercraft-dpdk" } else { "package" };
+        format!("Install the {packages} on {}.", host.name)
+    };
+    for (files, source) in [(&keys, "from a member"), (&certificate, "with its own certificate")] {
+        if !files.is_empty() {
+            let names = Vec::from_iter(files.iter().map(name)).join(", ");
+            what += &format!(" Copy {names} {source} into a directory there.");
+        }
+    }
+    let (guard, note) = match is_shared {
+        true => (String::new(), ""),
+        false => (
+            format!("sudo test ! -e {CLUSTER_FILE} && "),
+            ". They do nothing on a host that already has a cluster.ron, so delete one from an earlier attempt",
+        ),
+    };
+    let install = |path: &PathBuf| {
+        let owner = "-o hovercraft -g hovercraft";
+        format!("{guard}sudo install -D -m 600 {owner} {} {}", name(path), quoted(path))
+    };
+    // cluster.ron comes last, because it ends the guard.
+    let config = with_input(&format!("{guard}sudo install -m 644 /dev/stdin {CLUSTER_FILE}"), text);
+    let commands = keys.iter().chain(&certificate).map(install).chain([config]);
+    let install = step(format!("{what} Run these commands there{note}:"), commands);
+    let (udp, tcp) = (host.port, host.admin_port());
+    let firewall = format!(
+        "Firewalls must allow UDP to port {udp} and TCP to port {tcp}, and let this host reach the members."
+    );
+    let service = service_of(&cluster, Setup::Units, dpdk);
+    [install]
+        .into_iter()
+        .chain(service)
+        .chain([step(firewall, []), start(id, host, dpdk)])
+        .collect()
 }
 
 /// A program's name. It has a directory if this program was called with one, as in a checkout.

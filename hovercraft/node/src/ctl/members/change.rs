@@ -10,18 +10,17 @@ use hovercraft_engine::admin_client::auth::command;
 use hovercraft_engine::admin_client::get_json;
 use hovercraft_engine::admin_client::responses::Noticed;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
-use serde_json::json;
-use stdio::eprintln;
 
-use super::{AddressArgs, NodeArgs, no_response};
-use crate::ctl::{AdminError, Context, LATE, NO_LEADER, REFUSED, no_leader, say};
+use super::progress::Progress;
+use super::{ChangeArgs, no_response};
+use crate::ctl::{AdminError, Context, LATE, NO_LEADER, REFUSED, no_leader};
 use crate::report::{ChangeReport, MemberReport, Members};
 
 /// The polling interval.
-const EVERY: Duration = Duration::from_millis(100);
+pub(super) const EVERY: Duration = Duration::from_millis(100);
 
 /// The default timeout of a change.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The HTTP status with which a node asks for a retry.
 const LATER: u16 = 503;
@@ -29,14 +28,13 @@ const LATER: u16 = 503;
 /// A change in progress.
 pub(super) struct Change<'a> {
     cli: &'a Context<'a>,
+    progress: &'a mut Progress,
     what: &'static str,
     id: u8,
     address: Option<(SocketAddr, SocketAddr)>,
-    patience: Duration,
     no_wait: bool,
-    json: bool,
-    steps: Vec<String>,
-    leader: Option<u8>,
+    /// It is a part of `members add HOST`.
+    is_part: bool,
     /// A node may have accepted the request.
     asked: bool,
     accepted: bool,
@@ -47,20 +45,19 @@ pub(super) struct Change<'a> {
 impl<'a> Change<'a> {
     pub(super) fn new(
         cli: &'a Context<'a>,
+        progress: &'a mut Progress,
         what: &'static str,
-        node: &NodeArgs,
-        address: Option<&AddressArgs>,
+        id: u8,
+        address: Option<(SocketAddr, SocketAddr)>,
     ) -> Self {
         Self {
             cli,
+            progress,
             what,
-            id: node.id,
-            address: address.map(|args| (args.data, args.admin)),
-            patience: node.patience.or(DEFAULT_TIMEOUT),
-            no_wait: node.no_wait,
-            json: node.json,
-            steps: Vec::new(),
-            leader: None,
+            id,
+            address,
+            no_wait: false,
+            is_part: false,
             asked: false,
             accepted: false,
             cancels: false,
@@ -68,10 +65,19 @@ impl<'a> Change<'a> {
     }
 
     /// Returns the exit code.
-    pub(super) fn run(mut self) -> u8 {
-        let end = Instant::now() + self.patience;
+    pub(super) fn run(self, args: &ChangeArgs) -> u8 {
+        Self { no_wait: args.no_wait, ..self }.carry_out(args.patience.or(DEFAULT_TIMEOUT))
+    }
+
+    /// Like [`Self::run`], and also succeeds if an earlier run has made the change.
+    pub(super) fn run_as_part(self, patience: Duration) -> u8 {
+        Self { is_part: true, asked: true, ..self }.carry_out(patience)
+    }
+
+    fn carry_out(mut self, patience: Duration) -> u8 {
+        let end = Instant::now() + patience;
         let mut previous = None;
-        let code = loop {
+        loop {
             let left = end.saturating_duration_since(Instant::now());
             let seen = survey(self.cli.group, self.cli.timeout.min(left.max(EVERY)));
             // The last survey gets little time, so it can miss a leader that responds.
@@ -89,12 +95,7 @@ impl<'a> Change<'a> {
             }
             previous = Some(seen);
             thread::sleep(EVERY);
-        };
-        if self.json {
-            let said = json!({"done": code == 0, "exit": code, "leader": self.leader, "steps": self.steps});
-            say(&format!("{said}\n"));
         }
-        code
     }
 
     /// Takes the next step. Returns the exit code if it was the last one.
@@ -108,18 +109,18 @@ impl<'a> Change<'a> {
             } else {
                 no_response(self.cli)
             };
-            self.trouble(text);
+            self.progress.trouble(text);
             return self.no_wait.then_some(code);
         };
-        if self.leader.replace(leader.node) != Some(leader.node) {
-            self.step(format!("node {} leads, in term {}", leader.node, leader.term));
+        if self.progress.leader.replace(leader.node) != Some(leader.node) {
+            self.progress.step(format!("node {} leads, in term {}", leader.node, leader.term));
         }
         let waits = leader.wish.as_ref().is_some_and(|wish| self.is_same(wish));
         if !self.accepted && (waits || self.was_asked(leader)) {
             (self.asked, self.accepted) = (true, true);
-            self.step(format!("node {} already has this change", leader.node));
+            self.progress.step(format!("node {} already has this change", leader.node));
         }
-        // A leader of release 0.3.0 refuses to cancel an addition, but soon drops it.
+        // An addition that the leader drops is cancelled too.
         self.cancels |= self.would_cancel(leader);
         self.cancels &= leader.lives(self.id).next().is_none();
         if (self.asked || self.cancels) && self.is_reached(leader, seen) {
@@ -127,7 +128,7 @@ impl<'a> Change<'a> {
                 return None;
             }
             let ending = self.ending();
-            self.step(ending);
+            self.progress.step(ending);
             return Some(0);
         }
         if self.accepted && self.is_active(leader) {
@@ -136,15 +137,24 @@ impl<'a> Change<'a> {
         match self.ask(at) {
             Ok(()) => {
                 self.accepted = true;
-                self.step(format!(
+                self.progress.step(format!(
                     "node {} was asked to {} node {}",
                     leader.node, self.what, self.id
                 ));
                 if self.no_wait {
-                    self.step("not waiting for the change. `members list` shows its progress. If the change is not \
+                    self.progress.step("not waiting for the change. `members list` shows its progress. If the change is not \
                         listed there, repeat the command".to_owned());
                 }
                 self.no_wait.then_some(0)
+            }
+            Err(AdminError::Refused { status: LATER, .. })
+                if self.is_part && self.what == "promote" =>
+            {
+                let id = self.id;
+                self.progress.step(format!(
+                    "waiting until node {id} has caught up. `members list` shows its lag"
+                ));
+                None
             }
             Err(error) => {
                 let later = !matches!(error, AdminError::Refused { status, .. } if status != LATER);
@@ -152,7 +162,10 @@ impl<'a> Change<'a> {
                     AdminError::Refused { text, .. } => text.clone(),
                     error => error.to_string(),
                 };
-                self.trouble(format!("node {}: {said}", leader.node));
+                self.progress.trouble(format!("node {}: {said}", leader.node));
+                if later && self.cancels {
+                    self.progress.trouble(CANNOT_CANCEL.to_owned());
+                }
                 (!later || self.no_wait).then_some(REFUSED)
             }
         }
@@ -191,10 +204,10 @@ impl<'a> Change<'a> {
                 let moved = self.is_moved(leader);
                 if moved {
                     let place = self.address.map(|(data, _)| data.to_string()).unwrap_or_default();
-                    self.step(format!("node {} now has the address {place}", self.id));
+                    self.progress.step(format!("node {} now has the address {place}", self.id));
                 }
                 if moved && leader.lives(self.id).any(|one| one.standing == "fresh") {
-                    self.step(format!("node {} has joined and is catching up", self.id));
+                    self.progress.step(format!("node {} has joined and is catching up", self.id));
                 }
                 // The next node may be stopped only when the new incarnation has replaced the old one, and reports so
                 // itself.
@@ -238,6 +251,7 @@ impl<'a> Change<'a> {
     fn ending(&self) -> String {
         let id = self.id;
         match self.what {
+            "add" if self.is_part => format!("node {id} is a learner and receives the log"),
             "add" => format!(
                 "node {id} is a learner and receives the log. `members promote --id {id}` makes it a voter"
             ),
@@ -256,8 +270,16 @@ impl<'a> Change<'a> {
     /// Reports the timeout, and returns the exit code.
     fn late(&mut self, seen: &Survey) -> u8 {
         let Some((at, leader)) = seen.leader() else { return no_leader(seen).0 };
-        if !self.accepted {
-            self.trouble("not done: the command timed out, and nothing was changed".to_owned());
+        if !self.accepted && self.is_part && self.what == "promote" {
+            let id = self.id;
+            self.progress.trouble(format!(
+                "not done: node {id} is still a learner. Check that it runs, and run this command again. \
+                 `members remove --id {id}` removes it"
+            ));
+            return REFUSED;
+        } else if !self.accepted {
+            self.progress
+                .trouble("not done: the command timed out, and nothing was changed".to_owned());
             return REFUSED;
         }
         let (id, what) = (self.id, self.what);
@@ -270,10 +292,14 @@ impl<'a> Change<'a> {
         };
         let ask = |admin| get_json::<Noticed>(admin, "/noticed", self.cli.timeout);
         let mismatch = self.address.and_then(|(_, admin)| mismatch(&ask(admin), &ask(at)));
-        self.trouble(match (what, mismatch) {
+        self.progress.trouble(match (what, mismatch) {
             (_, Some(why)) => format!(
                 "not done yet: node {id} has not joined, because {why}. Restart it with the cluster.ron and the key \
                  files of the others. {then}"
+            ),
+            ("add", None) if self.is_part => format!(
+                "not done yet: node {id} runs, but has not joined. Check its log, and that UDP passes in both \
+                 directions between {place} and the members. {then}"
             ),
             ("add" | "replace", None) => format!(
                 "not done yet: node {id} has not joined. If it is not running, start it at {place} with a file that \
@@ -285,26 +311,6 @@ impl<'a> Change<'a> {
             ),
         });
         if begun { LATE } else { REFUSED }
-    }
-
-    /// Prints a step, unless it was printed before.
-    fn step(&mut self, text: String) {
-        self.tell(text, |text| _ = say(&format!("{text}\n")));
-    }
-
-    /// Like [`Self::step`], for a problem on standard error.
-    fn trouble(&mut self, text: String) {
-        self.tell(text, |text| eprintln!("{text}"));
-    }
-
-    fn tell(&mut self, text: String, print: impl FnOnce(&str)) {
-        if self.steps.contains(&text) {
-            return;
-        }
-        if !self.json {
-            print(&text);
-        }
-        self.steps.push(text);
     }
 }
 
@@ -323,8 +329,11 @@ fn mismatch(
     }
 }
 
-const WAITING_FOR_LEADER: &str =
+pub(super) const WAITING_FOR_LEADER: &str =
     "there is no leader, waiting for an election. `hovercraft-ctl health` shows the cause";
+
+const CANNOT_CANCEL: &str =
+    "a leader of release 0.3.0 cannot cancel an addition, but drops it after 30 election timeouts";
 
 #[cfg(test)]
 mod tests {
