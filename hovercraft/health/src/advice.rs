@@ -16,7 +16,8 @@ pub const HISTORY: &str = "This node may hold the only copy of acknowledged writ
     aside and start the node. To keep this node's history, restore FILE on all nodes (docs/operations/recovery.md)";
 
 pub const ADDRESS: &str = "If that node runs on a copy of a data directory, stop it. If the member has moved \
-    there, put the address into cluster.ron and restart the nodes that ignore it";
+    there, run `hovercraft-ctl members replace` with its new addresses. If the cluster has no leader, put the address \
+    into cluster.ron and restart the nodes that ignore it";
 
 /// What to do about an entry that hangs or kills the service on all nodes.
 pub fn skip_advice(index: u64) -> String {

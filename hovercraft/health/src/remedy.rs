@@ -98,7 +98,8 @@ pub enum Remedy {
     Readdress {
         id: u8,
         data: SocketAddr,
-        admin: SocketAddr,
+        /// `None` if only the member's own file has it.
+        admin: Option<SocketAddr>,
     },
 }
 

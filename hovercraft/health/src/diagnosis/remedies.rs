@@ -51,6 +51,10 @@ impl<'a> Situation<'a> {
         let remedy = match *cause {
             Cause::Fault(ref fault) => self.of_fault(member, fault),
             Cause::Reported(ref problem) => Remedy::Reported(problem.remedy.clone()),
+            // It runs elsewhere, so it must not be started a second time.
+            Cause::Silent(_) if member.counts != Some(true) && self.is_ignored(member) => {
+                Remedy::SeeCluster(Check::Address)
+            }
             Cause::Silent(_) => self.or_clear_text(Remedy::Start { id }),
             Cause::SilentLeader { admin, .. } => {
                 self.or_clear_text(Remedy::OpenAdminPort { id, admin })
@@ -123,11 +127,16 @@ impl<'a> Situation<'a> {
         }
     }
 
+    /// Whether a node with this member's ID sends from an unknown address.
+    fn is_ignored(&self, member: &Member<'_>) -> bool {
+        let is_it =
+            |it: &Cause| matches!(*it, Cause::WrongAddress { sender, .. } if sender == member.id);
+        self.cluster.iter().any(is_it)
+    }
+
     /// For a member that runs, and exchanges no entries with the leader.
     fn of_lost_contact(&self, member: &Member<'_>) -> Remedy {
-        let is_ignored =
-            |it: &Cause| matches!(*it, Cause::WrongAddress { sender, .. } if sender == member.id);
-        if self.cluster.iter().any(is_ignored) {
+        if self.is_ignored(member) {
             Remedy::SeeCluster(Check::Address)
         } else {
             Remedy::Standard(Check::Counted)
@@ -186,13 +195,10 @@ impl<'a> Situation<'a> {
                 // Its admin port may have moved too. Only the file or an answer shows where that is.
                 let mut listed = analysis.facts.file.members.iter();
                 let listed = listed.find(|it| it.id.number() == sender && it.data == from);
-                let admin = moved.and_then(|member| {
-                    listed.map(|it| it.admin).or(member.answers.then_some(member.admin))
-                });
-                admin.map_or(Remedy::Standard(Check::Address), |admin| Remedy::Readdress {
+                moved.map_or(Remedy::Standard(Check::Address), |member| Remedy::Readdress {
                     id: sender,
                     data: from,
-                    admin,
+                    admin: listed.map(|it| it.admin).or(member.answers.then_some(member.admin)),
                 })
             }
             _ => Remedy::Standard(cause.check()),

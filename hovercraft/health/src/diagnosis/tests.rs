@@ -131,7 +131,7 @@ fn a_moved_member_has_one_remedy() {
     let mut facts = probed(cluster(), &[1, 2]);
     noticed(&mut facts, 1).wrong_address = Some((3, data(33)));
     member(&mut facts, 3).faults.push(Fault::NoLeader);
-    assert_eq!(remedies(&facts, 0), [Remedy::Readdress { id: 3, data: data(33), admin: admin(3) }]);
+    assert_eq!(remedies(&facts, 0), [Remedy::Readdress { id: 3, data: data(33), admin: Some(admin(3)) }]);
     assert_eq!(remedies(&facts, 3), vec![Remedy::SeeCluster(Check::Address); 2]);
     assert_eq!(remedies(&probed(facts, &ALL), 0), [Remedy::Standard(Check::Address)], "a copy");
 }
@@ -141,11 +141,12 @@ fn a_member_on_another_host_gets_the_admin_address_of_the_file() {
     let mut facts = probed(cluster(), &[1, 2]);
     noticed(&mut facts, 1).wrong_address = Some((3, data(33)));
     stop(&mut facts, 3);
-    assert_eq!(remedies(&facts, 0), [Remedy::Standard(Check::Address)]);
+    assert_eq!(remedies(&facts, 0), [Remedy::Readdress { id: 3, data: data(33), admin: None }]);
+    assert_eq!(remedies(&facts, 3), [Remedy::SeeCluster(Check::Address)]);
     (facts.file.members[2].data, facts.file.members[2].admin) = (data(33), admin(33));
     assert_eq!(
         remedies(&facts, 0),
-        [Remedy::Readdress { id: 3, data: data(33), admin: admin(33) }]
+        [Remedy::Readdress { id: 3, data: data(33), admin: Some(admin(33)) }]
     );
 }
 

@@ -1,6 +1,7 @@
 //! Remedies in words. Tests carry them out, and docs/operations/recovery.md has the steps.
 
 use core::fmt::{self, Display, Formatter};
+use std::net::SocketAddr;
 
 use super::{Remedy, Survivors};
 use crate::check::Check;
@@ -86,12 +87,7 @@ impl Display for Remedy {
                 f,
                 "If it is down, start that node. To cancel the addition, run `hovercraft-ctl members remove --id {id}`"
             ),
-            Self::Readdress { id, data, admin } => write!(
-                f,
-                "If that node runs on a copy of a data directory, stop it. If the member has moved there, run \
-                 `hovercraft-ctl members replace --id {id} --data {data} --admin {admin}`, and put the address into \
-                 every cluster.ron. No node needs a restart"
-            ),
+            Self::Readdress { id, data, admin } => readdress(f, *id, *data, *admin),
             _ => f.write_str(self.fixed_text()),
         }
     }
@@ -276,6 +272,23 @@ fn standard_of_cluster(check: Check) -> &'static str {
         }
         _ => "See its log",
     }
+}
+
+fn readdress(
+    f: &mut Formatter<'_>,
+    id: u8,
+    data: SocketAddr,
+    admin: Option<SocketAddr>,
+) -> fmt::Result {
+    let (admin, source) = match admin {
+        Some(admin) => (admin.to_string(), ""),
+        None => ("ADMIN".to_owned(), ", where ADMIN is its `admin` address in its own cluster.ron"),
+    };
+    write!(
+        f,
+        "If that node runs on a copy of a data directory, stop it. If the member has moved there, run \
+         `hovercraft-ctl members replace --id {id} --data {data} --admin {admin}`{source}. No node needs a restart"
+    )
 }
 
 fn raise_mtu(f: &mut Formatter<'_>, is_on_disk: bool) -> fmt::Result {

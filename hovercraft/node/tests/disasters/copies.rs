@@ -99,6 +99,19 @@ fn one_node_moves_and_then_all() {
     site.assert_whole();
 }
 
+#[test]
+fn a_node_moves_to_a_host_that_only_its_own_file_has() {
+    let site = Site::serving(true, &[]);
+    site.kill(3);
+    site.variant("moved.ron", &[(".3:8200", ".4:8200"), (".3:9200", ".4:9200")]);
+    let _moved = site.spawn_node(3, "--config moved.ron");
+    let replace = format!("members replace --id 3 --data {} --admin", site.data(4));
+    site.advises(0, "address", &format!("{replace} ADMIN`"));
+    site.advises(3, "answers", "See the cluster's finding `address`");
+    site.ctl_until(&format!("{replace} {}", site.admin(4)), Output::is_success);
+    site.healthy();
+}
+
 fn a_changed_admin_port_is_followed(on_disk: bool) {
     let mut site = Site::serving(on_disk, &[]);
     site.edit(":9200", ":9400");
