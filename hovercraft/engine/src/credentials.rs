@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
 use hovercraft::access::AccessList;
 use hovercraft::wire::{ClusterKeys, MacKey};
@@ -13,7 +14,7 @@ use hovercraft_tls::{Certificate, Identities};
 
 use crate::access::{Access, InForce};
 use crate::admin_client::auth::{self, KeySource};
-use crate::admin_client::remedies::OVERRULED;
+use crate::admin_client::remedies::{self, OVERRULED};
 
 /// What a node can prove, and what it demands.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ struct Current {
     access: Option<Arc<InForce>>,
     certificate: Option<Certificate>,
     was_overruled: bool,
+    /// The whole days that the certificate had left at the last warning.
+    warned_days: Option<i64>,
 }
 
 /// Counters of the admin port.
@@ -110,18 +113,30 @@ impl Credentials {
         }
     }
 
-    /// Reads the files of `admin_tls`. Returns whether that is set. An error changes nothing.
+    /// Reads the files of `admin_tls`. Returns whether that is set. An error changes nothing. An expired certificate is
+    /// accepted, because a node serves its cluster without one.
     pub(crate) fn load_certificate(&self) -> Result<bool, String> {
+        self.install_certificate(true)
+    }
+
+    fn install_certificate(&self, may_be_expired: bool) -> Result<bool, String> {
         let Some([chain, key]) = &self.certificate_files else { return Ok(false) };
         let certificate =
             Certificate::load(chain, key).map_err(|why| format!("admin_tls: {why}"))?;
+        let left = certificate.expiry() - unix_time();
+        if left < 0 && !may_be_expired {
+            let (file, expired) = (chain.display(), remedies::expiry(left));
+            return Err(format!(
+                "admin_tls: a certificate in {file} {expired}. Renew it, or remove it if the chain does not need it"
+            ));
+        }
         self.current().certificate = Some(certificate);
         Ok(true)
     }
 
-    /// Like [`Self::load_certificate`], on a running node. It logs the result.
+    /// Like [`Self::load_certificate`], on a running node. It refuses an expired certificate, and logs the result.
     pub(crate) fn reload_certificate(&self) -> Result<bool, String> {
-        let loaded = self.load_certificate().map_err(|why| {
+        let loaded = self.install_certificate(false).map_err(|why| {
             tracing::warn!("cannot reload the certificate: {why}");
             format!("{why}; the node keeps its current certificate")
         });
@@ -134,6 +149,25 @@ impl Credentials {
     /// See [`Certificate::expiry`]. `None` without `admin_tls`.
     pub(crate) fn certificate_expiry(&self) -> Option<i64> {
         self.current().certificate.as_ref().map(Certificate::expiry)
+    }
+
+    /// See [`Certificate::seconds_left_if_due`].
+    pub(crate) fn certificate_seconds_left(&self) -> Option<i64> {
+        self.current().certificate.as_ref()?.seconds_left_if_due(unix_time())
+    }
+
+    /// Logs a warning once a day while the certificate is due for renewal, and when it expires.
+    pub(crate) fn warn_if_expiring(&self) {
+        let left = self.certificate_seconds_left();
+        let days = left.map(|left| left.div_euclid(86_400));
+        let warned = core::mem::replace(&mut self.current().warned_days, days);
+        if let Some(left) = left.filter(|_| warned != days) {
+            tracing::warn!(
+                "the certificate of `admin_tls` {}. {}",
+                remedies::expiry(left),
+                remedies::CERTIFICATE
+            );
+        }
     }
 
     /// What the node can present in a handshake.
@@ -151,6 +185,10 @@ impl Credentials {
         identities.certificate = self.current().certificate.clone();
         identities
     }
+}
+
+fn unix_time() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs().cast_signed())
 }
 
 impl KeySource for Credentials {

@@ -19,6 +19,18 @@ pub const ADDRESS: &str = "If that node runs on a copy of a data directory, stop
     there, run `hovercraft-ctl members replace` with its new addresses. If the cluster has no leader, put the address \
     into cluster.ron and restart the nodes that ignore it";
 
+pub const CERTIFICATE: &str = "Replace the files of `admin_tls`, and run `hovercraft-ctl reload` or send SIGHUP. Only \
+    browsers, curl and Prometheus need this certificate";
+
+/// Says when a certificate expires or has expired.
+pub fn expiry(seconds_left: i64) -> String {
+    let time = match seconds_left.unsigned_abs() {
+        seconds @ ..172_800 => crate::span(seconds),
+        seconds => format!("{} days", seconds / 86_400),
+    };
+    if seconds_left < 0 { format!("expired {time} ago") } else { format!("expires in {time}") }
+}
+
 /// What to do about an entry that hangs or kills the service on all nodes.
 pub fn skip_advice(index: u64) -> String {
     format!(

@@ -147,6 +147,10 @@ pub enum Cause {
         sender: u8,
         from: SocketAddr,
     },
+    CertificateExpiry {
+        node: u8,
+        seconds_left: i64,
+    },
     UndoneChange {
         node: u8,
         index: u64,
@@ -238,6 +242,7 @@ impl Cause {
             Self::Disk { trouble: DiskTrouble::Slow { .. }, .. } => Check::DiskSpeed,
             Self::Disk { .. } => Check::DiskRoom,
             Self::WrongAddress { .. } => Check::Address,
+            Self::CertificateExpiry { .. } => Check::Certificate,
             Self::UndoneChange { .. } => Check::UndoneChange,
             Self::SplitChange { .. } => Check::SplitChange,
             Self::Switch(failure) => failure.check,

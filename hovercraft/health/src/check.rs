@@ -290,6 +290,10 @@ checks! {
                 replace` command in the finding. Without a leader, update cluster.ron and restart the node that \
                 ignores it.",
         }
+        Certificate = "certificate" {
+            cause: "A member's certificate of `admin_tls` has expired, or expires soon.",
+            remedy: "[Renew it](admin-tls.md#renewal).",
+        }
         Number = "number" {
             cause: "Two nodes have the same ID. The finding names both addresses.",
             remedy: "Stop the node that was started last.",

@@ -75,6 +75,8 @@ pub struct Noticed {
     pub last_comparison: Option<Compared>,
     /// Why this leader's last comparison failed, unless a complete one has followed.
     pub comparison_failure: Option<String>,
+    /// The time until its certificate expires, if a renewal is overdue. It is negative after the expiry.
+    pub certificate_seconds_left: Option<i64>,
     /// How the service's snapshots fail. Earlier releases do not send it.
     pub snapshot_fault: Option<String>,
     /// Why its last trial restore could not run. Earlier releases do not send it.

@@ -176,3 +176,40 @@ fn a_browser_gets_the_operators_certificate_and_a_reload_replaces_it() {
         .exits(1);
     browse("second", &password, "<title>");
 }
+
+#[test]
+fn a_certificate_warns_before_it_expires_and_a_reload_refuses_an_expired_one() {
+    testing::needs!("openssl");
+    let cluster = &required(1).on_disk().create();
+    cluster
+        .edit("encryption:", r#"admin_tls: (cert_file: "1.crt", key_file: "1.pem"), encryption:"#);
+    // Of the commands of OpenSSL 3.0, only `ca` takes dates.
+    let authority = "[ca]\ndefault_ca=own\n[own]\ndatabase=index\nnew_certs_dir=.\nrand_serial=yes\n\
+                     default_md=sha256\npolicy=any\n[any]\ncommonName=supplied\n";
+    fs::write(cluster.path("ca.cnf"), authority).unwrap();
+    let issue = |hours_left: i32| {
+        let script = format!(
+            "day() {{ date -u -d \"$1\" +%Y%m%d%H%M%SZ; }}; : >index; \
+             openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -keyout 1.pem -out csr && \
+             openssl ca -config ca.cnf -batch -notext -selfsign -keyfile 1.pem -in csr -out 1.crt \
+             -startdate $(day '-1 year') -enddate $(day '{hours_left} hours')"
+        );
+        run(cluster.command("sh", "-c").arg(script)).succeeds();
+    };
+    issue(-3 * 24 - 1);
+    cluster.start(1);
+    cluster.wait_for_log(1, "the certificate of `admin_tls` expired 3 days ago");
+    health_says(cluster, "certificate: the certificate of node 1 expired 3 days ago");
+
+    issue(13 * 24 + 1);
+    cluster.ctl_until("reload", Output::is_success);
+    cluster.wait_for_log(1, "the certificate of `admin_tls` expires in 13 days");
+    issue(-1);
+    says(cluster, "operate", "reload", "1.crt expired").exits(1).warns("keeps its current");
+    health_says(cluster, "the certificate of node 1 expires in 13 days").exits(1);
+
+    issue(15 * 24);
+    cluster.ctl_until("reload", Output::is_success);
+    assert!(!health_says(cluster, "node 1 (voter)").stdout.contains("certificate"));
+    assert_eq!(cluster.log(1).matches("expires in").count(), 1);
+}

@@ -1,4 +1,4 @@
-//! Reads the end of a certificate's validity (RFC 5280, section 4.1), which rustls does not expose.
+//! Reads a certificate's period of validity (RFC 5280, section 4.1), which rustls does not expose.
 
 const VERSION: u8 = 0xA0;
 const UTC_TIME: u8 = 0x17;
@@ -21,12 +21,26 @@ fn elements(mut der: &[u8]) -> impl Iterator<Item = Element<'_>> {
     })
 }
 
+/// How long before its expiry a certificate is due for renewal, in seconds.
+const NOTICE: i64 = 14 * 86_400;
+
 /// The field `notAfter`, in seconds since 1970. `None` if it is malformed.
 pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
+    date(certificate, 1)
+}
+
+/// When a renewal is overdue. Tools renew a short-lived certificate after two thirds of its lifetime, so that one gets
+/// only the last quarter.
+pub(crate) fn due(certificate: &[u8]) -> Option<i64> {
+    let end = not_after(certificate)?;
+    Some(end - date(certificate, 0).map_or(NOTICE, |start| ((end - start) / 4).clamp(0, NOTICE)))
+}
+
+fn date(certificate: &[u8], place: usize) -> Option<i64> {
     let signed = elements(elements(certificate).next()?.content).next()?;
     // The serial number, the algorithm and the issuer come first. Version 1 omits its version.
     let validity = elements(signed.content).skip_while(|it| it.tag == VERSION).nth(3)?;
-    seconds(&elements(validity.content).nth(1)?)
+    seconds(&elements(validity.content).nth(place)?)
 }
 
 fn seconds(time: &Element<'_>) -> Option<i64> {
@@ -56,6 +70,15 @@ mod tests {
 
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
         [&[tag, content.len().try_into().unwrap()], content].concat()
+    }
+
+    #[test]
+    fn a_short_lived_certificate_is_due_only_in_its_last_quarter() {
+        for (end, day) in [("700105000000Z", 3), ("710101000000Z", 365 - 14)] {
+            let times = ["700101000000Z", end].map(|time| element(UTC_TIME, time.as_bytes()));
+            let fields = [&[2, 1, 7, 0x30, 0, 0x30, 0][..], &element(0x30, &times.concat())];
+            assert_eq!(due(&element(0x30, &element(0x30, &fields.concat()))), Some(day * 86_400));
+        }
     }
 
     /// The expected values are those of `date +%s`.

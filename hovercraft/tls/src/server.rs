@@ -25,6 +25,7 @@ pub fn begins_handshake(first: u8) -> bool {
 pub struct Certificate {
     config: Arc<ServerConfig>,
     expiry: i64,
+    due: i64,
 }
 
 impl Certificate {
@@ -35,17 +36,25 @@ impl Certificate {
     /// A text that names the file, the cause and the remedy.
     pub fn load(chain_file: &Path, key_file: &Path) -> Result<Self, String> {
         let identity = files::identity(chain_file, key_file).map_err(|why| format!("{why:#}"))?;
-        let dates = identity.cert.iter().map(|it| expiry::not_after(it).unwrap_or(0));
-        let expiry = dates.min().unwrap_or(0);
+        let earliest = |date: fn(&[u8]) -> Option<i64>| {
+            identity.cert.iter().map(|it| date(it).unwrap_or(0)).min().unwrap_or(0)
+        };
+        let (expiry, due) = (earliest(expiry::not_after), earliest(expiry::due));
         let config =
             server_config(SingleCertAndKey::from(identity)).map_err(|why| why.to_string())?;
-        Ok(Self { config, expiry })
+        Ok(Self { config, expiry, due })
     }
 
     /// The earliest expiry in the chain, in seconds since 1970. A malformed date counts as 0.
     #[must_use]
     pub fn expiry(&self) -> i64 {
         self.expiry
+    }
+
+    /// The seconds from `now` to the expiry, if a renewal is overdue. They are negative after the expiry.
+    #[must_use]
+    pub fn seconds_left_if_due(&self, now: i64) -> Option<i64> {
+        (now >= self.due).then(|| self.expiry - now)
     }
 }
 

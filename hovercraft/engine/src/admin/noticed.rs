@@ -119,6 +119,7 @@ impl Notices {
         noticed.encryption =
             Some(encryption_word(handle.plan().credentials.encryption()).to_owned());
         noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();
+        noticed.certificate_seconds_left = handle.plan().credentials.certificate_seconds_left();
         noticed.snapshot_fault = handle.plan().execution.snapshots.open();
         noticed.reordered_restore = handle.plan().has_reordered_restore();
         noticed.changed_backup = handle.plan().execution.changed_backup.get().cloned();
@@ -171,6 +172,7 @@ impl Monitor {
             self.note().neighbours = problems;
             self.upkeep.poll(&self.handle);
             self.handle.plan().credentials.warn_if_overruled();
+            self.handle.plan().credentials.warn_if_expiring();
             self.names.poll(&self.handle, board.get("role"));
             if board.get("role") == Role::Leader as u64 {
                 self.compare_if_due();

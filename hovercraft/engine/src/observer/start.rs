@@ -138,6 +138,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
             Some(Signal::Reload) => reload(&observer),
             None => observer.plan.credentials.warn_if_overruled(),
         }
+        observer.plan.credentials.warn_if_expiring();
     }
     executing
         .join()

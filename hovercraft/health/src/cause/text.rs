@@ -145,6 +145,13 @@ impl Cause {
                 write!(f, "node {node}: {}, at index {index}", advice::REORDERED)
             }
             Self::RestoreReordered { node } => write!(f, "node {node}: {}", advice::RESTORE_ORDER),
+            _ => self.describe_setup(f),
+        }
+    }
+
+    /// The cluster's causes that concern disks, addresses, certificates, programs and switches.
+    fn describe_setup(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
             Self::Disk { node, directory, trouble } => {
                 write!(f, "the disk of node {node} ({directory}) {trouble}")
             }
@@ -153,6 +160,9 @@ impl Cause {
                 "node {receiver} ignores packets of node {sender} from {from}, because that address is in neither its \
                  log nor its cluster file"
             ),
+            Self::CertificateExpiry { node, seconds_left } => {
+                write!(f, "the certificate of node {node} {}", advice::expiry(*seconds_left))
+            }
             Self::UndoneChange { node, index } => {
                 write!(
                     f,

@@ -44,6 +44,7 @@ pub(super) fn causes(analysis: &Analysis<'_>, of_service: Vec<Problem>) -> Vec<C
     }
     causes.extend(facts.members.iter().filter_map(|it| Some(disk(it.id, it.disk()?))).flatten());
     causes.extend(wrong_address(facts));
+    causes.extend(certificates(facts));
     causes.extend(snapshots(facts));
     causes.extend(versions::incomplete_changes(facts));
     causes.extend(of_service.into_iter().map(Cause::Reported));
@@ -152,6 +153,12 @@ fn wrong_address(facts: &Facts) -> Option<Cause> {
     facts.noticed().find_map(|(receiver, noticed)| {
         let (sender, from) = noticed.wrong_address?;
         Some(Cause::WrongAddress { receiver, sender, from })
+    })
+}
+
+fn certificates(facts: &Facts) -> impl Iterator<Item = Cause> {
+    facts.noticed().filter_map(|(node, noticed)| {
+        Some(Cause::CertificateExpiry { node, seconds_left: noticed.certificate_seconds_left? })
     })
 }
 

@@ -131,7 +131,10 @@ fn a_moved_member_has_one_remedy() {
     let mut facts = probed(cluster(), &[1, 2]);
     noticed(&mut facts, 1).wrong_address = Some((3, data(33)));
     member(&mut facts, 3).faults.push(Fault::NoLeader);
-    assert_eq!(remedies(&facts, 0), [Remedy::Readdress { id: 3, data: data(33), admin: Some(admin(3)) }]);
+    assert_eq!(
+        remedies(&facts, 0),
+        [Remedy::Readdress { id: 3, data: data(33), admin: Some(admin(3)) }]
+    );
     assert_eq!(remedies(&facts, 3), vec![Remedy::SeeCluster(Check::Address); 2]);
     assert_eq!(remedies(&probed(facts, &ALL), 0), [Remedy::Standard(Check::Address)], "a copy");
 }

@@ -263,6 +263,7 @@ fn standard_of_cluster(check: Check) -> &'static str {
              If the disk stays slow, raise `timing.election_min` and `timing.election_max`"
         }
         Check::Address => advice::ADDRESS,
+        Check::Certificate => advice::CERTIFICATE,
         Check::UndoneChange => {
             "Wait, and keep its program until then. Another program could apply that change on this node alone"
         }
