@@ -286,6 +286,17 @@ tests:
           - {labels: '{instance="stuck"}', value: 1}
           - {labels: '{instance="slow"}', value: 1}
 
+  - name: An observer that cannot retain its log, beside one that can
+    interval: 1m
+    input_series:
+      - {series: 'hovercraft_observer_retention_failing{job="observers", instance="full"}', values: 1x8}
+      - {series: 'hovercraft_observer_retention_failing{job="observers", instance="well"}', values: '0x8'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="HovercraftRetentionFailing", instance="full"}', value: 1}
+
   - name: Stalls that last or recur fire alerts, and a short one does not
     interval: 1m
     input_series:

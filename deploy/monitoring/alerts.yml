@@ -420,3 +420,13 @@ groups:
           summary: Observer {{ $labels.instance }} does not follow its cluster.
           description: Its state and its backups are out of date. Read `problem` and `stopped` in its /status.
           docs: docs/operations/health.md, check observer
+
+      - alert: HovercraftRetentionFailing
+        expr: hovercraft_observer_retention_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Observer {{ $labels.instance }} retains less of its log than --retain-log asks for.
+          description: Its disk is short of space, or has failed. Read `retained_log` in its /status.
+          docs: docs/operations/observers.md

@@ -10,6 +10,7 @@ use crate::machines::streams::event;
 use crate::support::*;
 
 mod damage;
+mod retention;
 
 /// An observer of a cluster.
 #[derive(Clone, Copy)]

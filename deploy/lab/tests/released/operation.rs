@@ -71,6 +71,9 @@ fn healthy_cluster() {
     );
     cases.metrics("leader", leader, "hovercraft_");
     cluster.wait_until_ready(OBSERVER);
+    cluster.stop(OBSERVER);
+    cluster.start_with(OBSERVER, "--retain-log 1h");
+    cluster.wait_until_ready(OBSERVER);
     cases.routes("observer", || OBSERVER, &["/livez", "/readyz", "/status"]);
     cases.metrics("observer", || OBSERVER, "hovercraft_");
     cases.poll(
@@ -90,6 +93,7 @@ fn healthy_cluster() {
             "hovercraft-ctl --json storage show data/1",
             "hovercraft-ctl --json storage verify data/1",
             "hovercraft-node recover --output recovered data/1 data/2 data/3",
+            "hovercraft-node recover --until 2000-01-01T00:00:00Z --output recovered data/101",
         ],
     );
     cases.finish();

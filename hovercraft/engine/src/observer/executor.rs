@@ -110,7 +110,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             self.note_replayed_change();
         }
         // With a full disk, the observer still provides a backup.
-        let started = contents.into_store().map(|store| self.store = Some(store));
+        let started = contents.into_store().map(|store| self.store = Some(directory.retain(store)));
         // Nothing is published until here, so no client sees an index below the one before the restart (V1).
         self.publish();
         executed.and(started).unwrap_or_else(|why| observer.stop(why));
@@ -145,6 +145,9 @@ impl<S: Service + Send + 'static> Executor<S> {
             {
                 self.publish();
                 self.observer.stop(why);
+            }
+            if let Some(status) = self.store.as_ref().and_then(Store::retention) {
+                self.observer.state().retained_log = Some(status);
             }
             self.application.end_turn(self.began.elapsed(), &mut |_, _, _| {});
         }

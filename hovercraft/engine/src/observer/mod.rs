@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | receiver | reads the stream of one source, and fails over | `receiver.rs` |
 //! | standby | keeps a second source ready | `sources.rs` |
-//! | executor | stores and executes entries, and answers queries | `executor.rs`, `store.rs` |
+//! | executor | stores and executes entries, and answers queries | `executor.rs`, `store.rs`, `retention.rs` |
 //! | monitor, reporter | notice that the observer is stale, and tell its sources | `staleness.rs` |
 //! | main | signals | `start.rs` |
 //!
@@ -22,6 +22,8 @@ mod executor;
 mod hash;
 mod migration;
 mod receiver;
+pub(crate) mod retained;
+mod retention;
 mod routes;
 mod sources;
 mod staleness;
@@ -41,6 +43,7 @@ use hovercraft_health::observer::{CUT_OFF, Feed, Position, STALE_AFTER};
 use serde::Serialize;
 use tracing::error;
 
+use self::retention::RetentionStatus;
 pub(crate) use self::start::{Options, plan, run};
 use crate::access::{Access, InForce};
 use crate::data_path::questions;
@@ -88,6 +91,7 @@ struct State {
     problem: Option<String>,
     stopped: Option<String>,
     snapshots_received: u64,
+    retained_log: Option<RetentionStatus>,
 }
 
 /// A query to the executor.
@@ -120,6 +124,8 @@ pub(crate) struct ObserverStatus {
     data_dir: Option<String>,
     pub(crate) connections: u64,
     pub(crate) snapshots_received: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retained_log: Option<RetentionStatus>,
     version: &'static str,
 }
 
@@ -229,6 +235,7 @@ impl Observer {
             has_replayed_change: state.has_replayed_change,
             connections: state.feed.connections(),
             snapshots_received: state.snapshots_received,
+            retained_log: state.retained_log.clone(),
             version: env!("CARGO_PKG_VERSION"),
         }
     }

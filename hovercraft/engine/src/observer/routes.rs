@@ -151,7 +151,18 @@ impl Collector for Metrics {
                 status.stopped.is_some().into(),
             ),
         ];
-        for (name, help, value) in gauges {
+        let retention = status.retained_log.iter().flat_map(|it| {
+            [
+                ("observer_retained_seconds", "The age of the oldest retained state", it.seconds),
+                ("observer_retained_bytes", "The size of the retained log", it.bytes),
+                (
+                    "observer_retention_failing",
+                    "1 while less is retained than --retain-log asks for",
+                    it.problem.is_some().into(),
+                ),
+            ]
+        });
+        for (name, help, value) in gauges.into_iter().chain(retention) {
             describe(&mut encoder, name, help, MetricType::Gauge)?.encode_gauge(&value)?;
         }
         let counters = [

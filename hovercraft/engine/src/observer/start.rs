@@ -39,6 +39,7 @@ pub(crate) struct Options {
     /// The sources to use instead of the members.
     pub(crate) from: Vec<SocketAddr>,
     pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) retain_log: Option<Duration>,
 }
 
 /// The settings of an observer. The file supplies the data directory if `args` has none.
@@ -70,6 +71,9 @@ pub(crate) fn plan(
     let of_file = group.node.storage.data_dir.as_ref();
     let of_file = of_file.map(|written| beside.join(written.replace("{id}", "observer")));
     let data_dir = args.data_dir.clone().or(of_file);
+    if args.retain_log.is_some() && data_dir.is_none() {
+        return Err("--retain-log needs a data directory. Give --data-dir".into());
+    }
     let (name, id) = (group.name.clone(), group.members.first().map(|first| first.id.number()));
     let mut plan = Plan::new(cluster, Some(&name), id)?;
     let certificate = plan.cluster.certificate_files("observer");
@@ -90,8 +94,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
     plan.warnings.iter().for_each(|warning| warn!("{warning}"));
     let (service, address) = (make(), options.address);
     machine::check(&service, &plan.group)?;
-    let directory =
-        options.data_dir.as_deref().map(|path| Directory::lock(path, &plan)).transpose()?;
+    let lock = |path| Directory::lock(path, &plan, options.retain_log);
+    let directory = options.data_dir.as_deref().map(lock).transpose()?;
     let listener = TcpListener::bind(address).map_err(|error| {
         format!("--observe {address}: {error}. Use a free port at an address of this machine")
     })?;

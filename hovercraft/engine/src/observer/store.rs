@@ -3,6 +3,7 @@
 //! Every stored entry is committed. The executor thread writes the log and manages its files. Only checkpoints have a
 //! thread of their own.
 
+use core::time::Duration;
 use std::fs;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -19,13 +20,17 @@ use r2p2::buffer::Body;
 use r2p2::service::{Service, Snapshot};
 use raft_core::entry::Configuration;
 use raft_core::ids::{LogIndex, NodeId, Seq, Term};
+use tracing::warn;
 
 use super::migration::{self, OldDirectory};
+use super::retained;
+use super::retention::{Retention, RetentionStatus};
 use super::start::spawn;
 use crate::plan::Plan;
 use crate::service::snapshot_faults::caught;
 use crate::service::trial::Trials;
 use crate::shipping::frames::Record;
+use crate::storage::date::Date;
 use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, retry_pause};
 
 /// The ID in the directory's identity. It has no meaning, because no configuration names the incarnation.
@@ -57,6 +62,7 @@ pub(super) struct Directory {
     folder: Folder,
     identity: Identity,
     snapshot_after: u64,
+    retain_log: Option<Duration>,
 }
 
 impl Directory {
@@ -66,7 +72,11 @@ impl Directory {
     }
 
     /// Creates the directory if it is missing.
-    pub(super) fn lock(path: &Path, plan: &Plan) -> Result<Self, String> {
+    pub(super) fn lock(
+        path: &Path,
+        plan: &Plan,
+        retain_log: Option<Duration>,
+    ) -> Result<Self, String> {
         let (group, refused) = (&plan.group, |why: &str| format!("{}: {why}", path.display()));
         if group.node.storage.require_data_dir && !path.exists() {
             return Err(refused(
@@ -77,7 +87,7 @@ impl Directory {
         let is_own = |name: &str| {
             Name::parse(name).is_some()
                 || migration::is_old_file(name)
-                || name == "lost+found"
+                || [retained::DIRECTORY, "lost+found"].contains(&name)
                 || plan.profile.directory == Some(name)
         };
         if let Some(name) = file_names(path)?.into_iter().find(|name| !is_own(name)) {
@@ -94,7 +104,18 @@ impl Directory {
         };
         let snapshot_after = group.node.storage.snapshot_after;
         let identity = Identity::new(owner, plan.replica.incarnation, snapshot_after);
-        Ok(Self { path: path.to_owned(), folder, identity, snapshot_after })
+        Ok(Self { path: path.to_owned(), folder, identity, snapshot_after, retain_log })
+    }
+
+    /// Makes the store retain its log, if that was asked for.
+    pub(super) fn retain(&self, mut store: Store) -> Store {
+        let path = self.path.join(retained::DIRECTORY);
+        if self.retain_log.is_none() && path.exists() {
+            warn!(path = %path.display(), "without --retain-log, this directory neither grows nor expires");
+        }
+        store.retention = self.retain_log.map(|keep| Retention::new(&self.path, keep));
+        store.tend_retention();
+        store
     }
 
     /// Checks the log, after converting a directory of release 0.2.0. `build` loads the snapshot of such a one.
@@ -183,6 +204,7 @@ impl Contents<'_> {
             ledger,
             last,
             term,
+            retention: None,
         })
     }
 }
@@ -197,7 +219,7 @@ impl Snapshot for OfService<'_> {
 }
 
 /// The thread that writes a checkpoint. It returns the saver.
-type Checkpoint = JoinHandle<(Saver<Folder>, Result<Option<Saved>, StorageError>)>;
+type Checkpoint = JoinHandle<(Saver<Folder>, Point, Result<Option<Saved>, StorageError>)>;
 
 /// Writes a directory. It must not be used after an error.
 pub(super) struct Store {
@@ -214,6 +236,7 @@ pub(super) struct Store {
     /// The last entry, and the highest term, that the writer was given.
     last: LogIndex,
     term: Term,
+    retention: Option<Retention>,
 }
 
 impl Store {
@@ -232,6 +255,7 @@ impl Store {
                 self.last = index;
             }
         }
+        self.retention.iter_mut().for_each(|it| it.append(records));
         self.push(disk::Record::Committed(self.last))
     }
 
@@ -249,6 +273,7 @@ impl Store {
         self.raise_term(head.point.known_in)?;
         self.flush()?;
         self.finish_checkpoint()?;
+        self.retention.iter_mut().for_each(Retention::before_snapshot);
         let saver = self.saver.as_mut().ok_or("an earlier checkpoint has failed")?;
         let Ok(saved) = caught(|| saver.save(point, &mut OfService(bytes), || true)) else {
             return Ok(false);
@@ -264,7 +289,24 @@ impl Store {
         }
         self.last = index;
         self.push(disk::Record::Behind { index, term })?;
-        self.flush().map(|()| true)
+        self.flush()?;
+        self.retention.iter_mut().for_each(Retention::after_gap);
+        self.tend_retention();
+        Ok(true)
+    }
+
+    pub(super) fn retention(&self) -> Option<RetentionStatus> {
+        self.retention.as_ref().map(Retention::status)
+    }
+
+    /// Lets the retained log expire, and continues it after a start, a gap or a failure. The log must be flushed.
+    fn tend_retention(&mut self) {
+        let Some(retention) = &mut self.retention else { return };
+        let (Ok(free), wanted) = (self.folder.free(), self.ledger.usage().wanted) else { return };
+        retention.trim(Date::now(), free, wanted);
+        if self.checkpoint.is_none() && self.last > LogIndex::ZERO {
+            retention.resume(&self.folder, free, wanted);
+        }
     }
 
     /// `hovercraft-node recover` accepts only entries up to the stored term.
@@ -319,6 +361,7 @@ impl Store {
             self.finish_checkpoint()?;
             while self.manage_files()? {}
         }
+        self.tend_retention();
         let is_due = || {
             let free = self.folder.free().unwrap_or(0);
             self.ledger.wants_snapshot_now(free, || trials.postpones_checkpoint())
@@ -338,14 +381,16 @@ impl Store {
     ) -> Result<(), String> {
         let Some(mut saver) = self.saver.take() else { return Ok(()) };
         self.attempt_at = Instant::now();
+        self.retention.iter_mut().for_each(Retention::before_snapshot);
         self.checkpoint = Some(spawn("hc-checkpoint", move || {
+            let point = Point::from(taken.head());
             let saved = saver.save_checked(
-                Point::from(taken.head()),
+                point,
                 &mut OfService(&mut *taken),
                 || true,
                 |file| trials.accepts(file, &mut || true),
             );
-            (saver, saved)
+            (saver, point, saved)
         })?);
         Ok(())
     }
@@ -353,8 +398,12 @@ impl Store {
     /// Waits for the checkpoint. Returns whether there was one.
     fn finish_checkpoint(&mut self) -> Result<bool, String> {
         let Some(thread) = self.checkpoint.take() else { return Ok(false) };
-        let (saver, saved) = thread.join().map_err(|_| "the service panicked in its snapshot")?;
+        let (saver, point, saved) =
+            thread.join().map_err(|_| "the service panicked in its snapshot")?;
         self.saver = Some(saver);
+        if let (Some(retention), Ok(Some(Saved::Written(len)))) = (&mut self.retention, &saved) {
+            retention.after_checkpoint(point, *len);
+        }
         match saved.transpose() {
             Some(saved) => self.check_saved(saved)?,
             None => self.attempt_at = Instant::now() + retry_pause(self.attempt_at.elapsed()),

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser};
-use hovercraft_config::Size;
+use hovercraft_config::{Size, Span};
 use thiserror::Error;
 
 /// The node's own arguments.
@@ -47,6 +47,9 @@ pub struct NodeArgs {
     /// `observer` as the ID
     #[arg(long, value_name = "DIR", requires = "observe", help_heading = "Observer")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Keep the log for this long, such as 72h, so that `recover --until` can return to an earlier state
+    #[arg(long, value_name = "DURATION", requires = "observe", help_heading = "Observer")]
+    pub(crate) retain_log: Option<Span>,
     /// Print the effective configuration or its errors, then exit. With --id, in memory mode, also
     /// check that the running members would accept this node's key and encryption
     #[arg(long)]

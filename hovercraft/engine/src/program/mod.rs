@@ -108,11 +108,17 @@ fn observe(
     address: SocketAddr,
 ) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
-    let options =
-        observer::Options { address, from: args.from.clone(), data_dir: args.data_dir.clone() };
+    let (from, data_dir) = (args.from.clone(), args.data_dir.clone());
+    let retain_log = args.retain_log.map(|span| span.0);
+    let options = observer::Options { address, from, data_dir, retain_log };
     let (plan, options) = observer::plan(cluster, args.group.as_deref(), options)?;
     let data_dirs = options.data_dir.clone().map_or(DataDirs::None, DataDirs::Own);
     let known = services.find(&plan.cluster, &plan.group)?;
+    if retain_log.is_some() && known.profile.directory.is_some() {
+        let why = "--retain-log: a replay of this service needs files that the observer does not retain. Save backups \
+                   instead";
+        return Err(why.into());
+    }
     let service = known.factory_with(&plan, data_dirs);
     let ended = observer::run(plan.with_profile(known.profile), options, service);
     Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
@@ -129,8 +135,9 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
         let data_dirs = DataDirs::Recovered(recovery.paths());
         let make = || (known.make)(&plan.group, &data_dirs, Arc::clone(&plan.execution.steps) as _);
-        let taken = recovery.execute(&plan, &make).map_err(|why| (FAILED, why))?;
-        let caveats = recovery.caveats(&taken).join("\n");
+        let target = recovery.target().map_err(|why| (FAILED, why))?;
+        let taken = recovery.execute(&plan, &make, &target).map_err(|why| (FAILED, why))?;
+        let caveats = recovery.caveats(&taken, &target).join("\n");
         // This tells the trials how to create their instance.
         drop(known.factory_with(&plan, data_dirs));
         let written = output.write(
@@ -146,7 +153,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
             let Some(file) = unrestorable else { return ExitCode::SUCCESS };
             eprintln!(
                 "THE BACKUP DOES NOT RESTORE, so it was saved as {}. Keep the data directories. Correct the service, \
-                 or recover an earlier state with --up-to",
+                 or recover an earlier state with --until",
                 file.display()
             );
             ExitCode::from(FAILED)

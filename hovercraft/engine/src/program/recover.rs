@@ -1,11 +1,13 @@
 //! `hovercraft-node recover`: a backup from the data directories of stopped nodes.
 
+mod target;
+
 use core::time::Duration;
 use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{CommandFactory as _, Parser};
-use hovercraft::entry::Request;
+use hovercraft::entry::{ENTRY_LEN, Request};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::entries;
 use hovercraft_config::{Cluster, cluster_file};
@@ -14,7 +16,9 @@ use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, Member, Term};
 use stdio::eprintln;
 
+use self::target::{History, Target, Until};
 use super::starting;
+use crate::observer::retained::{self, Retained};
 use crate::plan::Plan;
 use crate::service::execution::{self, AnyService, Execution, Watched};
 use crate::service::steps;
@@ -43,8 +47,12 @@ pub(crate) struct Args {
     /// Where to write the backup
     #[arg(long, value_name = "FILE")]
     pub(crate) output: PathBuf,
-    /// Stop after the entry at this index
-    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Stop after the entry at this index, or after the last entry that an observer with --retain-log had received at
+    /// this time, such as 2027-01-04T09:30:00Z
+    #[arg(long, value_name = "INDEX|TIME")]
+    until: Option<Until>,
+    /// The same as --until with an index
+    #[arg(long, value_name = "INDEX", conflicts_with = "until", value_parser = clap::value_parser!(u64).range(1..))]
     up_to: Option<u64>,
     /// Do not execute the request at this index. Can be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
@@ -93,6 +101,11 @@ pub(crate) struct Recovery {
     execution: Arc<Execution>,
 }
 
+fn is_access_list(entry: &[u8; ENTRY_LEN]) -> bool {
+    let payload = entries::read(entry).map(|entry| entry.payload);
+    matches!(payload, Some(Payload::Command(it)) if it.is_access_list())
+}
+
 impl Survivor {
     /// `None` for a directory whose node never joined a cluster.
     fn read(path: &Path) -> Result<Option<Self>, StorageError> {
@@ -111,6 +124,11 @@ impl Survivor {
         Member { id: identity.owner.member, incarnation: identity.incarnation }
     }
 
+    /// The last entry in its snapshot.
+    fn covered(&self) -> LogIndex {
+        self.opened.survey.snapshot.unwrap_or_default().0.index
+    }
+
     /// The readable entries after its snapshot, in order.
     fn entries(&self) -> Vec<EntryId> {
         let mut found = Vec::new();
@@ -126,9 +144,7 @@ impl Survivor {
     fn may_change_access_after(&self, index: LogIndex) -> bool {
         let mut found = false;
         let read = self.opened.survey.replay(&self.opened.files, |one| {
-            let payload = entries::read(one.entry).map(|entry| entry.payload);
-            found |= one.index > index
-                && matches!(payload, Some(Payload::Command(it)) if it.is_access_list());
+            found |= one.index > index && is_access_list(one.entry);
             Ok::<(), String>(())
         });
         found || read.is_err()
@@ -263,22 +279,35 @@ impl Recovery {
         &self,
         plan: &Plan,
         make: &dyn Fn() -> AnyService,
+        target: &Target,
     ) -> Result<Taken, String> {
         let Survivor { path, opened, .. } = self.chosen();
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
-        let up_to = self.last_wanted()?;
+        let (up_to, covered) = (LogIndex::from_wire(target.last), self.chosen().covered());
+        let base = target.open_base(opened).map_err(|error| failed(&error))?;
         let make = || Watched::new(make(), &self.execution, &self.args.skip);
         let recorded = Recorded::load(path, &opened.survey, plan);
         let recorded = recorded
             .filter(|it| self.args.skip.iter().all(|&skipped| skipped > it.index.to_wire()));
         let work = || {
-            let found = opened.found(make, plan.replica.seed).map_err(|error| failed(&error))?;
+            let found = base.as_ref().unwrap_or(opened).found(make, plan.replica.seed);
+            let found = found.map_err(|error| failed(&error))?;
             let now = Duration::ZERO;
             let (replica, application) = &mut new_halves(plan, make(), now);
             let mut replay = Replay { now, replica, application };
             replay
                 .resume(found.ok_or("the directory has no cluster")?)
                 .map_err(|error| failed(&error))?;
+            let replayed = target.replay_retained(up_to.min(covered), |one| {
+                let index = LogIndex::from_wire(one.index);
+                if replay.application.is_stopped() {
+                    return Ok(());
+                }
+                replay
+                    .entry(index, (index, one.entry), one.bytes)
+                    .map_err(|error| error.to_string())
+            });
+            replayed.map_err(|error| failed(&error))?;
             let replayed = opened.survey.replay(&opened.files, |one| {
                 if one.index > up_to || replay.application.is_stopped() {
                     return Ok(());
@@ -303,32 +332,42 @@ impl Recovery {
         }
     }
 
-    /// Checks `--up-to` and `--skip` against the log.
-    fn last_wanted(&self) -> Result<LogIndex, String> {
-        let survey = &self.chosen().opened.survey;
-        let covered = survey.snapshot.map_or(0, |(point, _)| point.index.to_wire());
-        let last = survey.last().index.to_wire();
-        let up_to = self.args.up_to.unwrap_or(last);
-        if !(covered..=last).contains(&up_to) {
-            return Err(format!(
-                "--up-to {up_to}: must be between {covered} and {last}, which the directory holds"
-            ));
-        }
-        match self.args.skip.iter().find(|index| !(covered + 1..=up_to).contains(index)) {
-            Some(index) => {
-                Err(format!("--skip {index}: only entries {} to {up_to} are executed", covered + 1))
+    /// Checks `--until` and `--skip` against the log.
+    pub(crate) fn target(&self) -> Result<Target, String> {
+        let (Args { until, up_to, skip, .. }, chosen) = (&self.args, self.chosen());
+        let own = chosen.covered().to_wire()..=chosen.opened.survey.last().index.to_wire();
+        let option = if up_to.is_some() { "--up-to" } else { "--until" };
+        let until = until.or(up_to.map(Until::Index));
+        // A retained log that cannot be read must not prevent a recovery that does not need it.
+        let is_needed = until.is_some() || skip.iter().any(|index| index <= own.start());
+        let until = until.unwrap_or(Until::Index(*own.end()));
+        let read = |retained| History::read(retained, own.clone(), until);
+        let history =
+            is_needed.then(|| Retained::open(&chosen.path, chosen.cluster_id).and_then(read));
+        let history = history.and_then(|history| {
+            let path = chosen.path.join(retained::DIRECTORY);
+            history.inspect_err(|error| eprintln!("{} is ignored: {error}", path.display())).ok()
+        });
+        let history = history.unwrap_or_else(|| History::own(&chosen.path, own));
+        history.target(option, until, skip).map_err(|why| {
+            let mut others = self.survivors[1..].iter().map(|one| &one.path);
+            match others.find(|path| path.join(retained::DIRECTORY).exists()) {
+                Some(path) => {
+                    format!("{why}. To use the retained log, give only {}", path.display())
+                }
+                None => why,
             }
-            None => Ok(LogIndex::from_wire(up_to)),
-        }
+        })
     }
 
     /// The backup's limitations, one per line.
-    pub(crate) fn caveats(&self, taken: &Taken) -> Vec<String> {
+    pub(crate) fn caveats(&self, taken: &Taken, target: &Target) -> Vec<String> {
         let (end, last) = (taken.head().point.index, self.chosen().opened.survey.last().index);
         let whole = self.survivors.iter().filter(|one| one.opened.survey.damage.is_none());
         let whole: Vec<Member> = whole.map(Survivor::member).collect();
         let mut lines = vec![format!("executed the log of {}", self.chosen().path.display())];
-        let covered = self.chosen().opened.survey.snapshot.unwrap_or_default().0.index;
+        lines.extend(target.notes.iter().cloned());
+        let covered = self.chosen().covered();
         let older = self.survivors[1..].iter().filter(|one| {
             covered > LogIndex::ZERO && one.opened.survey.standing.committed <= covered
         });
@@ -342,10 +381,17 @@ impl Recovery {
             Some(true) => format!("SKIPPED the request at index {index}"),
             _ => format!("SKIPPED entry {index}, which has no write. Only a state machine's `on_skip` can act on it"),
         }));
-        if end < last && self.chosen().may_change_access_after(end) {
-            let text = "LEFT OUT a later client access list, so a restore cannot detect the keys that it revoked. \
-                        Check `clients` in the nodes' files";
-            lines.push(text.to_owned());
+        let mut has_list = end < last && self.chosen().may_change_access_after(end);
+        let read = target.retained.replay((end.to_wire(), covered.to_wire()), |one| {
+            has_list |= is_access_list(one.entry);
+            Ok(())
+        });
+        if has_list || read.is_err() {
+            let what = if has_list { "a later" } else { "a gap that may have a" };
+            lines.push(format!(
+                "LEFT OUT {what} client access list, so a restore cannot detect the keys that it revoked. Check \
+                 `clients` in the nodes' files"
+            ));
         }
         lines.push(if end < last {
             format!("LEFT OUT the entries {} to {}", end.next().to_wire(), last.to_wire())

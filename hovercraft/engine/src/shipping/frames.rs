@@ -58,6 +58,13 @@ impl<'a> Record<'a> {
         Some((Self { index: u64::from_be_bytes(*index), entry, bytes }, rest))
     }
 
+    pub(crate) fn write(&self, records: &mut Vec<u8>) {
+        records.extend(self.index.to_be_bytes());
+        records.extend(u32::try_from(self.bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
+        records.extend_from_slice(self.entry);
+        records.extend_from_slice(self.bytes);
+    }
+
     /// The complete records in these bytes.
     pub(crate) fn all(records: &'a [u8]) -> impl Iterator<Item = Self> {
         core::iter::successors(Self::split(records), |&(_, rest)| Self::split(rest)).map(|it| it.0)

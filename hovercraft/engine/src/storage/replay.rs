@@ -72,7 +72,7 @@ impl<S: Service + Send + 'static> Replay<'_, S> {
             let index = self.application.applied().to_wire();
             return Err(format!(
                 "the service panics at entry {index}. Fix the service, or: {}. A change of the version or the \
-                 settings cannot be skipped. To leave it and all later entries out, give `--up-to {}` instead",
+                 settings cannot be skipped. To leave it and all later entries out, give `--until {}` instead",
                 crate::admin_client::remedies::skip_advice(index),
                 index.saturating_sub(1)
             ));

@@ -71,7 +71,7 @@ fn an_entry_that_kills_the_process_is_named_and_cut_off() {
     assert!(site.log(1).contains(&format!("recover --skip {index} ")));
     site.attempt(Step::UpTo, 1, &[("DIRS", "data/1"), ("INDEX", "999")])
         .exits(1)
-        .warns("--up-to 998: must be between");
+        .warns("--until 998: must be between");
     site.run(Step::UpTo, 1, &[("DIRS", "data/1"), ("INDEX", &index)])
         .says(&format!("LEFT OUT the entries {index} to"));
     site.restore();

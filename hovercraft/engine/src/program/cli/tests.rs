@@ -20,6 +20,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         observe: None,
         from: Vec::new(),
         data_dir: None,
+        retain_log: None,
         check_config: false,
         log: "info".to_owned(),
         log_json: false,
