@@ -5,6 +5,7 @@ use std::process::Command;
 
 use crate::support::*;
 
+mod dates;
 mod faults;
 mod redis;
 mod slow;

@@ -1,6 +1,7 @@
 //! Writes, verifies and describes backup files, for `hovercraft-ctl snapshot` and the node's `recover`.
 
 pub mod destination;
+pub mod saved;
 pub mod trailer;
 
 use core::time::Duration;
@@ -80,10 +81,11 @@ impl Output {
         bytes.error.map(here).map_or(Ok(()), Err)?;
         let unrestorable =
             (trial.restores == Some(false)).then(|| self.0.mark_unrestorable().to_owned());
+        let saved_at = self.0.record_date(summary.hash);
         if let Some(kept) = self.0.keep(&summary.head).map_err(|why| (REFUSED, why))? {
             eprintln!("{}", kept_text(&kept, &summary.head));
         }
-        Ok(Written { text: text(None, &summary) + &trial.text(), unrestorable })
+        Ok(Written { text: text(None, &summary) + &saved_at.text() + &trial.text(), unrestorable })
     }
 }
 

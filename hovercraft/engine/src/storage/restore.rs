@@ -11,6 +11,7 @@ use r2p2::service::{Service, snapshot_hash};
 use raft_core::ids::{LogIndex, Member};
 use tracing::{info, warn};
 
+use super::backup::saved::SavedAt;
 use super::file_bytes::FileBytes;
 use crate::admin_client::limits::changes;
 use crate::plan::Plan;
@@ -109,6 +110,7 @@ pub(crate) fn origin<S: Service + Send + 'static>(
     let origin = origin.map_err(|error| {
         refused(format!("{error}; `hovercraft-ctl snapshot show` describes the file"))
     })?;
+    let saved_at = SavedAt::of(file, origin.hash());
     let origin = if is_renumbered(&plan.group) { origin.renumbered(first_index) } else { origin };
     let head = origin.head();
     info!(
@@ -116,6 +118,7 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         origin = format_args!("{:016x}", origin.proposed_hash()),
         of_cluster = format_args!("{:016x}", head.cluster_id),
         index = %head.point.index,
+        saved = saved_at.to_string(),
         "a new cluster will bootstrap from this snapshot. It is ignored if this node joins an existing cluster"
     );
     if let Some(index) = head.panicked {

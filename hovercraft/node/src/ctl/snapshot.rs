@@ -17,6 +17,7 @@ use clap::Subcommand;
 use hovercraft::snapshot::Summary;
 use hovercraft_engine::admin_client::auth::command_into;
 use hovercraft_engine::storage::backup::destination::{Destination, Kept};
+use hovercraft_engine::storage::backup::saved::SavedAt;
 use hovercraft_engine::storage::backup::trailer::TrialResult;
 use hovercraft_engine::storage::backup::{
     Failure, kept_report, kept_text, read, read_tried, report, text, unreadable,
@@ -110,6 +111,7 @@ struct Options {
 struct Done {
     node: Option<u8>,
     summary: Summary,
+    saved_at: SavedAt,
     kept: Option<Kept>,
     /// A warning about writes that may be missing.
     caveat: Option<String>,
@@ -122,10 +124,11 @@ struct Done {
 }
 
 impl Done {
-    fn new(summary: Summary) -> Self {
+    fn new(summary: Summary, saved_at: SavedAt) -> Self {
         Self {
             node: None,
             summary,
+            saved_at,
             kept: None,
             caveat: None,
             trial: None,
@@ -183,7 +186,9 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
     };
     let bytes = bytes.map_err(|error| unreadable(file, error));
     let summary = bytes.and_then(|bytes| read(bytes, file));
-    tell(summary.map(Done::new), json, |text| _ = say(text))
+    let dated = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
+    let done = summary.map(|summary| (SavedAt::of(dated, summary.hash), summary));
+    tell(done.map(|(saved_at, summary)| Done::new(summary, saved_at)), json, |text| _ = say(text))
 }
 
 /// Saves a backup from any member. Returns its summary, and a warning about writes that may be missing.
@@ -206,7 +211,7 @@ pub(super) fn save_any(
 
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     let is_unrestorable = done.as_ref().is_ok_and(Done::is_unrestorable);
-    let Done { node, summary, kept, caveat, trial, agreement, saved_as } = match done {
+    let Done { node, summary, saved_at, kept, caveat, trial, agreement, saved_as } = match done {
         Ok(done) => done,
         Err((code, why)) => {
             eprintln!("{why}");
@@ -227,6 +232,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     }
     if json {
         let mut report = report(node, &summary);
+        report["saved_at"] = saved_at.json();
         if let Some(caveat) = caveat {
             report["caveat"] = caveat.into();
         }
@@ -246,7 +252,8 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         say(&format!("{report}\n"));
     } else {
         let agreement = agreement.map(|it| it.text()).unwrap_or_default();
-        say(&(text(node, &summary) + &agreement + &trial.map(|it| it.text()).unwrap_or_default()));
+        let trial = trial.map(|it| it.text()).unwrap_or_default();
+        say(&(text(node, &summary) + &saved_at.text() + &agreement + &trial));
     }
     if summary.whole && !is_unrestorable { 0 } else { REFUSED }
 }
@@ -437,5 +444,6 @@ fn fetch(
     }
     let trial =
         if options.skip_trial { TrialResult::unchecked("--skip-trial was given") } else { trial };
-    Ok(Done { trial: Some(trial), ..Done::new(summary) })
+    let saved_at = place.record_date(summary.hash);
+    Ok(Done { trial: Some(trial), ..Done::new(summary, saved_at) })
 }

@@ -17,6 +17,7 @@ use std::process;
 
 use hovercraft::snapshot::{Front, SnapshotHead, front};
 
+use super::saved::SavedAt;
 use super::{Failure, REFUSED, WRONG};
 use crate::storage::file_bytes::FileBytes;
 
@@ -93,6 +94,12 @@ impl Destination {
 
     pub fn part(&self) -> &Path {
         &self.part
+    }
+
+    /// Records the present time as the date of the complete snapshot, which has this hash.
+    #[must_use]
+    pub fn record_date(&self, hash: u64) -> SavedAt {
+        SavedAt::record(&self.bytes, hash)
     }
 
     /// Changes the final name to that of a snapshot which does not restore (K5), and returns it.
