@@ -152,7 +152,7 @@ stage() {
         put 644 "$page" "$root/usr/share/man/man1/$(basename "$page")"
     done
     gzip -9n "$root"/usr/share/man/man1/*.1
-    for program in node@ switch@ redis proxy@; do
+    for program in node@ observer@ switch@ redis proxy@; do
         put 644 "deploy/package/hovercraft-$program.service" "$root/usr/lib/systemd/system/hovercraft-$program.service"
     done
     put 644 deploy/package/xdp.conf "$root/usr/share/hovercraft/xdp.conf"

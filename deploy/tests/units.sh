@@ -55,9 +55,13 @@ sleep 2
 healthy 'all nodes killed'
 [ "$(kvctl get greeting)" = hello ] || fail 'the cluster of init has lost a write'
 lancet --rate 1000 --duration 2s --workload kv || fail 'the cluster of init does not serve load'
+echo 'OPTIONS="--retain-log 1h"' >/etc/default/hovercraft-observer
+systemctl start hovercraft-observer@10.0.0.1:9200 || fail 'an observer does not start'
+hovercraft-ctl snapshot save backup --observer 10.0.0.1:9200 || fail 'the observer does not follow'
+[ -d /var/lib/hovercraft-observer/retained-log ] || fail 'the observer ignores its options'
 rm -r /etc/hovercraft
 mv /etc/hovercraft.before /etc/hovercraft
 
 dpkg --remove hovercraft
-! systemctl is-active 'hovercraft-node@*' || fail 'removal leaves nodes running'
+! systemctl is-active 'hovercraft-node@*' 'hovercraft-observer@*' || fail 'removal leaves nodes running'
 echo passed
