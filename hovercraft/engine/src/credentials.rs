@@ -124,7 +124,9 @@ impl Credentials {
         let certificate =
             Certificate::load(chain, key).map_err(|why| format!("admin_tls: {why}"))?;
         let left = certificate.expiry() - unix_time();
-        if left < 0 && !may_be_expired {
+        // An expired certificate that is already in use must not fail the reloads of a key rotation.
+        let is_in_use = self.certificate_expiry() == Some(certificate.expiry());
+        if left < 0 && !may_be_expired && !is_in_use {
             let (file, expired) = (chain.display(), remedies::expiry(left));
             return Err(format!(
                 "admin_tls: a certificate in {file} {expired}. Renew it, or remove it if the chain does not need it"
