@@ -118,6 +118,13 @@ fn a_node_that_cannot_join_is_refused_with_a_remedy() {
     add(&second).exits(1).warns("has the ID of another member");
     drop(twin);
 
+    drop(node);
+    add(&first).exits(1).warns("is already a member, but does not respond");
+    let node = site
+        .base
+        .spawn("again", &mut site.command(NODE, "--udp -- --id 4 --config site/node4.ron"));
+    site.all_vote(&[1, 2, 3, 4]);
+
     site.ctl("members remove --id 4").succeeds();
     add(&first).exits(1).warns("move its data directory aside");
     drop(node);

@@ -76,8 +76,12 @@ impl Newcomer {
         setup_of(&with)?;
         let steps = match data.ip().is_loopback() {
             true => steps::join_locally(&with, &text, id.number()),
+            false if neighbours.is_empty() => {
+                steps::join(with, &text, (id.number(), &host), request.dpdk)
+            }
+            // The commands would replace the files of the running member.
             false => {
-                steps::join(with, &text, (id.number(), &host), request.dpdk, !neighbours.is_empty())
+                return Err((REFUSED, format!("{} has a member already. {MANUAL}", host.name)));
             }
         };
         Ok(Self { member, steps })
@@ -189,7 +193,6 @@ mod tests {
             ("10.0.0.2", "4 10.0.0.2:8000 10.0.0.2:9000", true),
             ("10.0.0.1", "1 10.0.0.1:8000 10.0.0.1:9000", false),
             ("10.0.9.2:8000", "2 10.0.9.2:8000 10.0.9.2:9000", false),
-            ("5#10.0.0.1", "5 10.0.0.1:8001 10.0.0.1:9001", true),
         ] {
             let (found, steps) = plan(FIRST, &NOW, line).unwrap();
             assert_eq!((found.as_str(), !steps.is_empty()), (chosen, is_new), "{line}");
@@ -212,8 +215,6 @@ mod tests {
             assert!(steps.contains(part), "{part} in {steps}");
         }
         assert!(!steps.contains("10.0.0.2") && !steps.contains("10.0.0.3"), "{steps}");
-        let (_, shared) = plan(FIRST, &NOW, "10.0.0.1:8001").unwrap();
-        assert!(!shared.contains("sudo test") && !shared.contains("-m 600"), "{shared}");
     }
 
     #[test]
@@ -239,6 +240,7 @@ mod tests {
             ("fd00::4", "cannot join"),
             ("2#10.0.0.4", "node 2 is at 10.0.9.2:8000"),
             ("5#10.0.0.1:8000", "cannot join"),
+            ("10.0.0.1:8001", "has a member already"),
         ] {
             let (_, why) = plan(FIRST, &NOW, line).unwrap_err();
             assert!(why.contains(said), "{line}: {why}");

@@ -144,14 +144,21 @@ fn own_program(service: &str, setup: Setup, dpdk: bool) -> Step {
 /// What a joining node needs for a service that is not in [`BUNDLED`].
 fn service_of(cluster: &Cluster, setup: Setup, dpdk: bool) -> Option<Step> {
     match cluster.groups[0].service.as_str() {
-        "server" => Some(step("Install the server as on the members (docs/guide/servers.md).", [])),
+        "server" => Some(step(
+            "Install the server and any `secret_file` as on the members (docs/guide/servers.md).",
+            [],
+        )),
         service => (!BUNDLED.contains(&service)).then(|| own_program(service, setup, dpdk)),
     }
 }
 
 /// A command with this text as its standard input.
 fn with_input(command: &str, text: &str) -> String {
-    format!("{command} <<'END_OF_FILE'\n{}\nEND_OF_FILE", text.trim_end())
+    let mut end = "END_OF_FILE".to_owned();
+    while text.contains(&end) {
+        end.push('_');
+    }
+    format!("{command} <<'{end}'\n{}\n{end}", text.trim_end())
 }
 
 /// Starts a node on this machine. Its file goes beside `cluster`'s, so that relative paths hold.
@@ -168,38 +175,39 @@ pub(super) fn join_locally(cluster: &Cluster, text: &str, id: u8) -> Vec<Step> {
     service_of(cluster, Setup::Local, false).into_iter().chain([start]).collect()
 }
 
-/// Installs `text` as the cluster.ron of a host, and starts a node there. `is_shared` says that the host has a member.
+/// Installs `text` as the cluster.ron of a host, and starts a node there.
 pub(super) fn join(
     mut cluster: Cluster,
     text: &str,
     (id, host): (u8, &Host),
     dpdk: bool,
-    is_shared: bool,
 ) -> Vec<Step> {
     cluster.file = CLUSTER_FILE.into();
-    let name = |path: &PathBuf| quoted(Path::new(path.file_name().unwrap_or_default()));
-    let keys = if is_shared { Vec::new() } else { cluster.key_paths() };
+    let keys = cluster.key_paths();
     let certificate =
         Vec::from_iter(cluster.certificate_files(&id.to_string()).into_iter().flatten());
-    let mut what = if is_shared {
-        format!("{} has a member already, so these nodes fail together.", host.name)
-    } else {
-        let packages = if dpdk { "packages hovercraft and hovercraft-dpdk" } else { "package" };
-        format!("Install the {packages} on {}.", host.name)
+    // Files with equal names keep their directories.
+    let name = |path: &PathBuf| {
+        let namesakes =
+            keys.iter().chain(&certificate).filter(|it| it.file_name() == path.file_name());
+        match namesakes.count() {
+            1 => quoted(Path::new(path.file_name().unwrap_or_default())),
+            _ => quoted(path.strip_prefix("/").unwrap_or(path)),
+        }
     };
+    let packages = if dpdk { "packages hovercraft and hovercraft-dpdk" } else { "package" };
+    let mut what = format!("Install the {packages} on {}.", host.name);
     for (files, source) in [(&keys, "from a member"), (&certificate, "with its own certificate")] {
         if !files.is_empty() {
             let names = Vec::from_iter(files.iter().map(name)).join(", ");
             what += &format!(" Copy {names} {source} into a directory there.");
         }
     }
-    let (guard, note) = match is_shared {
-        true => (String::new(), ""),
-        false => (
-            format!("sudo test ! -e {CLUSTER_FILE} && "),
-            ". They do nothing on a host that already has a cluster.ron, so delete one from an earlier attempt",
-        ),
-    };
+    what += &format!(
+        " If it has a {CLUSTER_FILE} from earlier, delete that and move its data directory aside. A node must never \
+         start with an old file, and the commands replace none."
+    );
+    let guard = format!("sudo test ! -e {CLUSTER_FILE} && ");
     let install = |path: &PathBuf| {
         let owner = "-o hovercraft -g hovercraft";
         format!("{guard}sudo install -D -m 600 {owner} {} {}", name(path), quoted(path))
@@ -207,7 +215,7 @@ pub(super) fn join(
     // cluster.ron comes last, because it ends the guard.
     let config = with_input(&format!("{guard}sudo install -m 644 /dev/stdin {CLUSTER_FILE}"), text);
     let commands = keys.iter().chain(&certificate).map(install).chain([config]);
-    let install = step(format!("{what} Run these commands there{note}:"), commands);
+    let install = step(format!("{what} Run these commands there:"), commands);
     let (udp, tcp) = (host.port, host.admin_port());
     let firewall = format!(
         "Firewalls must allow UDP to port {udp} and TCP to port {tcp}, and let this host reach the members."

@@ -23,6 +23,9 @@ use crate::report::Members;
 /// The default timeout, which includes the operator's work on the host and the transfer of the state.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
+const UPDATE_FILES: &str = "no other node needs a restart. Add the new member to their files before a restore, or \
+                            before all members of an old file can lose their state";
+
 /// Exit code and reason.
 type Failure = (u8, String);
 
@@ -67,12 +70,22 @@ impl Addition<'_> {
             }
         } else {
             let id = node.id.number();
-            self.progress.step(format!(
-                "node {id} at {} is already a member. Another node on its host needs HOST:PORT",
-                node.data
-            ));
+            let reply = get_json::<Members>(node.admin, "/members", self.cli.timeout);
+            if let Err(AdminError::Silent(_)) = reply {
+                let why = format!(
+                    "node {id} at {} is already a member, but does not respond. Start it with the members' files, or \
+                     run `members remove --id {id}` and then this command",
+                    node.data
+                );
+                return Err((REFUSED, why));
+            }
+            self.progress.step(format!("node {id} at {} is already a member", node.data));
         }
-        Ok(self.change("promote", node, self.left()))
+        let code = self.change("promote", node, self.left());
+        if code == 0 {
+            self.progress.step(UPDATE_FILES.to_owned());
+        }
+        Ok(code)
     }
 
     fn left(&self) -> Duration {
@@ -112,7 +125,14 @@ impl Addition<'_> {
             match get_json::<Members>(admin, "/members", self.cli.timeout) {
                 Ok(said) => return self.check(&said, newcomer.member, is_id_given),
                 // A node accepts a client key only after it has joined.
-                Err(error) if error.is_denial() => return Ok(id),
+                Err(error) if error.is_denial() => {
+                    self.progress.step(format!(
+                        "the node at {admin} does not accept this key yet. It can join only if it runs as node {}, with \
+                         this cluster's key",
+                        id.number()
+                    ));
+                    return Ok(id);
+                }
                 Err(AdminError::Silent(_) | AdminError::Refused { status: 503, .. }) => {}
                 Err(error) => self.progress.trouble(format!("{admin}: {error}")),
             }
