@@ -236,6 +236,8 @@ impl Roster {
     ) -> Result<(), ChangeError> {
         let configuration = at.configuration;
         let pending = self.awaited().filter(|&pending| match wish {
+            // A repeated request corrects nothing, and must not restart the addition.
+            MemberChange::Add(new) if new == pending => false,
             MemberChange::Add(new) => new.id == pending.id || new.data == pending.data,
             MemberChange::Remove(id) => id == pending.id,
             MemberChange::Promote(_) | MemberChange::Replace(_) => false,

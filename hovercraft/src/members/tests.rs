@@ -217,6 +217,7 @@ fn a_pending_addition_is_corrected_or_cancelled_and_blocks_other_changes() {
         (Remove(four.id), Ok(()), None),
         (Add(taken), Err(ChangeError::Taken(taken.id)), Some(Add(four))),
         (Add(address(5)), Err(ChangeError::Busy), Some(Add(four))),
+        (Add(four), Err(ChangeError::Busy), Some(Add(four))),
         (Remove(taken.id), Err(ChangeError::Busy), Some(Add(four))),
         (Promote(four.id), Err(ChangeError::Busy), Some(Add(four))),
     ] {
