@@ -98,6 +98,15 @@ struct Rig {
 impl Rig {
     /// A half that has executed enough quick requests to time them in runs.
     fn warm(flush_takes: Duration) -> Self {
+        Self::cold(flush_takes).warmed()
+    }
+
+    fn warmed(mut self) -> Self {
+        self.serve(&[Duration::from_nanos(500); 256]);
+        self
+    }
+
+    fn cold(flush_takes: Duration) -> Self {
         let timed = Timed { flush_takes, ..Timed::default() };
         let settings =
             ApplicationSettings { answer_ttl: SLOW, long_answer_bytes: 1, reply_max: 8, seed: 1 };
@@ -108,9 +117,7 @@ impl Rig {
                 .unwrap();
         let (shared, mailbox) = (Arc::clone(&timed.shared), link::mailbox([None, None]).1);
         let half = ApplicationHalf::new(timed, application, ring, shared, mailbox, None, 8, desk);
-        let mut rig = Self { half, commands, index: LogIndex::ZERO };
-        rig.serve(&[Duration::from_nanos(500); 256]);
-        rig
+        Self { half, commands, index: LogIndex::ZERO }
     }
 
     /// Executes requests that all wait in the ring. Returns the wait of each reply, and the number of flushes.
@@ -160,7 +167,10 @@ fn p3_a_cheap_flush_is_frequent_and_a_system_call_is_not() {
 #[test]
 fn a_thread_with_both_halves_executes_more_quick_commands_per_turn() {
     let flushes = |apart| {
-        let mut rig = Rig::warm(Duration::ZERO);
+        // The real cycle counter would decide how many tokens for flushes the warm-up leaves.
+        let mut rig = Rig::cold(Duration::ZERO);
+        rig.half.ignore_cycle_counter();
+        let mut rig = rig.warmed();
         rig.half.set_apart(apart);
         rig.serve(&[Duration::ZERO; 256]).1
     };
