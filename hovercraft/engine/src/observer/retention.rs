@@ -4,9 +4,11 @@
 //!
 //! Invariants:
 //! - T1. An entry is durable in the copy before a checkpoint releases it. Each start copies what a crash has lost.
-//! - T2. A snapshot is kept only after a gap, or after entries that are at least as large as it is.
+//! - T2. A snapshot is kept only after a gap, after the replay floor (HC23a), or after entries that are at least as
+//!   large as it is.
 //! - T3. The oldest snapshot and its entries expire when the next snapshot is older than the retention time. They are
-//!   removed earlier if the disk is short of space, and the observer reports that.
+//!   removed earlier if the disk is short of space, and the observer reports that. Unless the next checkpoint lacks
+//!   space, such removals are seconds apart, wait for a running checkpoint, and spare the newest snapshot.
 //! - T4. A failure suspends the copy, and never stops the observer.
 
 use core::time::Duration;
@@ -20,7 +22,7 @@ use hovercraft_storage::{Folder, Name, Point, survey};
 use serde::Serialize;
 use tracing::{info, warn};
 
-use super::retained::{Moment, Part, Retained, frame_writer};
+use super::retained::{Moment, Retained, frame_writer};
 use crate::shipping::frames::{FrameWriter, Record};
 use crate::storage::date::Date;
 
@@ -32,6 +34,9 @@ const SYNC_EVERY: usize = 4 << 20;
 
 /// The pause after a failure (T4).
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The pause after an early removal (T3). A file system may report the freed space late.
+const SHORTEN_EVERY: Duration = Duration::from_secs(10);
 
 /// The disk keeps a byte free for this many retained bytes.
 const RETAINED_PER_FREE: u64 = 4;
@@ -69,6 +74,7 @@ pub(super) struct Retention {
     failure: Option<String>,
     /// Whether entries that have not expired were removed.
     is_shortened: bool,
+    shorten_at: Instant,
 }
 
 impl Retention {
@@ -81,6 +87,7 @@ impl Retention {
             resume_at: Instant::now(),
             failure: None,
             is_shortened: false,
+            shorten_at: Instant::now(),
         }
     }
 
@@ -88,15 +95,20 @@ impl Retention {
         let first = self.snapshots().next();
         let shortened = || format!("its oldest entries were removed early, because {NO_SPACE}");
         RetentionStatus {
-            first_index: first.map(|(index, _)| index),
-            seconds: first.and_then(|it| it.1.time).map_or(0, |it| Date::now().since(it).as_secs()),
+            first_index: first,
+            seconds: first.and_then(|it| self.age(it, Date::now())).map_or(0, |it| it.as_secs()),
             bytes: self.bytes(),
             problem: self.failure.clone().or_else(|| self.is_shortened.then(shortened)),
         }
     }
 
-    fn snapshots(&self) -> impl Iterator<Item = (u64, Part)> {
-        self.log.parts.iter().filter(|it| it.1.snapshot.is_some()).map(|it| (*it.0, *it.1))
+    fn snapshots(&self) -> impl Iterator<Item = u64> {
+        self.log.parts.iter().filter(|it| it.1.snapshot.is_some()).map(|it| *it.0)
+    }
+
+    /// The age of a part. If its time is unreadable, the next readable one counts.
+    fn age(&self, index: u64, now: Date) -> Option<Duration> {
+        self.log.parts.range(index..).find_map(|it| it.1.time).map(|time| now.since(time))
     }
 
     fn bytes(&self) -> u64 {
@@ -178,11 +190,11 @@ impl Retention {
     }
 
     /// T2.
-    pub(super) fn after_checkpoint(&mut self, point: Point, len: u64) {
+    pub(super) fn after_checkpoint(&mut self, point: Point, len: u64, replay_floor: u64) {
         let index = point.index.to_wire();
         let base = self.log.snapshot_before(index).map_or(0, |it| it.0.index.to_wire());
         let since: u64 = self.log.parts.range(base..index).map(|it| it.1.entry_bytes).sum();
-        if since >= len && self.log.parts.contains_key(&index) {
+        if (since >= len || base < replay_floor) && self.log.parts.contains_key(&index) {
             self.attempt(|this| this.link((point, len)));
         }
     }
@@ -252,20 +264,21 @@ impl Retention {
         Ok(Some(end))
     }
 
-    /// Removes the oldest snapshot and its entries, if T3 asks for that.
-    pub(super) fn trim(&mut self, now: Date, free: u64, wanted: u64) {
-        let is_expired = |part: Part| part.time.is_some_and(|time| now.since(time) >= self.keep);
+    /// Removes the oldest snapshot and its entries, if T3 asks for that. `is_saving` means that a checkpoint is running.
+    pub(super) fn trim(&mut self, now: Date, free: u64, wanted: u64, is_saving: bool) {
+        let is_expired = |index| self.age(index, now).is_some_and(|age| age >= self.keep);
         let (oldest, next) = (self.snapshots().next(), self.snapshots().nth(1));
-        let is_due = next.is_some_and(|it| is_expired(it.1));
-        self.is_shortened &= !oldest.is_some_and(|it| is_expired(it.1));
+        let is_due = next.is_some_and(is_expired);
+        self.is_shortened &= !oldest.is_some_and(is_expired);
         let is_short = free < (2 * wanted).max(self.bytes() / RETAINED_PER_FREE);
-        if self.log.parts.is_empty() || !(is_due || is_short) {
+        let may_shorten = next.is_some() && !is_saving && Instant::now() >= self.shorten_at;
+        if self.log.parts.is_empty() || !(is_due || free < wanted || (is_short && may_shorten)) {
             return;
         }
         self.attempt(|this| {
-            this.remove_before(next.map_or(u64::MAX, |it| it.0))?;
+            this.remove_before(next.unwrap_or(u64::MAX))?;
             if !is_due {
-                this.is_shortened = true;
+                (this.is_shortened, this.shorten_at) = (true, Instant::now() + SHORTEN_EVERY);
                 warn!(free, "the oldest retained entries were removed early, because {NO_SPACE}");
             }
             next.map(drop).ok_or_else(|| io::Error::other(NO_SPACE))
@@ -297,7 +310,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     /// Keeps an hour. It has a snapshot of this size at index 10, and offers one at 20 and at 30.
-    fn retention(directory: &Path, snapshot_bytes: u64) -> Retention {
+    fn retention(directory: &Path, snapshot_bytes: u64, replay_floor: u64) -> Retention {
         let snapshot = |index| {
             let point = Point { index: LogIndex::from_wire(index), term: Term::from_wire(1) };
             fs::write(directory.join(Name::Snapshot(point).to_string()), "").unwrap();
@@ -310,27 +323,64 @@ mod tests {
         for index in [20, 30] {
             retention.append(&records(index - 9..=index, 24));
             retention.before_snapshot();
-            retention.after_checkpoint(snapshot(index), snapshot_bytes);
+            retention.after_checkpoint(snapshot(index), snapshot_bytes, replay_floor);
         }
         retention
     }
 
     fn indexes(retention: &Retention) -> Vec<u64> {
-        retention.snapshots().map(|it| it.0).collect()
+        retention.snapshots().collect()
     }
 
     #[test]
     fn t2_a_snapshot_is_kept_only_after_as_many_bytes_of_entries() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(indexes(&retention(directory.path(), 1_500)), [10, 30]);
+        assert_eq!(indexes(&retention(directory.path(), 1_500, 0)), [10, 30]);
+    }
+
+    #[test]
+    fn t2_the_first_snapshot_after_the_replay_floor_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(indexes(&retention(directory.path(), 1_000_000, 15)), [10, 20]);
+    }
+
+    #[test]
+    fn t3_a_small_lack_of_space_removes_entries_slowly_and_spares_the_newest() {
+        let directory = tempfile::tempdir().unwrap();
+        let retention = &mut retention(directory.path(), 100, 0);
+        let trim = |retention: &mut Retention, is_saving| {
+            (0..3).for_each(|_| retention.trim(Date::now(), 1_000, 1_000, is_saving));
+            retention.shorten_at = Instant::now();
+            indexes(retention)
+        };
+        assert_eq!(trim(retention, true), [10, 20, 30]);
+        assert_eq!(trim(retention, false), [20, 30]);
+        assert_eq!(trim(retention, false), [30]);
+        assert_eq!(trim(retention, false), [30]);
+    }
+
+    #[test]
+    fn t3_a_part_without_a_time_expires_with_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let retention = &mut retention(directory.path(), 100, 0);
+        retention.log.parts.get_mut(&20).unwrap().time = None;
+        for (hours, kept) in [(0, &[10, 20, 30][..]), (2, &[20, 30])] {
+            retention.trim((std::time::SystemTime::now() + HOUR * hours).into(), 2_000, 1, false);
+            assert_eq!(indexes(retention), kept);
+        }
     }
 
     #[test]
     fn t3_entries_are_removed_early_only_with_a_report() {
         let directory = tempfile::tempdir().unwrap();
-        let retention = &mut retention(directory.path(), 100);
+        let retention = &mut retention(directory.path(), 100, 0);
         let mut trim = |hours: u32, free, wanted| {
-            retention.trim((std::time::SystemTime::now() + HOUR * hours).into(), free, wanted);
+            retention.trim(
+                (std::time::SystemTime::now() + HOUR * hours).into(),
+                free,
+                wanted,
+                false,
+            );
             (indexes(retention), retention.status().problem.is_some())
         };
         assert_eq!(trim(0, 2_000, 1_000), (vec![10, 20, 30], false));
@@ -338,7 +388,7 @@ mod tests {
         assert_eq!(trim(0, 2_000, 1_000), (vec![20, 30], true));
         assert_eq!(trim(2, 2_000, 1_000), (vec![30], false));
         assert_eq!(trim(2, 2_000, 1_000), (vec![30], false), "the newest one never expires");
-        assert_eq!(trim(0, 1_999, 1_000), (vec![], true));
+        assert_eq!(trim(0, 999, 1_000), (vec![], true), "without a pause");
         retention.append(&records([31], 24));
         assert_eq!(fs::read_dir(&retention.log.path).unwrap().count(), 0);
     }

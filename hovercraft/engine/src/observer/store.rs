@@ -205,6 +205,7 @@ impl Contents<'_> {
             last,
             term,
             retention: None,
+            replay_floor: 0,
         })
     }
 }
@@ -237,6 +238,8 @@ pub(super) struct Store {
     last: LogIndex,
     term: Term,
     retention: Option<Retention>,
+    /// The last value that [`Self::needs_checkpoint`] was given.
+    replay_floor: u64,
 }
 
 impl Store {
@@ -303,7 +306,7 @@ impl Store {
     fn tend_retention(&mut self) {
         let Some(retention) = &mut self.retention else { return };
         let (Ok(free), wanted) = (self.folder.free(), self.ledger.usage().wanted) else { return };
-        retention.trim(Date::now(), free, wanted);
+        retention.trim(Date::now(), free, wanted, self.checkpoint.is_some());
         if self.checkpoint.is_none() && self.last > LogIndex::ZERO {
             retention.resume(&self.folder, free, wanted);
         }
@@ -357,6 +360,7 @@ impl Store {
         trials: &Trials,
         replay_floor: u64,
     ) -> Result<bool, String> {
+        self.replay_floor = replay_floor;
         if self.checkpoint.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish_checkpoint()?;
             while self.manage_files()? {}
@@ -402,7 +406,7 @@ impl Store {
             thread.join().map_err(|_| "the service panicked in its snapshot")?;
         self.saver = Some(saver);
         if let (Some(retention), Ok(Some(Saved::Written(len)))) = (&mut self.retention, &saved) {
-            retention.after_checkpoint(point, *len);
+            retention.after_checkpoint(point, *len, self.replay_floor);
         }
         match saved.transpose() {
             Some(saved) => self.check_saved(saved)?,
