@@ -169,7 +169,7 @@ impl Retained {
 }
 
 /// The checksums depend on the index, so that a renamed file is not read.
-pub(super) fn frame_writer(file: File, index: u64) -> FrameWriter<File> {
+pub(crate) fn frame_writer(file: File, index: u64) -> FrameWriter<File> {
     FrameWriter::new(file, ClusterKeys::NONE.first_mac(), &index.to_string())
 }
 

@@ -135,8 +135,8 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
         let data_dirs = DataDirs::Recovered(recovery.paths());
         let make = || (known.make)(&plan.group, &data_dirs, Arc::clone(&plan.execution.steps) as _);
-        let target = recovery.target().map_err(|why| (FAILED, why))?;
-        let taken = recovery.execute(&plan, &make, &target).map_err(|why| (FAILED, why))?;
+        let mut target = recovery.target().map_err(|why| (FAILED, why))?;
+        let taken = recovery.execute(&plan, &make, &mut target).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken, &target).join("\n");
         // This tells the trials how to create their instance.
         drop(known.factory_with(&plan, data_dirs));

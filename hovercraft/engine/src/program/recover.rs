@@ -21,6 +21,7 @@ use super::starting;
 use crate::observer::retained::{self, Retained};
 use crate::plan::Plan;
 use crate::service::execution::{self, AnyService, Execution, Watched};
+use crate::service::machine::ServiceView;
 use crate::service::steps;
 use crate::storage::disk::{OBSERVER_MODE, refuse_unconverted};
 use crate::storage::recovery::completeness;
@@ -274,31 +275,34 @@ impl Recovery {
         Ok(plan)
     }
 
-    /// Executes the chosen log.
+    /// Executes the chosen log. It may add a note to the target.
     pub(crate) fn execute(
         &self,
         plan: &Plan,
         make: &dyn Fn() -> AnyService,
-        target: &Target,
+        target: &mut Target,
     ) -> Result<Taken, String> {
         let Survivor { path, opened, .. } = self.chosen();
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
-        let (up_to, covered) = (LogIndex::from_wire(target.last), self.chosen().covered());
-        let base = target.open_base(opened).map_err(|error| failed(&error))?;
+        let up_to = LogIndex::from_wire(target.last);
+        let base = target.open_base(opened)?;
         let make = || Watched::new(make(), &self.execution, &self.args.skip);
         let recorded = Recorded::load(path, &opened.survey, plan);
         let recorded = recorded
             .filter(|it| self.args.skip.iter().all(|&skipped| skipped > it.index.to_wire()));
         let work = || {
             let found = base.as_ref().unwrap_or(opened).found(make, plan.replica.seed);
-            let found = found.map_err(|error| failed(&error))?;
+            let found = found.map_err(|error| match base {
+                Some(_) => target.base_failure(&error),
+                None => failed(&error),
+            })?;
             let now = Duration::ZERO;
             let (replica, application) = &mut new_halves(plan, make(), now);
             let mut replay = Replay { now, replica, application };
             replay
                 .resume(found.ok_or("the directory has no cluster")?)
                 .map_err(|error| failed(&error))?;
-            let replayed = target.replay_retained(up_to.min(covered), |one| {
+            let replayed = target.replay_retained(|one| {
                 let index = LogIndex::from_wire(one.index);
                 if replay.application.is_stopped() {
                     return Ok(());
@@ -309,7 +313,10 @@ impl Recovery {
             });
             replayed.map_err(|error| failed(&error))?;
             let replayed = opened.survey.replay(&opened.files, |one| {
-                if one.index > up_to || replay.application.is_stopped() {
+                if target.retained_up_to == target.last
+                    || one.index > up_to
+                    || replay.application.is_stopped()
+                {
                     return Ok(());
                 }
                 replay
@@ -318,11 +325,20 @@ impl Recovery {
                 recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
             });
             replayed.map_err(|error| failed(&error))?;
-            replay.snapshot()
+            let taken = replay.snapshot()?;
+            let machine = ServiceView::of(replay.application.service(), target.last).machine;
+            Ok::<_, String>((taken, machine.map_or(0, |it| it.change_index)))
         };
         let (verdicts, _) = read_verdicts(opened, up_to).map_err(|error| failed(&error))?;
-        let taken =
+        let (taken, change) =
             starting::watched(&self.execution, None, || steps::replaying(verdicts, work)).0?;
+        if base.is_some() && change > 0 {
+            // HC23a: the log does not record whether a change was undone.
+            target.notes.push(format!(
+                "REPLAYED changes of the version or the settings, the last at index {change}. If the cluster undid one \
+                 after a panic, a corrected program applies it. In that case, recover with the program of that time"
+            ));
+        }
         match self.args.skip.iter().find(|&&index| self.execution.is_skipped_write(index).is_none())
         {
             Some(index) => Err(format!(
@@ -362,7 +378,8 @@ impl Recovery {
 
     /// The backup's limitations, one per line.
     pub(crate) fn caveats(&self, taken: &Taken, target: &Target) -> Vec<String> {
-        let (end, last) = (taken.head().point.index, self.chosen().opened.survey.last().index);
+        let (end, own_last) = (taken.head().point.index, self.chosen().opened.survey.last().index);
+        let last = LogIndex::from_wire(target.end);
         let whole = self.survivors.iter().filter(|one| one.opened.survey.damage.is_none());
         let whole: Vec<Member> = whole.map(Survivor::member).collect();
         let mut lines = vec![format!("executed the log of {}", self.chosen().path.display())];
@@ -381,10 +398,13 @@ impl Recovery {
             Some(true) => format!("SKIPPED the request at index {index}"),
             _ => format!("SKIPPED entry {index}, which has no write. Only a state machine's `on_skip` can act on it"),
         }));
-        let mut has_list = end < last && self.chosen().may_change_access_after(end);
-        let read = target.retained.replay((end.to_wire(), covered.to_wire()), |one| {
-            has_list |= is_access_list(one.entry);
-            Ok(())
+        let mut has_list = end < own_last && self.chosen().may_change_access_after(end);
+        let only_retained = [(end, covered), (end.max(own_last), last)];
+        let read = only_retained.into_iter().try_for_each(|(after, last)| {
+            target.retained.replay((after.to_wire(), last.to_wire()), |one| {
+                has_list |= is_access_list(one.entry);
+                Ok(())
+            })
         });
         if has_list || read.is_err() {
             let what = if has_list { "a later" } else { "a gap that may have a" };

@@ -224,6 +224,45 @@ fn hc23a_an_observer_that_replays_an_undone_change_gets_a_snapshot() {
 }
 
 #[test]
+fn hc23a_a_recovery_from_a_retained_log_does_not_replay_an_undone_change() {
+    let site = survivors().nodes(1).on_disk().config(EARLY_SNAPSHOTS).start();
+    site.start_with(OBSERVER, "--retain-log 1h");
+    site.wait_until_ready(OBSERVER);
+    let newest_snapshot = |directory: &str| {
+        let files = fs::read_dir(site.path(directory)).unwrap().map(|it| it.unwrap().path());
+        files.filter(|it| it.extension().is_some_and(|it| it == "snapshot")).max().unwrap()
+    };
+    let first = newest_snapshot("data/observer");
+    undo_a_change(&site);
+    wait_until("the forced snapshot", || newest_snapshot("data/observer") != first);
+    let forced = newest_snapshot("data/observer");
+    // Setting the balance again would hide the migration, so the target precedes this write.
+    let target = site.write(vec![7]).unwrap().index - 1;
+    wait_until("a later snapshot", || {
+        site.write(vec![7; 200_000]).unwrap();
+        newest_snapshot("data/observer") != forced
+    });
+    site.kill(OBSERVER);
+    site.kill_all();
+
+    site.set_program(1, program_of("surviving").env(CORRECTED, "1"));
+    let recover = || {
+        let words = format!("recover --output backup --until {target} data/observer");
+        run(site.node_command(1, "").env("HOVERCRAFT_TEST_NODE", words.replace(' ', "\n")))
+    };
+    assert!(!recover().succeeds().text().contains("REPLAYED"));
+    // A restore would apply the settings in the file.
+    site.edit(r#", settings: "100""#, "");
+    fs::remove_dir_all(site.path("data/1")).unwrap();
+    site.start_with(1, "--restore backup");
+    assert_eq!(super::write(&mut site.client(), "\x02"), "\x05");
+
+    let retained = site.path("data/observer/retained-log").join(forced.file_name().unwrap());
+    fs::remove_file(retained).unwrap();
+    recover().succeeds().prints("REPLAYED changes of the version");
+}
+
+#[test]
 fn hc23a_health_reports_a_replay_of_an_undone_change_before_and_after() {
     let failing = program_of("surviving").env(NO_SNAPSHOTS, "1");
     let site = survivors().on_disk().program_of(3, failing).start();

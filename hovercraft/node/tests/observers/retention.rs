@@ -169,6 +169,49 @@ fn a_gap_or_corruption_in_the_retained_log_is_not_bridged() {
 }
 
 #[test]
+fn the_retained_log_replaces_a_damaged_log_or_snapshot() {
+    let cluster = &builder(3).start();
+    Observer::start(cluster, RETAIN);
+    reaches(cluster, 1);
+    let mut client = cluster.client();
+    checkpoints(cluster, &mut client, 1);
+    let write = |client: &mut Client, value: &[u8]| {
+        let index = put(client, b"key", value);
+        reaches(cluster, index);
+        index
+    };
+    // A directory is unreadable without the first write of its log.
+    write(&mut client, b"intact");
+    let damaged = write(&mut client, b"damaged");
+    // The readable part of the observer's log then lacks the last term.
+    cluster.kill(cluster.leader());
+    let written = write(&mut client, b"precious");
+    let time = now();
+    let last = write(&mut client, b"mistake");
+    cluster.stop(OBSERVER);
+    drop(client);
+    for file in files_in(&cluster.path(STORED), "log") {
+        let place = fs::read(&file).unwrap().windows(7).position(|it| it == b"damaged");
+        place.into_iter().for_each(|place| flip_bit(&file, place));
+    }
+
+    assert!(recovered_index(cluster, "") < damaged);
+    assert_eq!(recovered_index(cluster, &format!("--until {last} --skip {damaged}")), last);
+    let chosen = recovered_index(cluster, &format!("--until {time}"));
+    assert!((written..last).contains(&chosen), "{written} {chosen} {last}");
+    let until = format!("--until {written}");
+    recover(cluster, &until).succeeds().prints(&format!("LEFT OUT the entries {}", written + 1));
+
+    let snapshot = files_in(&cluster.path(RETAINED), "snapshot").pop().unwrap();
+    flip_bit(&snapshot, fs::read(&snapshot).unwrap().len() - 1);
+    let name = snapshot.file_name().unwrap().display();
+    recover(cluster, &until).exits(1).warns(&format!("{RETAINED}/{name} is corrupt")).warns("Move");
+    fs::rename(&snapshot, cluster.path("aside")).unwrap();
+    assert_eq!(recovered_index(cluster, &until), written);
+    assert_value(&mut restore(cluster), b"key", b"precious");
+}
+
+#[test]
 fn the_retained_log_expires_but_only_under_the_option() {
     let cluster = &builder(1).start();
     let mut client = cluster.client();
