@@ -38,8 +38,9 @@ cp "${packages[0]}" "$root/hovercraft.deb"
 install_package() { succeeds inside dpkg -i /hovercraft.deb; }
 
 install_package
-# This system has no `man`. The loop below looks for the pages.
-inside systemd-analyze verify --man=no hovercraft-{node@1,observer@127.0.0.9:9200,switch@1,proxy@11211}.service 2>"$work/units" || true
+# This system has no `man`. The loop below looks for the pages. No name has a colon, which newer releases of
+# systemd read as FILE:ALIAS.
+inside systemd-analyze verify --man=no hovercraft-{node@1,observer@1,switch@1,proxy@11211}.service 2>"$work/units" || true
 ! grep hovercraft "$work/units" || fail 'systemd reports problems in the units'
 [ -s "$root/usr/share/hovercraft/server.conf" ] || fail 'the drop-in for the service server is missing'
 for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl; do

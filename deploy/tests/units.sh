@@ -58,7 +58,7 @@ lancet --rate 1000 --duration 2s --workload kv || fail 'the cluster of init does
 echo 'OPTIONS="--retain-log 1h"' >/etc/default/hovercraft-observer
 systemctl start hovercraft-observer@10.0.0.1:9200 || fail 'an observer does not start'
 hovercraft-ctl snapshot save backup --observer 10.0.0.1:9200 || fail 'the observer does not follow'
-[ -d /var/lib/hovercraft-observer/retained-log ] || fail 'the observer ignores its options'
+[ -d /var/lib/hovercraft-observer/10.0.0.1:9200/retained-log ] || fail 'the observer ignores its options'
 rm -r /etc/hovercraft
 mv /etc/hovercraft.before /etc/hovercraft
 
