@@ -22,7 +22,12 @@ use r2p2::request_id::ClientAddress;
 use r2p2::signed::{ClientKey, KeyId};
 use thiserror::Error;
 
+use self::changes::Entry;
+#[doc(hidden)]
+pub use self::changes::{ListChange, ListChangeError, Revocation, check_added_name};
 use crate::keys::MacKey;
+
+mod changes;
 
 /// The maximum number of keys in a list.
 pub const KEYS_MAX: usize = 64;
@@ -93,6 +98,10 @@ pub struct AccessList {
     /// Sorted by ID.
     keys: Vec<KeyGrant>,
     addresses: Vec<AddressGrant>,
+    /// The keys that were added singly, sorted.
+    added: Vec<KeyId>,
+    /// Oldest first.
+    revoked: Vec<Revocation>,
 }
 
 /// An error in building an [`AccessList`].
@@ -123,7 +132,7 @@ impl AccessList {
         keys.sort_by_key(|one| one.key.id());
         match keys.windows(2).find(|two| two[0].key.id() == two[1].key.id()) {
             Some(two) => Err(ListError::SameId(two[0].name.clone(), two[1].name.clone())),
-            None => Ok(Self { keys, addresses }),
+            None => Ok(Self { keys, addresses, ..Self::default() }),
         }
     }
 
@@ -151,7 +160,15 @@ impl AccessList {
     #[must_use]
     #[inline]
     pub fn key(&self, id: KeyId) -> Option<&KeyGrant> {
-        self.keys.binary_search_by_key(&id, |one| one.key.id()).ok().map(|at| &self.keys[at])
+        self.find(id).map(|(_, grant)| grant)
+    }
+
+    /// The same, with its position in [`Self::keys`].
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn find(&self, id: KeyId) -> Option<(usize, &KeyGrant)> {
+        self.keys.binary_search_by_key(&id, |one| one.key.id()).ok().map(|at| (at, &self.keys[at]))
     }
 
     /// The right of a client. Its key decides if it has one. Otherwise the longest matching prefix decides.
@@ -177,7 +194,7 @@ impl AccessList {
     #[doc(hidden)]
     #[must_use]
     pub fn without_keys(&self) -> Self {
-        Self { keys: Vec::new(), addresses: self.addresses.clone() }
+        Self { addresses: self.addresses.clone(), ..Self::default() }
     }
 
     /// This list with only the keys.
@@ -200,8 +217,9 @@ impl AccessList {
         let version = if is_required { REQUIRES_ENCRYPTION } else { VERSION };
         let count = |len: usize| u8::try_from(len).unwrap_or(u8::MAX);
         let nonce = nonce.to_be_bytes();
-        let mut out = [&[version], &nonce[..], &[count(self.keys.len())]].concat();
-        for (place, one) in (0..).zip(&self.keys) {
+        let entries = self.entries(under, &nonce);
+        let mut out = [&[version], &nonce[..], &[count(entries.len())]].concat();
+        for (place, one) in (0..).zip(&entries) {
             out.push(one.may as u8);
             out.extend(masked(one.key.secret(), under, &nonce, place));
             out.push(count(one.name.len()));
@@ -244,7 +262,7 @@ impl AccessList {
                 may,
             });
         })?;
-        Self::new(keys, addresses).ok()
+        Self::of_entries(keys, addresses)
     }
 
     /// The parts of a sealed list that need no key. They are not authenticated. `None` if the bytes are malformed.
@@ -252,8 +270,11 @@ impl AccessList {
     #[must_use]
     pub fn outline(sealed: &[u8]) -> Option<(Vec<SealedKey>, Vec<AddressGrant>)> {
         let mut keys = Vec::new();
-        let addresses =
-            Self::parse(sealed.split_last_chunk::<16>()?.0, |_, _, key| keys.push(key))?;
+        let addresses = Self::parse(sealed.split_last_chunk::<16>()?.0, |_, _, key| {
+            if let Entry::Listed(name) | Entry::Added(name) = Entry::of(&key.name) {
+                keys.push(SealedKey { name: name.to_owned(), ..key });
+            }
+        })?;
         Some((keys, addresses))
     }
 
