@@ -3,11 +3,12 @@
 
 use core::net::{Ipv6Addr, SocketAddr};
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
-use hovercraft::access::{AccessList, Signer};
+use hovercraft::access::{AccessList, KeyId, Signer};
 use hovercraft::replica::Replica;
 use hovercraft_config::Encryption;
 
@@ -18,6 +19,31 @@ pub(crate) struct Access {
     pub(crate) asks_for_keys: bool,
     /// The setting in force, which the cluster's state can make stricter than cluster.ron's.
     pub(crate) encryption: Encryption,
+    pub(crate) uses: Arc<KeyUses>,
+}
+
+/// When each client key was last used on the admin port, which includes event streams.
+#[derive(Debug)]
+pub(crate) struct KeyUses {
+    pub(crate) since: std::time::Instant,
+    last: Mutex<BTreeMap<KeyId, std::time::Instant>>,
+}
+
+impl Default for KeyUses {
+    fn default() -> Self {
+        Self { since: std::time::Instant::now(), last: Mutex::default() }
+    }
+}
+
+impl KeyUses {
+    pub(crate) fn note(&self, id: KeyId) {
+        let now = std::time::Instant::now();
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).insert(id, now);
+    }
+
+    pub(crate) fn age(&self, id: KeyId) -> Option<Duration> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|at| at.elapsed())
+    }
 }
 
 impl Access {
@@ -57,6 +83,7 @@ impl Publishing {
                 list: Arc::clone(&self.said),
                 asks_for_keys: replica.asks_for_keys(),
                 encryption: replica.encryption(),
+                uses: self.in_force.get().uses,
             };
             *self.in_force.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
             self.in_force.changes.fetch_add(1, Ordering::Release);

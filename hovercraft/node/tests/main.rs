@@ -6,6 +6,7 @@ mod admin_tls;
 mod aggregator;
 mod any_datagrams;
 mod backups;
+mod client_keys;
 mod clients;
 mod cluster;
 mod compare;

@@ -172,9 +172,12 @@ fn access() {
             "hovercraft-ctl --json clients list",
             "hovercraft-ctl --json clients apply",
             "hovercraft-ctl --json clients password",
+            "hovercraft-ctl --json clients add shop",
+            "hovercraft-ctl --json clients revoke shop",
+            "hovercraft-ctl --json clients revoke unknown",
         ],
     );
-    cases.routes("cluster key", || 1, &["/clients"]);
+    cases.routes("cluster key", || 1, &["/clients", "/clients/keys"]);
     hovercraft_config::ClusterKey::new([8; 32]).save_new(&cluster.path("unknown.key")).unwrap();
     fs::write(cluster.path("unusable.key"), "no key").unwrap();
     // As on a client's machine, the cluster key is absent.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hovercraft::access::Right;
+use hovercraft::access::{ClientKey, Right};
 use hovercraft::wire::{ClusterKeys, MacKey};
 
 use super::challenges::Challenges;
@@ -49,9 +49,10 @@ impl Guard<'_> {
         if request.header("hovercraft-mac").is_some() || OF_STATE.contains(&request.path) {
             return self.key_of(request, Right::Read).map(drop);
         }
-        let is_good =
-            |given| self.keys().iter().any(|(key, _)| key.is_mac_of(PASSWORD_TEXT, &given));
-        if password_of(request).is_some_and(is_good) {
+        let key_with =
+            |given| self.keys().into_iter().find(|(key, _)| key.is_mac_of(PASSWORD_TEXT, &given));
+        if let Some((key, _)) = password_of(request).and_then(key_with) {
+            self.note_use(&key);
             return Ok(());
         }
         let text = "authentication is required. From a browser or curl, use any user name and the output of \
@@ -115,12 +116,22 @@ impl Guard<'_> {
         if !self.challenges.take(Instant::now(), &challenge) {
             return refused("the challenge was used or has expired. Request a new one");
         }
+        self.note_use(&key);
         if may < needed {
             return refused(&format!(
                 "this key may {may}, but the request needs a key that may {needed}"
             ));
         }
         Ok(key)
+    }
+
+    /// The client key that this is, unless it is a cluster key.
+    pub(super) fn client_key(&self, key: &MacKey) -> Option<&ClientKey> {
+        self.access.list.keys().iter().map(|one| &one.key).find(|&one| MacKey::from(one) == *key)
+    }
+
+    fn note_use(&self, key: &MacKey) {
+        self.client_key(key).inspect(|key| self.access.uses.note(key.id()));
     }
 
     /// Both cluster keys are accepted, because tools may have the next key before the node sends with it.

@@ -25,6 +25,7 @@
 //! | `/challenge` | [`crate::report::Challenge`] |
 //! | `/limits` | the limits in force |
 //! | `/clients` | the access list: `who`, `key` (the key's ID) and `may`. An empty list allows all clients |
+//! | `/clients/keys` | [`crate::admin_client::responses::KeyRecord`] |
 //! | `/members` | [`crate::report::Members`] |
 //!
 //! # Commands
@@ -50,7 +51,8 @@
 //! - `POST /rdma?from=A&to=A&offer=HEX` accepts an RDMA connection between two data addresses, and returns this node's
 //!   offer. It needs the cluster key itself. 404: the node does not use RDMA.
 //! - `POST /clients/apply?list=HEX` replaces the access list. The list is sealed with the key of the MAC
-//!   (`hovercraft::access`).
+//!   (`hovercraft::access`). `POST /clients/add?list=HEX` adds the only key of such a list.
+//! - `POST /clients/revoke?key=ID` revokes a key.
 //! - `POST /members/W?id=N` changes the membership. W is `add`, `promote`, `replace` or `remove`, and `add` and
 //!   `replace` also need `&data=A&admin=A`. The leader returns [`crate::report::ChangeReport`].
 //!

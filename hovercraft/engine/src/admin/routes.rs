@@ -33,7 +33,7 @@ use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, writ
 use crate::shipping::Shipping;
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 21] = [
+const QUERIES: [&str; 22] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -51,6 +51,7 @@ const QUERIES: [&str; 21] = [
     "/output-hash",
     "/noticed",
     "/clients",
+    "/clients/keys",
     "/members",
     "/limits",
     "/service",
@@ -58,12 +59,14 @@ const QUERIES: [&str; 21] = [
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 14] = [
     "/transfer",
     "/reload",
     "/snapshot",
     "/upgrade",
     "/clients/apply",
+    "/clients/add",
+    "/clients/revoke",
     "/limits/apply",
     "/service/check",
     "/service/apply",
@@ -167,7 +170,10 @@ impl Respond for Routes {
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),
             "/upgrade" => self.upgrade(request).unwrap_or_else(|refused| refused),
             "/clients" => self.clients(),
-            "/clients/apply" => self.apply(request).unwrap_or_else(|refused| refused),
+            "/clients/keys" => self.client_keys().unwrap_or_else(|refused| refused),
+            "/clients/apply" | "/clients/add" | "/clients/revoke" => {
+                self.change_clients(request).unwrap_or_else(|refused| refused)
+            }
             "/rdma" => self.accept_rdma(request).unwrap_or_else(|refused| refused),
             "/transfer" => self.transfer(request).unwrap_or_else(|refused| refused),
             _ => self.change(request).unwrap_or_else(|refused| refused),

@@ -33,6 +33,45 @@ pub fn grants(list: &AccessList) -> Vec<Grant> {
     all
 }
 
+/// The response to `GET /clients/keys`: what a node knows about the client keys beyond their [`Grant`]s.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct KeyRecord {
+    /// The keys in force.
+    pub keys: Vec<KeyState>,
+    /// The revoked keys, oldest first.
+    pub revoked: Vec<RevokedKey>,
+    /// For how long the node has recorded uses.
+    pub recorded_seconds: u64,
+}
+
+/// A key in force.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct KeyState {
+    pub who: String,
+    pub key: String,
+    /// Whether `clients add` has created it.
+    pub added: bool,
+    /// The time since its last use on this node.
+    pub unused_seconds: Option<u64>,
+}
+
+/// A key that `clients revoke` has removed.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RevokedKey {
+    pub who: String,
+    pub key: String,
+}
+
+impl RevokedKey {
+    /// Whether it had this name. The record has only the start of a long one.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.who == hovercraft::access::Revocation::recorded_name(name)
+    }
+}
+
 /// The prefix of an offload's back-end counter in `/status`. The value is 1 if it is active, and 0 if it is only
 /// configured.
 pub const IN_USE: &str = "in_kernel_";

@@ -360,8 +360,12 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Upgrade(to) => {
             let _ = to.try_send(replica.take_newer_rules(now));
         }
-        NetworkQuestion::Access(list, to) => {
-            let _ = to.try_send(replica.change_access(now, &list));
+        NetworkQuestion::Access(change, by, to) => {
+            let _ = to.try_send(replica.request_access(now, &change, by.as_ref()));
+        }
+        NetworkQuestion::KeyUses(to) => {
+            let ages = replica.key_uses().map(|(id, at)| (id, now.saturating_sub(at)));
+            let _ = to.try_send(ages.collect());
         }
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crossbeam::channel::{self, Sender};
 use dataplane::backend::Queue;
-use hovercraft::access::AccessList;
+use hovercraft::access::{ClientKey, KeyId, ListChange};
 use hovercraft::audit::AuditEntry;
 use hovercraft::leader_watch::Evidence;
 use hovercraft::limits::Limits;
@@ -50,8 +50,10 @@ pub(crate) enum NetworkQuestion {
     HandOver(Option<NodeId>, Sender<bool>),
     /// Activate this release's protocol rules. Replies whether that changed anything.
     Upgrade(Sender<Result<bool, NotNewer>>),
-    /// Replace the client access list. Replies whether the list is active.
-    Access(AccessList, Sender<Result<bool, AccessError>>),
+    /// Change the client access list, for a client key or the cluster key. Replies whether the change is in force.
+    Access(ListChange, Option<ClientKey>, Sender<Result<bool, AccessError>>),
+    /// The time since the last packet under each client key.
+    KeyUses(Sender<Vec<(KeyId, Duration)>>),
     /// Change the service's version, or its settings, or both. Replies with the index of the entry.
     Configure(u16, Option<String>, Sender<Result<LogIndex, ConfigureError>>),
     /// The service is in a slow step. Replies with what the log says about it.

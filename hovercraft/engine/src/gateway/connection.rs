@@ -220,6 +220,7 @@ impl Connection {
         if !is_admitted {
             return Some((End::Forbidden, "the access list does not admit this client"));
         }
+        self.key.iter().for_each(|key| host.access.uses.note(key.id()));
         host.defect.as_deref().map(|defect| (End::Unavailable, defect))
     }
 

@@ -190,13 +190,16 @@ fn beginning<S: Service + Send + 'static>(
     if plan.group.inlines_short_requests() {
         replica.inline_short_bodies();
     }
-    if !plan.access.is_open() {
-        replica.set_first_access(plan.access.clone());
+    let mut beginning = None;
+    if let Some((origin, file)) = origin.zip(plan.restore.clone()) {
+        let inherited = restore::inherit_clients(&origin, plan);
+        if disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(&origin))? {
+            restore::compare(&file, &origin, plan, inherited)?;
+            beginning = Some(origin);
+        }
     }
-    if let Some((origin, file)) = origin.zip(plan.restore.as_ref())
-        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(&origin))?
-    {
-        restore::compare(file, &origin, plan)?;
+    plan.set_first_access(&mut replica);
+    if let Some(origin) = beginning {
         replica.begin_with(origin);
     }
     let both = (&mut replica, &mut application);

@@ -22,6 +22,8 @@ use crate::service::profile::TrialRestores;
 
 mod clients;
 
+pub(crate) use clients::inherit as inherit_clients;
+
 // All founders must derive the same first index, so these four constants can never change.
 /// 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -48,14 +50,22 @@ fn first_index(backup: LogIndex, founders: &[Member]) -> LogIndex {
     )
 }
 
-/// Refuses a restore that would admit other clients or turn encryption off, and logs each value that cluster.ron replaces.
-pub(crate) fn compare(file: &Path, origin: &Beginning, plan: &Plan) -> Result<(), StartError> {
+/// Refuses a restore that would admit other clients or turn encryption off, and logs each value that cluster.ron
+/// replaces. `inherited` is the result of [`inherit_clients`].
+pub(crate) fn compare(
+    file: &Path,
+    origin: &Beginning,
+    plan: &Plan,
+    inherited: Result<(), String>,
+) -> Result<(), StartError> {
     if origin.requires_encryption() && plan.cluster.encryption == Encryption::Off {
         let why = "the backup's cluster required encryption, but cluster.ron does not set `encryption`. Set it to \
                    `required`, or to `preferred` to admit clients that do not encrypt";
         return Err(refusal(file, why.to_owned()));
     }
-    if origin.restricts_clients() {
+    if let Err(why) = inherited {
+        clients::refuse(&why, plan).map_err(|why| refusal(file, why))?;
+    } else if origin.restricts_clients() {
         clients::check(origin, plan).map_err(|why| refusal(file, why))?;
     }
     for (name, old, new) in

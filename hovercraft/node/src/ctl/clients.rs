@@ -1,5 +1,8 @@
 //! `hovercraft-ctl clients`: client authentication and permissions (design HC16).
 
+mod keys;
+mod list;
+
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::thread;
@@ -10,9 +13,9 @@ use hovercraft::access::{AccessList, Right};
 use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::Cluster;
 use hovercraft_engine::admin_client::auth::{command_of_key, password};
-use hovercraft_engine::admin_client::hex;
-use hovercraft_engine::admin_client::responses::{Grant, grants};
+use hovercraft_engine::admin_client::responses::{Grant, KeyRecord, grants};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
+use hovercraft_engine::admin_client::{get_json, hex};
 use r2p2::signed::ClientKey;
 use serde_json::json;
 use stdio::eprintln;
@@ -21,9 +24,13 @@ use super::{AdminError, Context, LATE, REFUSED, Timeouts, WRONG, aligned, get, n
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ClientsCommand {
-    /// List the client keys and addresses that have access
+    /// List the client keys and addresses that have access, and when each key was last used
     List,
-    /// Replace the cluster's access list with the one in cluster.ron
+    /// Create a key, save it in a file, and give it access
+    Add(keys::AddArgs),
+    /// End the access of a key
+    Revoke(keys::RevokeArgs),
+    /// Replace the cluster's access list with the one in cluster.ron, unless that would undo `add` or `revoke`
     Apply {
         /// Allow all clients. This is required when the file has no `clients`
         #[arg(long)]
@@ -46,7 +53,9 @@ pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
             .ok_or_else(|| (WRONG, format!("{} has no key_file", cli.cluster.file.display())))
     };
     let done = match *what {
-        ClientsCommand::List => list(cli),
+        ClientsCommand::List => list::run(cli),
+        ClientsCommand::Add(ref args) => keys().and_then(|keys| keys::add(cli, keys, args)),
+        ClientsCommand::Revoke(ref args) => keys().and_then(|keys| keys::revoke(cli, keys, args)),
         ClientsCommand::Apply { open, patience } => {
             keys().and_then(|keys| apply(cli, keys, open, patience.or(Duration::from_secs(30))))
         }
@@ -67,11 +76,41 @@ pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
     }
 }
 
-/// A note for `health` if the file's access list differs from the cluster's. `None` if either cannot be read.
-pub(super) fn difference(cli: &Context<'_>, seen: &Survey) -> Option<String> {
-    let differs = in_force(cli, seen.leader()?.0).ok()? != grants(&of_file(cli).ok()?);
-    differs.then(|| format!("the cluster's access list differs from the clients in {}. A newly bootstrapped cluster \
-        would use the file", cli.cluster.file.display()))
+/// Notes for `health` on how the file's access list differs from the cluster's. A file need not list added keys.
+pub(super) fn notes(cli: &Context<'_>, seen: &Survey) -> Vec<String> {
+    compare(cli, seen).unwrap_or_default()
+}
+
+/// `None` if either list cannot be read.
+fn compare(cli: &Context<'_>, seen: &Survey) -> Option<Vec<String>> {
+    let (at, file) = (seen.leader()?.0, cli.cluster.file.display());
+    let (mut in_force, record) = (in_force(cli, at).ok()?, record(cli, at).unwrap_or_default());
+    let cluster = Cluster::load(&cli.cluster.file).ok()?;
+    let mut missing = cluster.missing_client_keys();
+    let mut listed = grants(&cluster.load_access_except(&missing).ok()?.0);
+    let is_revoked =
+        |one: &mut Grant| record.revoked.iter().any(|it| one.key.as_ref() == Some(&it.key));
+    let mut revoked = Vec::from_iter(listed.extract_if(.., is_revoked).map(|one| one.who));
+    revoked.extend(missing.extract_if(.., |name| {
+        record.revoked.iter().any(|it| it.is_named(name))
+            && in_force.iter().all(|it| it.who != *name)
+    }));
+    let mut notes = Vec::from_iter(revoked.iter().map(|name| {
+        format!("the client key {name} is revoked. Remove it from {file}, so that no new cluster admits it")
+    }));
+    let is_added = |one: &Grant| record.keys.iter().any(|it| it.added && it.who == one.who);
+    in_force.retain(|one| !is_added(one) || listed.iter().any(|it| it.who == one.who));
+    if missing.is_empty() && in_force != listed {
+        notes.push(format!(
+            "the cluster's access list differs from the clients in {file}. A newly bootstrapped cluster would use \
+             the file"
+        ));
+    }
+    Some(notes)
+}
+
+fn record(cli: &Context<'_>, at: SocketAddr) -> Result<KeyRecord, AdminError> {
+    get_json(at, "/clients/keys", cli.timeout)
 }
 
 fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
@@ -91,15 +130,14 @@ fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
 
 fn refused(why: AdminError) -> Failure {
     match why {
-        AdminError::Refused { status: 404, .. } => {
-            (REFUSED, "the leader runs an earlier release, which allows all clients".to_owned())
-        }
+        AdminError::Refused { status: 404, .. } => (
+            REFUSED,
+            "the leader runs an earlier release, which lacks this command. Upgrade all nodes"
+                .to_owned(),
+        ),
+        AdminError::Refused { status: 409, text } => (REFUSED, text),
         why => (REFUSED, why.to_string()),
     }
-}
-
-fn list(cli: &Context<'_>) -> Result<String, Failure> {
-    Ok(table(cli, in_force(cli, leader(cli)?).map_err(refused)?))
 }
 
 fn apply(
@@ -117,31 +155,61 @@ fn apply(
         };
         return Err((WRONG, format!("{} {why}", cli.cluster.file.display())));
     }
-    let (begin, mut at) = (Instant::now(), leader(cli)?);
-    let keys = &sealing(keys);
+    let at = leader(cli)?;
+    // Only a leader of an earlier release shows the record, as keys with a colon in their names.
+    if !open && in_force(cli, at).is_ok_and(|all| all.iter().any(|one| one.who.contains(':'))) {
+        let why = "the leader runs an earlier release, which would undo `clients add` and `clients revoke`. Upgrade it";
+        return Err((REFUSED, why.to_owned()));
+    }
+    command(cli, keys, at, patience, |key| sealed("apply", &list, key))
+        .map_err(|failed| failed.failure)?;
+    if is_client_key(cli) && locks_out(&list, keys) {
+        eprintln!(
+            "warning: the key of this command may no longer operate. Further commands need the cluster key, or \
+             another key with `may: operate`"
+        );
+    }
+    Ok(table(cli, grants(&list)))
+}
+
+/// The path of a command that carries a list.
+fn sealed(command: &str, list: &AccessList, key: Option<&MacKey>) -> String {
+    let sealed = key.map(|key| list.seal(key, rand::random())).unwrap_or_default();
+    format!("/clients/{command}?list={}", hex::digits(&sealed))
+}
+
+/// A change that is not known to be in force.
+struct Failed {
+    failure: Failure,
+    /// Whether it can still take effect.
+    is_uncertain: bool,
+}
+
+/// Sends a change to the leader, first at `at`, until it is in force.
+fn command(
+    cli: &Context<'_>,
+    keys: &ClusterKeys,
+    mut at: SocketAddr,
+    patience: Duration,
+    path: impl Fn(Option<&MacKey>) -> String,
+) -> Result<(), Failed> {
+    let (begin, keys, mut is_uncertain) = (Instant::now(), sealing(keys), false);
     loop {
-        let path = |key: Option<&MacKey>| {
-            let sealed = key.map(|key| list.seal(key, rand::random())).unwrap_or_default();
-            format!("/clients/apply?list={}", hex::digits(&sealed))
-        };
-        match command_of_key(at, cli.timeout, Some(keys), path) {
-            Ok(_) => {
-                if is_client_key(cli) && locks_out(&list, keys) {
-                    eprintln!(
-                        "warning: the key of this command may no longer operate. Further commands need the cluster \
-                         key, or another key with `may: operate`"
-                    );
-                }
-                return Ok(table(cli, grants(&list)));
-            }
+        match command_of_key(at, cli.timeout, Some(&keys), &path) {
+            Ok(_) => return Ok(()),
             Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
-            Err(why) => return Err(refused(why)),
+            Err(why) => {
+                is_uncertain |= !matches!(why, AdminError::Refused { .. });
+                return Err(Failed { failure: refused(why), is_uncertain });
+            }
+        }
+        if !core::mem::replace(&mut is_uncertain, true) && !cli.json {
+            eprintln!("waiting for a leader to commit the change");
         }
         if begin.elapsed() > patience {
-            return Err((
-                LATE,
-                "timed out before the access list took effect. Run `hovercraft-ctl health`, and apply it again".to_owned(),
-            ));
+            let why = "timed out before the access list took effect. Run `hovercraft-ctl health`, and repeat this \
+                       command";
+            return Err(Failed { failure: (LATE, why.to_owned()), is_uncertain });
         }
         thread::sleep(Duration::from_millis(100));
         at = leader(cli).unwrap_or(at);

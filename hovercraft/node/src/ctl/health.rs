@@ -15,7 +15,7 @@ fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
     let profile = profiles::of(&cli.group.service);
     let facts = health::gather(cli.group, cli.timeout, seen);
     let mut health = health::report(cli.group, &facts, profile.health);
-    health.notes.extend(clients::difference(cli, seen));
+    health.notes.extend(clients::notes(cli, seen));
     if let Ok(file) = Cluster::load(&cli.cluster.file) {
         health.notes.extend(encryption::awaits_restart(file.encryption, &facts));
     }

@@ -58,6 +58,8 @@ totals! {
 pub(super) struct AccessControl {
     pub(super) closed: bool,
     pub(super) list: Arc<AccessList>,
+    /// For each key of `list`, when this node last received an authentic packet.
+    pub(super) used_at: Vec<Option<Instant>>,
     /// The last dispatched list, if it can be decrypted. Unlike `list`, it keeps its addresses (G6).
     pub(super) logged: Option<Arc<AccessList>>,
     /// The list from the configuration file, until the log has one (G3).
@@ -99,6 +101,14 @@ impl Replica {
         &self.intake.access.list
     }
 
+    /// When this node last received an authentic packet under each key in force.
+    #[doc(hidden)]
+    pub fn key_uses(&self) -> impl Iterator<Item = (KeyId, Instant)> {
+        let access = &self.intake.access;
+        let uses = access.list.keys().iter().zip(&access.used_at);
+        uses.filter_map(|(grant, &at)| Some((grant.key.id(), at?)))
+    }
+
     /// Whether clients authenticate with keys, or will do so once this node has learned the keys.
     #[must_use]
     pub fn asks_for_keys(&self) -> bool {
@@ -123,17 +133,21 @@ impl Replica {
         let from = SocketAddr::from((ip, port));
         let mut packet = self.intake.access.packet.take();
         let mut keyed = Arrival { from, ..*arrival };
-        let opened = match (self.intake.access.list.key(id), &mut packet) {
-            (Some(grant), Some(out)) => {
-                if is_encrypted {
+        let opened = match (self.intake.access.list.find(id), &mut packet) {
+            (Some((place, grant)), Some(out)) => {
+                let opened = if is_encrypted {
                     grant.key.decrypt(Sender::Client, arrival.bytes, out)
                 } else {
                     grant.key.check(Sender::Client, arrival.bytes, out)
-                }
+                };
+                opened.map(|bytes| (place, bytes))
             }
             _ => None,
         };
-        if let Some(bytes) = opened {
+        if let Some((place, bytes)) = opened {
+            if let Some(used_at) = self.intake.access.used_at.get_mut(place) {
+                *used_at = Some(now);
+            }
             keyed.bytes = bytes;
             if is_encrypted {
                 self.receive_admitted(now, &keyed);

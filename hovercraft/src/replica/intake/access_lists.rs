@@ -7,6 +7,9 @@
 //! - G5. A leader appends the list in force again if it would seal it differently. If the leader encrypts, it first
 //!   appends the upgrade entry that encrypting clients need.
 //! - G6. Where encryption is required, the addresses of a list admit no client.
+//! - G7. A leader derives a changed list from the last list in its log, once that is in force. No change is lost.
+//! - G8. A client key adds or revokes a key only while it may operate, and never revokes itself. So a key that can
+//!   administer the cluster always remains.
 
 use std::sync::Arc;
 
@@ -18,7 +21,7 @@ use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 use thiserror::Error;
 
-use crate::access::{AccessList, CLUSTER, Right};
+use crate::access::{AccessList, CLUSTER, ClientKey, KeyGrant, ListChange, ListChangeError, Right};
 use crate::entry::{EntryKind, Request};
 use crate::replica::{Mode, NotNewer, Replica};
 use crate::replier::Work;
@@ -27,6 +30,9 @@ use crate::wire::{FAST_HASHES, KeyCheck, body_hash};
 
 /// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
 pub(in crate::replica) const LISTS: u16 = 3;
+
+/// The level from which a leader refuses a list that would undo the change of a single key.
+const KEY_CHANGES: u16 = 7;
 
 /// Why the access list was not changed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -56,6 +62,15 @@ pub enum AccessError {
          `hovercraft-ctl upgrade` first"
     )]
     NeedsUpgrade,
+    /// The list in force does not allow the change.
+    #[error(transparent)]
+    Change(#[from] ListChangeError),
+    /// The key that asks for the change would not remain as a way to administer the cluster.
+    #[error(
+        "the key of this command could no longer operate the cluster. Run it with the cluster key, or name another \
+         key with `may: operate` in HOVERCRAFT_KEY"
+    )]
+    LocksOut,
 }
 
 impl Replica {
@@ -74,27 +89,57 @@ impl Replica {
         }
     }
 
+    /// Admits no client until the log has a list. This is for a node that cannot read all keys of its file.
+    #[doc(hidden)]
+    pub fn await_access(&mut self) {
+        if self.dispatch.table().access.is_none() {
+            // A new `Arc` tells the driver.
+            (self.intake.access.closed, self.intake.access.list) = (true, Arc::default());
+        }
+    }
+
     /// Requests a new access list. Returns whether it is in force. Call this again until it is.
     ///
     /// # Errors
     ///
     /// [`AccessError`].
     pub fn change_access(&mut self, now: Instant, list: &AccessList) -> Result<bool, AccessError> {
+        self.request_access(now, &ListChange::Replace(list.clone()), None)
+    }
+
+    /// Like [`Self::change_access`], for any change. `by` is the client key that asks for it, unless the cluster key
+    /// does.
+    ///
+    /// # Errors
+    ///
+    /// [`AccessError`].
+    #[doc(hidden)]
+    pub fn request_access(
+        &mut self,
+        now: Instant,
+        change: &ListChange,
+        by: Option<&ClientKey>,
+    ) -> Result<bool, AccessError> {
         if !self.leads() {
             return Err(NotNewer::NotLeader.into());
         }
         if !self.is_authenticated() {
             return Err(AccessError::NoClusterKey);
         }
-        let needs_no_key = list.keys().is_empty() || !list.addresses().is_empty();
-        if needs_no_key && self.encryption() == Encryption::Required {
-            return Err(AccessError::NeedsKeys);
+        if let ListChange::Replace(list) = change {
+            let needs_no_key = list.keys().is_empty() || !list.addresses().is_empty();
+            if needs_no_key && self.encryption() == Encryption::Required {
+                return Err(AccessError::NeedsKeys);
+            }
+        } else if let Some(member) = self.member_below(KEY_CHANGES) {
+            return Err(NotNewer::Earlier(member).into());
         }
         if self.intake.access.newest > self.dispatch.dispatched()
             || self.core.first_of_term() > Some(self.dispatch.dispatched())
         {
-            return Ok(false);
+            return Ok(false); // G7
         }
+        let list = &self.changed_access(change, by)?;
         let is_in_force = match &self.intake.access.logged {
             Some(logged) => *list == **logged,
             None => list.is_open() && !self.intake.access.closed,
@@ -115,6 +160,25 @@ impl Replica {
         self.core.end_burst(now);
         self.drain_core(now, now);
         Ok(false)
+    }
+
+    /// The list that a change would produce (G8).
+    fn changed_access(
+        &self,
+        change: &ListChange,
+        by: Option<&ClientKey>,
+    ) -> Result<AccessList, AccessError> {
+        let access = &self.intake.access;
+        let sealed = self.dispatch.table().access.as_deref().unwrap_or_default();
+        let list = match access.logged.as_ref().or(access.first.as_ref()) {
+            Some(current) => current.changed(change)?,
+            None => AccessList::sealed_revocations(sealed).changed(change)?,
+        };
+        let operates = |key: &ClientKey| {
+            list.key(key.id()).is_some_and(|one| one.key == *key && one.may == Right::Operate)
+        };
+        let is_allowed = matches!(change, ListChange::Replace(_)) || by.is_none_or(operates);
+        is_allowed.then_some(list).ok_or(AccessError::LocksOut)
     }
 
     /// Whether the last access list in this leader's log is in force, so that the leader may order requests (G2, G3).
@@ -204,6 +268,9 @@ impl Replica {
         (access.logged, access.is_outdated) = (logged.map(Arc::new), is_outdated);
         let is_new = access.first.take().is_some() || is_new;
         if is_new || (closed, &list) != (access.closed, &access.list) {
+            let used_at =
+                |one: &KeyGrant| *access.used_at.get(access.list.find(one.key.id())?.0)?;
+            access.used_at = list.keys().iter().map(used_at).collect();
             (access.closed, access.list) = (closed, Arc::new(list));
             access.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
             self.outbox.signer.follow(&access.list);

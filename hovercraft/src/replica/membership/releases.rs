@@ -220,6 +220,13 @@ impl Replica {
         Ok(())
     }
 
+    /// A member that is known not to support this protocol level.
+    pub(in crate::replica) fn member_below(&self, needed: u16) -> Option<NodeId> {
+        let (newest, protocols) = (self.core.configuration(), &self.membership.senders.protocols);
+        let mut members = newest.voters.iter().chain(&newest.outgoing).chain(&newest.learners);
+        members.find(|&&it| protocols.of(it).is_some_and(|said| said < needed)).map(|it| it.id)
+    }
+
     /// Whether this node and every other member have asked to stop requiring encryption (HC30c).
     pub(in crate::replica) fn all_only_prefer(&self) -> bool {
         let (newest, protocols) = (self.core.configuration(), &self.membership.senders.protocols);

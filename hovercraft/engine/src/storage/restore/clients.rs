@@ -1,4 +1,5 @@
-//! Compares a backup's access list with that of the node's files, which a restored cluster uses (design HC16g).
+//! The access list of a restored cluster (design HC16g). It is that of the node's files, after the additions and
+//! revocations that the backup records.
 
 use core::time::Duration;
 
@@ -93,6 +94,30 @@ impl Differences {
     }
 }
 
+/// Applies the backup's additions and revocations to the plan's list. The error is the reason to refuse a bootstrap.
+pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
+    if plan.access.is_open() && plan.missing_keys.is_empty() {
+        return Ok(());
+    }
+    let saved = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let sealed = origin.sealed_access().unwrap_or_default();
+    let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
+    let is_revoked = |name: &&String| saved.revocations().iter().any(|it| it.is_named(name));
+    if let Some(name) = plan.missing_keys.iter().find(|name| !is_revoked(name)) {
+        return Err(format!(
+            "the file of the client key {name} is missing. Copy it here, or remove the key from cluster.ron"
+        ));
+    }
+    let list = saved.replayed_on(&plan.access).map_err(|why| {
+        format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
+    })?;
+    if list.is_open() {
+        return Err("all client keys in cluster.ron were revoked. List a new one".to_owned());
+    }
+    (plan.access, plan.missing_keys) = (list, Vec::new());
+    Ok(())
+}
+
 /// Checks the restore of a backup that restricts clients, and logs what it changes. The error is the reason to refuse.
 pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     if plan.access.is_open() && !plan.restore_open {
@@ -127,17 +152,26 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
         let why = format!(
             "this node's files may admit a revoked client: {texts}. {remedy}. If the files are right, add {OVERRIDE}"
         );
-        if !is_cluster_running(plan) {
-            return Err(why);
-        }
-        warn!("this node joins a running cluster, but a restore would be refused, because {why}");
-    } else if texts.is_empty() {
-        warn!(
-            "the restore admits the backup's clients, including any that were revoked after the backup"
-        );
-    } else {
+        return refuse(&why, plan);
+    }
+    if !texts.is_empty() {
         warn!("the restore changes the client access list: {texts}");
     }
+    let names = Vec::from_iter(plan.access.keys().iter().map(|it| it.name.as_str()));
+    warn!(
+        "the restore admits the client keys [{}]. Repeat any `hovercraft-ctl clients add` or `clients revoke` that \
+         came after the backup",
+        names.join(", ")
+    );
+    Ok(())
+}
+
+/// Fails with this reason, unless the node only joins a running cluster.
+pub(super) fn refuse(why: &str, plan: &Plan) -> Result<(), String> {
+    if !is_cluster_running(plan) {
+        return Err(why.to_owned());
+    }
+    warn!("this node joins a running cluster, but a restore would be refused, because {why}");
     Ok(())
 }
 

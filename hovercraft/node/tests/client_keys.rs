@@ -1,0 +1,215 @@
+//! `hovercraft-ctl clients add`, `revoke` and `list` on real nodes (HC16h).
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use hovercraft_config::Encryption;
+
+use crate::support::*;
+
+/// Like a cluster from `init`. Its keys are `read`, `write` and `operate`.
+fn secure(count: u8) -> TestCluster {
+    let builder = nodes(count).steady().on_disk().config(EARLY_SNAPSHOTS);
+    let cluster = builder.encryption(Encryption::Required).start();
+    cluster.ctl_until("clients list", |it| it.stdout.contains("operate"));
+    cluster
+}
+
+fn client(cluster: &TestCluster, file: &str) -> Client {
+    patient(&with_key(cluster, Some(file))).connect().unwrap()
+}
+
+fn is_admitted(cluster: &TestCluster, file: &str) -> bool {
+    let builder = Client::builder(&with_key(cluster, Some(file)));
+    builder.connect_timeout(Duration::from_millis(500)).connect().is_ok()
+}
+
+fn under(cluster: &TestCluster, key: &str, line: &str) -> Output {
+    run(cluster.command(CTL, line).env("HOVERCRAFT_KEY", key))
+}
+
+fn rows(cluster: &TestCluster) -> Vec<Value> {
+    cluster.ctl_until("clients list --json", Output::is_success).json().as_array().unwrap().clone()
+}
+
+#[track_caller]
+fn assert_keys(cluster: &TestCluster, names: &[&str]) {
+    wait_until(&format!("the keys {names:?}"), || {
+        rows(cluster).iter().map(|it| it["who"].as_str().unwrap()).eq(names.iter().copied())
+    });
+}
+
+const WRITE_ENTRY: &str = r#"(name: "write", may: write, file: "write.key"), "#;
+
+#[test]
+fn keys_change_under_load_despite_interruptions_a_stopped_node_and_a_restart() {
+    let cluster = &secure(3);
+    // The operator has no other key, and the nodes' file never changes.
+    fs::create_dir(cluster.path("desk")).unwrap();
+    for name in ["cluster.ron", "operate.key"] {
+        fs::copy(cluster.path(name), cluster.path("desk").join(name)).unwrap();
+    }
+    let line = |words: &str| format!("--config desk/cluster.ron clients {words}");
+    let (mut load, mut count, down) = (cluster.client(), 0, cluster.followers()[0]);
+    let mut old = client(cluster, "write.key");
+    cluster.kill(down);
+    let increment = || {
+        count += 1;
+        assert_eq!(increment_once(&mut load, b"n"), count);
+    };
+    meanwhile(increment, || {
+        assert_eq!(interrupt_ctl(cluster, &line("add shop")), Some(0));
+        put(&mut old, b"k", b"v");
+        assert_eq!(interrupt_ctl(cluster, &line("revoke write")), Some(0));
+        concurrently(["add a", "add b", "add c --may read", "revoke read"], |words| {
+            cluster.ctl(&line(words)).succeeds();
+        });
+    });
+    let expected = ["a", "b", "c", "operate", "shop"];
+    assert_keys(cluster, &expected);
+    let (file, text) = (cluster.path("shop.key"), fs::read_to_string(cluster.path("shop.key")));
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let said = cluster.ctl(&line("add shop")).succeeds().prints("HOVERCRAFT_KEY=/").text();
+    let advised = said.split("HOVERCRAFT_KEY=").nth(1).unwrap().lines().next().unwrap();
+    under(cluster, advised, "clients list").succeeds().prints("revoked: write");
+    let secret = text.unwrap().lines().last().unwrap().to_owned();
+    assert!(!said.contains(&secret) && ALL.iter().all(|&id| !cluster.log(id).contains(&secret)));
+
+    // Enough for a snapshot.
+    let mut shop = client(cluster, "shop.key");
+    (0..20).for_each(|_| _ = put(&mut shop, b"k", &[7; 100_000]));
+    cluster.kill_all();
+    fs::rename(cluster.path("write.key"), cluster.path("leaked")).unwrap();
+    cluster.start_all();
+    assert_eq!(increment_once(&mut shop, b"n"), count + 1);
+    cluster.ctl_until(&format!("transfer --to {down}"), Output::is_success);
+    assert_keys(cluster, &expected);
+    assert!(!is_admitted(cluster, "leaked") && !is_admitted(cluster, "read.key"));
+    health_says(cluster, "key read is revoked");
+    assert!(!health_says(cluster, "key write is revoked").stdout.contains("differs"));
+}
+
+#[test]
+fn a_stale_file_undoes_no_change_and_a_corrected_one_applies() {
+    let cluster = &secure(1);
+    cluster.ctl("clients add shop").succeeds();
+    cluster.ctl("clients revoke write").succeeds();
+    cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
+    assert_keys(cluster, &["operate", "read", "shop"]);
+
+    let shop = r#"(name: "shop", may: write, file: "shop.key"), "#;
+    cluster.edit(WRITE_ENTRY, shop);
+    cluster.edit(r#"(name: "read", may: read, file: "read.key"), "#, "");
+    health_says(cluster, "access list differs");
+    cluster.ctl("clients apply").succeeds();
+    assert_keys(cluster, &["operate", "shop"]);
+    assert!(!cluster.ctl("health").stdout.contains("cluster.ron"));
+    cluster.edit(shop, WRITE_ENTRY);
+    cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
+}
+
+#[test]
+fn a_refusal_changes_nothing() {
+    let cluster = &secure(1);
+    let refused = |line: &str, why| drop(cluster.ctl(line).exits(1).warns(why));
+    let before = fs::read(cluster.path("write.key")).unwrap();
+    refused("clients add other --output write.key", "never overwritten");
+    assert_eq!(fs::read(cluster.path("write.key")).unwrap(), before);
+    refused("clients add write --output new.key", "already has a key named write");
+    refused("clients add new --output absent/new.key", "--output");
+    refused("clients revoke typo", "no key named typo");
+    cluster.ctl("clients add a/b").exits(2);
+    under(cluster, "write", "clients add new").exits(1).warns("may operate");
+    under(cluster, "operate", "clients revoke operate").exits(1).warns("could no longer operate");
+    assert!(!cluster.path("new.key").exists());
+    assert_keys(cluster, &["operate", "read", "write"]);
+
+    cluster.ctl("clients add next --may operate").succeeds();
+    refused("clients add next --may read", "which may operate");
+    for name in ["operate", "read", "write"] {
+        under(cluster, "next.key", &format!("clients revoke {name}")).succeeds();
+    }
+    refused("clients revoke next", "last client key");
+    cluster.ctl("clients add shop").succeeds();
+    cluster.ctl("clients revoke shop").succeeds();
+    refused("clients add shop", "was revoked");
+    fs::remove_file(cluster.path("shop.key")).unwrap();
+    cluster.ctl("clients add shop").succeeds();
+
+    // No file of a listed key is left.
+    cluster.kill_all();
+    for name in ["operate.key", "read.key", "write.key"] {
+        fs::remove_file(cluster.path(name)).unwrap();
+    }
+    run(&mut cluster.node_command(1, "--check-config")).succeeds().warns("read is missing");
+    cluster.start_all();
+    put(&mut client(cluster, "shop.key"), b"k", b"v");
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+    run(&mut cluster.node_command(1, "")).exits(2).warns("read.key: cannot be read");
+}
+
+#[test]
+fn a_first_key_does_not_close_an_open_cluster() {
+    let cluster = &nodes(1).start();
+    cluster.leader();
+    cluster.ctl("clients add shop").exits(1).warns("has no client keys");
+    assert!(!cluster.path("shop.key").exists());
+    put(&mut cluster.client(), b"k", b"v");
+}
+
+#[test]
+fn a_node_in_memory_mode_rejoins_without_the_file_of_a_revoked_key() {
+    let cluster = &nodes(3).steady().encryption(Encryption::Required).start();
+    cluster.ctl_until("clients revoke write", Output::is_success).warns("log in memory");
+    fs::remove_file(cluster.path("write.key")).unwrap();
+    let id = cluster.followers()[0];
+    cluster.restart(id);
+    cluster.wait_until_ready(id);
+}
+
+#[test]
+fn a_restore_keeps_the_changes_before_its_backup() {
+    let cluster = &secure(1);
+    cluster.ctl("clients add shop").succeeds();
+    cluster.ctl("clients revoke write").succeeds();
+    cluster.ctl("clients revoke read").succeeds();
+    put(&mut cluster.client(), b"k", b"v");
+    cluster.ctl("snapshot save backup").succeeds();
+    cluster.ctl("clients add later").succeeds();
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+    fs::remove_file(cluster.path("read.key")).unwrap();
+    fs::rename(cluster.path("operate.key"), cluster.path("moved")).unwrap();
+    run(&mut cluster.node_command(1, "--restore backup")).exits(1).warns("operate is missing");
+    fs::rename(cluster.path("moved"), cluster.path("operate.key")).unwrap();
+
+    cluster.start_with(1, "--restore backup");
+    assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
+    assert_keys(cluster, &["operate", "shop"]);
+    assert!(!is_admitted(cluster, "write.key"));
+    cluster.wait_for_log(1, "Repeat any `hovercraft-ctl clients add`");
+    cluster.ctl("clients add later").succeeds().warns("using the key");
+    assert_value(&mut client(cluster, "later.key"), b"k", b"v");
+    cluster.edit(r#"(name: "read", may: read, file: "read.key"), "#, "");
+    cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
+}
+
+#[test]
+fn the_list_shows_when_each_key_was_last_used() {
+    let cluster = &secure(3);
+    let unused = |name: &str| {
+        rows(cluster).iter().find(|it| it["who"] == name).unwrap()["unused_seconds"].as_u64()
+    };
+    assert_eq!([unused("read"), unused("write")], [None, None]);
+    cluster.ctl("clients list").succeeds().prints("not in the last");
+    let mut writer = client(cluster, "write.key");
+    put(&mut writer, b"k", b"v");
+    // A use outlasts a change of the list.
+    cluster.ctl("clients add shop").succeeds();
+    wait_until("an older use", || unused("write").unwrap() >= 2);
+    let began = Instant::now();
+    assert_value(&mut writer, b"k", b"v");
+    assert!(unused("write").unwrap() <= began.elapsed().as_secs());
+    under(cluster, "read", "clients list").succeeds().prints("s ago");
+    assert_eq!([unused("read").is_some(), unused("shop").is_some()], [true, false]);
+}
