@@ -363,10 +363,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Access(change, by, to) => {
             let _ = to.try_send(replica.request_access(now, &change, by.as_ref()));
         }
-        NetworkQuestion::KeyUses(to) => {
-            let ages = replica.key_uses().map(|(id, at)| (id, now.saturating_sub(at)));
-            let _ = to.try_send(ages.collect());
-        }
+        NetworkQuestion::KeyUses(to) => _ = to.try_send(replica.key_uses(now)),
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
         }

@@ -7,6 +7,7 @@
 //!   entry. It orders nothing while a new list is in flight.
 
 use core::net::SocketAddr;
+use core::time::Duration;
 use std::sync::Arc;
 
 use hovercraft_types::keys::Encryption;
@@ -101,12 +102,12 @@ impl Replica {
         &self.intake.access.list
     }
 
-    /// When this node last received an authentic packet under each key in force.
+    /// The time since this node's last authentic packet under each key in force.
     #[doc(hidden)]
-    pub fn key_uses(&self) -> impl Iterator<Item = (KeyId, Instant)> {
+    pub fn key_uses(&self, now: Instant) -> Vec<(KeyId, Duration)> {
         let access = &self.intake.access;
         let uses = access.list.keys().iter().zip(&access.used_at);
-        uses.filter_map(|(grant, &at)| Some((grant.key.id(), at?)))
+        uses.filter_map(|(grant, &at)| Some((grant.key.id(), now.saturating_sub(at?)))).collect()
     }
 
     /// Whether clients authenticate with keys, or will do so once this node has learned the keys.
@@ -313,8 +314,6 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use core::time::Duration;
-
     use super::*;
     use crate::access::{ClientKey, KeyGrant};
     use crate::replica::fixtures::settings;

@@ -275,7 +275,7 @@ impl AccessList {
             let is_free = |key: &ClientKey| {
                 !self.is_revoked(key.id()) && entries.iter().all(|one| one.key.id() != key.id())
             };
-            let key = unknown_keys.find(is_free).expect("A3: most IDs are free");
+            let Some(key) = unknown_keys.find(is_free) else { unreachable!("A3: IDs are free") };
             entries.push(KeyGrant { name: format!("revoked:{id}:{name}"), key, may: Right::Read });
         }
         entries
