@@ -166,7 +166,7 @@ impl AccessList {
     /// The same, with its position in [`Self::keys`].
     #[doc(hidden)]
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, id: KeyId) -> Option<(usize, &KeyGrant)> {
         self.keys.binary_search_by_key(&id, |one| one.key.id()).ok().map(|at| (at, &self.keys[at]))
     }

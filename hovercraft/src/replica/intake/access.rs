@@ -134,21 +134,22 @@ impl Replica {
         let from = SocketAddr::from((ip, port));
         let mut packet = self.intake.access.packet.take();
         let mut keyed = Arrival { from, ..*arrival };
-        let opened = match (self.intake.access.list.find(id), &mut packet) {
+        let access = &mut self.intake.access;
+        let opened = match (access.list.find(id), &mut packet) {
             (Some((place, grant)), Some(out)) => {
                 let opened = if is_encrypted {
                     grant.key.decrypt(Sender::Client, arrival.bytes, out)
                 } else {
                     grant.key.check(Sender::Client, arrival.bytes, out)
                 };
-                opened.map(|bytes| (place, bytes))
+                if opened.is_some() {
+                    access.used_at[place] = Some(now);
+                }
+                opened
             }
             _ => None,
         };
-        if let Some((place, bytes)) = opened {
-            if let Some(used_at) = self.intake.access.used_at.get_mut(place) {
-                *used_at = Some(now);
-            }
+        if let Some(bytes) = opened {
             keyed.bytes = bytes;
             if is_encrypted {
                 self.receive_admitted(now, &keyed);
