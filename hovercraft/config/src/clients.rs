@@ -166,37 +166,11 @@ impl Cluster {
     ///
     /// [`ConfigError`] naming a key.
     pub fn load_access(&self) -> Result<(AccessList, Vec<Warning>), ConfigError> {
-        self.load_access_except(&[])
-    }
-
-    /// The names of the client keys whose files do not exist.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn missing_client_keys(&self) -> Vec<String> {
-        let keys = self.clients.iter().flat_map(|all| &all.written.keys);
-        let missing = keys.filter(|key| matches!(self.beside(&key.file).try_exists(), Ok(false)));
-        missing.map(|key| key.name.clone()).collect()
-    }
-
-    /// Like [`Self::load_access`], without the keys that have these names. The list can then be open, although the file
-    /// restricts clients.
-    ///
-    /// # Errors
-    ///
-    /// [`ConfigError`] naming a key.
-    #[doc(hidden)]
-    pub fn load_access_except(
-        &self,
-        names: &[String],
-    ) -> Result<(AccessList, Vec<Warning>), ConfigError> {
         let Some(clients) = &self.clients else { return Ok(Default::default()) };
         // An operator may have no cluster key.
         let of_nodes = self.load_keys().ok().flatten().map(|(file, _)| file);
         let (mut keys, mut warnings) = (Vec::new(), Vec::new());
         for (place, (key, &may)) in clients.written.keys.iter().zip(&clients.rights).enumerate() {
-            if names.contains(&key.name) {
-                continue;
-            }
             let (field, path) = (format!("clients.keys[{place}].file"), self.beside(&key.file));
             let (file, open) = self.read_key(&field, &path)?;
             let is_it = |nodes: &KeyFile| {

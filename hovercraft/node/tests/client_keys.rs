@@ -78,12 +78,11 @@ fn keys_change_under_load_despite_interruptions_a_stopped_node_and_a_restart() {
     let mut shop = client(cluster, "shop.key");
     (0..20).for_each(|_| _ = put(&mut shop, b"k", &[7; 100_000]));
     cluster.kill_all();
-    fs::rename(cluster.path("write.key"), cluster.path("leaked")).unwrap();
     cluster.start_all();
     assert_eq!(increment_once(&mut shop, b"n"), count + 1);
     cluster.ctl_until(&format!("transfer --to {down}"), Output::is_success);
     assert_keys(cluster, &expected);
-    assert!(!is_admitted(cluster, "leaked") && !is_admitted(cluster, "read.key"));
+    assert!(!is_admitted(cluster, "write.key") && !is_admitted(cluster, "read.key"));
     health_says(cluster, "key read is revoked");
     assert!(!health_says(cluster, "key write is revoked").stdout.contains("differs"));
 }
@@ -134,18 +133,22 @@ fn a_refusal_changes_nothing() {
     refused("clients add shop", "was revoked");
     fs::remove_file(cluster.path("shop.key")).unwrap();
     cluster.ctl("clients add shop").succeeds();
+}
 
-    // No file of a listed key is left.
+#[test]
+fn the_file_of_a_revoked_key_is_needed_until_its_entry_is_removed() {
+    let cluster = &secure(1);
+    cluster.ctl("clients revoke write").succeeds().prints("remove that entry before you delete");
+    health_says(cluster, "before you delete its file");
+    cluster.ctl("snapshot save backup").succeeds();
     cluster.kill_all();
-    for name in ["operate.key", "read.key", "write.key"] {
-        fs::remove_file(cluster.path(name)).unwrap();
+    fs::remove_file(cluster.path("write.key")).unwrap();
+    for options in ["", "--check-config", "--restore backup"] {
+        run(&mut cluster.node_command(1, options)).exits(2).warns("write.key: cannot be read");
     }
-    run(&mut cluster.node_command(1, "--check-config")).succeeds().warns("read is missing");
+    cluster.edit(WRITE_ENTRY, "");
     cluster.start_all();
-    put(&mut client(cluster, "shop.key"), b"k", b"v");
-    cluster.kill_all();
-    fs::remove_dir_all(cluster.path("data")).unwrap();
-    run(&mut cluster.node_command(1, "")).exits(2).warns("read.key: cannot be read");
+    assert_keys(cluster, &["operate", "read"]);
 }
 
 #[test]
@@ -158,13 +161,9 @@ fn a_first_key_does_not_close_an_open_cluster() {
 }
 
 #[test]
-fn a_node_in_memory_mode_rejoins_without_the_file_of_a_revoked_key() {
-    let cluster = &nodes(3).steady().encryption(Encryption::Required).start();
+fn a_change_in_memory_mode_warns_that_a_full_stop_undoes_it() {
+    let cluster = &nodes(1).steady().encryption(Encryption::Required).start();
     cluster.ctl_until("clients revoke write", Output::is_success).warns("log in memory");
-    fs::remove_file(cluster.path("write.key")).unwrap();
-    let id = cluster.followers()[0];
-    cluster.restart(id);
-    cluster.wait_until_ready(id);
 }
 
 #[test]
@@ -178,10 +177,6 @@ fn a_restore_keeps_the_changes_before_its_backup() {
     cluster.ctl("clients add later").succeeds();
     cluster.kill_all();
     fs::remove_dir_all(cluster.path("data")).unwrap();
-    fs::remove_file(cluster.path("read.key")).unwrap();
-    fs::rename(cluster.path("operate.key"), cluster.path("moved")).unwrap();
-    run(&mut cluster.node_command(1, "--restore backup")).exits(1).warns("operate is missing");
-    fs::rename(cluster.path("moved"), cluster.path("operate.key")).unwrap();
 
     cluster.start_with(1, "--restore backup");
     assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
@@ -190,7 +185,6 @@ fn a_restore_keeps_the_changes_before_its_backup() {
     cluster.wait_for_log(1, "Repeat any `hovercraft-ctl clients add`");
     cluster.ctl("clients add later").succeeds().warns("using the key");
     assert_value(&mut client(cluster, "later.key"), b"k", b"v");
-    cluster.edit(r#"(name: "read", may: read, file: "read.key"), "#, "");
     cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
 }
 

@@ -198,7 +198,9 @@ fn beginning<S: Service + Send + 'static>(
             beginning = Some(origin);
         }
     }
-    plan.set_first_access(&mut replica);
+    if !plan.access.is_open() {
+        replica.set_first_access(plan.access.clone());
+    }
     if let Some(origin) = beginning {
         replica.begin_with(origin);
     }

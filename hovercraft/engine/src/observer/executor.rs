@@ -57,7 +57,9 @@ impl<S: Service + Send + 'static> Executor<S> {
     pub(super) fn new(observer: Arc<Observer>, service: S, mut access: Publishing) -> Self {
         let plan = &observer.plan;
         let (mut replica, application) = new_halves(plan, service, Duration::ZERO);
-        plan.set_first_access(&mut replica);
+        if !plan.access.is_open() {
+            replica.set_first_access(plan.access.clone());
+        }
         access.follow(&replica);
         let (tap, began) = (Tap::default(), Instant::now());
         let (gateway, reply_max) = (Port::default(), plan.application.reply_max as usize);

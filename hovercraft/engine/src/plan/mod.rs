@@ -44,8 +44,6 @@ pub struct Plan {
     pub(crate) udp: UdpConfig,
     /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
-    /// The names of the keys that `access` lacks, because their files do not exist.
-    pub(crate) missing_keys: Vec<String>,
     /// The keys in force, and the certificate of the admin port.
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) dpdk: Option<DpdkOptions>,
@@ -169,11 +167,10 @@ impl Plan {
     pub fn new(cluster: Cluster, group: Option<&str>, id: Option<u8>) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
-        let missing_keys = cluster.missing_client_keys();
-        let warnings = check(&cluster, &missing_keys)?;
+        let warnings = check(&cluster)?;
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
         let raft = raft(&cluster, &group)?;
-        let access = cluster.load_access_except(&missing_keys)?.0;
+        let access = cluster.load_access()?.0;
         let certificate = cluster.certificate_files(&member.id.number().to_string());
         Ok(Self {
             credentials: Credentials::new(keys.clone(), access.clone(), certificate),
@@ -181,7 +178,6 @@ impl Plan {
             application: settings::application(&group),
             udp: settings::udp(&group, member),
             access,
-            missing_keys,
             dpdk: None,
             card: None,
             duplicates: Vec::new(),
@@ -206,20 +202,6 @@ impl Plan {
     #[must_use]
     pub fn with_profile(self, profile: Profile) -> Self {
         Self { profile, ..self }
-    }
-
-    /// Gives a replica the access list that applies until its log has one. An incomplete list never enters the log.
-    pub(crate) fn set_first_access(&self, replica: &mut replica::Replica) {
-        for name in &self.missing_keys {
-            tracing::warn!(
-                "the file of the client key {name} is missing, so this node admits clients only by the list in the \
-                 cluster's log. If the key was revoked, remove it from cluster.ron"
-            );
-            replica.await_access();
-        }
-        if self.missing_keys.is_empty() && !self.access.is_open() {
-            replica.set_first_access(self.access.clone());
-        }
     }
 
     /// Runs the trial restores of this node.
@@ -300,7 +282,7 @@ impl Plan {
 }
 
 /// Checks the limits of the lower layers that apply to every member. Returns warnings for the operator.
-pub(crate) fn check(cluster: &Cluster, missing_keys: &[String]) -> Result<Vec<Warning>, PlanError> {
+pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     if cluster.name.len() > NAME_MAX {
         let file = cluster.file.display().to_string();
         return Err(PlanError::Name { file, name: cluster.name.clone() });
@@ -310,7 +292,7 @@ pub(crate) fn check(cluster: &Cluster, missing_keys: &[String]) -> Result<Vec<Wa
     }
     let mut warnings = cluster.warnings.clone();
     warnings.extend(cluster.load_keys()?.and_then(|(_, warning)| warning));
-    warnings.extend(cluster.load_access_except(missing_keys)?.1);
+    warnings.extend(cluster.load_access()?.1);
     Ok(warnings)
 }
 

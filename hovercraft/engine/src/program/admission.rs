@@ -12,12 +12,11 @@ use std::io::ErrorKind;
 use std::net::UdpSocket;
 
 use hovercraft::wire::{ClusterKeys, KeyCheck};
-use hovercraft_config::{Cluster, ConfigError, Durability, Encryption, Group};
+use hovercraft_config::{Durability, Encryption};
 use hovercraft_health::check::Check;
 use hovercraft_health::failed_checks;
 use hovercraft_health::readiness::Fault;
 use hovercraft_tls::Refusal;
-use raft_core::ids::NodeId;
 
 use crate::admin_client::auth::get_under;
 use crate::admin_client::keys::KeyedNode;
@@ -84,23 +83,6 @@ pub(super) fn check(plan: &Plan) -> Result<Vec<String>, String> {
     let Some(reason) = reasons.first() else { return Ok(warnings) };
     let file = plan.cluster.file.display();
     Err(format!("this node cannot join the running cluster with {file}. {reason}. {REMEDY}"))
-}
-
-/// Fails for a missing file of a client key, if the node could take part in a bootstrap. Otherwise the log has the keys.
-/// A restore has its own check.
-pub(super) fn require_client_keys(plan: &Plan) -> Result<(), ConfigError> {
-    let is_needless = plan.missing_keys.is_empty()
-        || plan.restore.is_some()
-        || has_log(&plan.cluster, &plan.group, plan.member.id)
-        || ask_all(&plan.group, |it| has_joined(it.admin)).iter().any(|it| matches!(it, Ok(true)));
-    if is_needless { Ok(()) } else { plan.cluster.load_access().map(drop) }
-}
-
-/// Whether a member's data directory has a log file.
-pub(super) fn has_log(cluster: &Cluster, group: &Group, id: NodeId) -> bool {
-    let files = cluster.data_dir(group, id).and_then(|path| path.read_dir().ok());
-    let mut files = files.into_iter().flatten().flatten();
-    files.any(|file| file.path().extension().is_some_and(|it| it == "log"))
 }
 
 fn ask(admin: SocketAddr, keys: Option<&ClusterKeys>) -> Result<Peer, AdminError> {

@@ -62,7 +62,6 @@ pub(super) fn plan(
         restore_changed_clients: options.restore_changed_clients,
         ..plan.restoring(options.restore).restoring_open(options.restore_open)
     };
-    admission::require_client_keys(&plan)?;
     let known = services.find(&plan.cluster, &plan.group)?;
     let plan = match options.back_end {
         BackEnd::Udp => plan,

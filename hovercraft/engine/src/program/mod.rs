@@ -168,9 +168,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
 /// Runs all of a node's configuration checks, and prints the effective configuration.
 fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
-    let is_of_member = args.id.is_some() || args.group.is_some();
-    let missing_keys = if is_of_member { cluster.missing_client_keys() } else { Vec::new() };
-    let mut warnings = plan::check(&cluster, &missing_keys)?;
+    let mut warnings = plan::check(&cluster)?;
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
@@ -180,13 +178,9 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
         }
         features::check_xdp(group, false)?;
     }
-    if is_of_member {
+    if args.id.is_some() || args.group.is_some() {
         let plan = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?;
         plan.credentials.load_certificate()?;
-        admission::require_client_keys(&plan)?;
-        for name in missing_keys {
-            eprintln!("warning: the file of the client key {name} is missing");
-        }
         match admission::check(&plan) {
             Ok(unchecked) => unchecked.iter().for_each(|warning| eprintln!("warning: {warning}")),
             Err(why) => {
@@ -210,11 +204,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
 /// A text that names the file, the cause and the remedy.
 #[doc(hidden)]
 pub fn check_key_files(cluster: &Cluster, id: u8) -> Result<(), String> {
-    let has_log = |id| cluster.groups.iter().any(|group| admission::has_log(cluster, group, id));
-    let has_log = raft_core::ids::NodeId::new(id).is_some_and(has_log);
-    let needless = if has_log { cluster.missing_client_keys() } else { Vec::new() };
-    let loaded = cluster.load_keys().and(cluster.load_access_except(&needless));
-    loaded.map_err(|error| error.to_string())?;
+    cluster.load_keys().and(cluster.load_access()).map_err(|error| error.to_string())?;
     let Some([chain, key]) = cluster.certificate_files(&id.to_string()) else { return Ok(()) };
     let loaded = hovercraft_tls::Certificate::load(&chain, &key);
     loaded.map(drop).map_err(|why| format!("admin_tls: {why}"))

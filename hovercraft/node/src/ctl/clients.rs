@@ -86,21 +86,19 @@ fn compare(cli: &Context<'_>, seen: &Survey) -> Option<Vec<String>> {
     let (at, file) = (seen.leader()?.0, cli.cluster.file.display());
     let (mut in_force, record) = (in_force(cli, at).ok()?, record(cli, at).unwrap_or_default());
     let cluster = Cluster::load(&cli.cluster.file).ok()?;
-    let mut missing = cluster.missing_client_keys();
-    let mut listed = grants(&cluster.load_access_except(&missing).ok()?.0);
+    let mut listed = grants(&cluster.load_access().ok()?.0);
     let is_revoked =
         |one: &mut Grant| record.revoked.iter().any(|it| one.key.as_ref() == Some(&it.key));
-    let mut revoked = Vec::from_iter(listed.extract_if(.., is_revoked).map(|one| one.who));
-    revoked.extend(missing.extract_if(.., |name| {
-        record.revoked.iter().any(|it| it.is_named(name))
-            && in_force.iter().all(|it| it.who != *name)
-    }));
-    let mut notes = Vec::from_iter(revoked.iter().map(|name| {
-        format!("the client key {name} is revoked. Remove it from {file}, so that no new cluster admits it")
+    let revoked = listed.extract_if(.., is_revoked);
+    let mut notes = Vec::from_iter(revoked.map(|Grant { who, .. }| {
+        format!(
+            "the client key {who} is revoked. Remove its entry from {file} and the nodes' copies before you delete its \
+             file, because a node does not start if a listed file is missing"
+        )
     }));
     let is_added = |one: &Grant| record.keys.iter().any(|it| it.added && it.who == one.who);
     in_force.retain(|one| !is_added(one) || listed.iter().any(|it| it.who == one.who));
-    if missing.is_empty() && in_force != listed {
+    if in_force != listed {
         notes.push(format!(
             "the cluster's access list differs from the clients in {file}. A newly bootstrapped cluster would use \
              the file"

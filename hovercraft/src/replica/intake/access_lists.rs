@@ -89,15 +89,6 @@ impl Replica {
         }
     }
 
-    /// Admits no client until the log has a list. This is for a node that cannot read all keys of its file.
-    #[doc(hidden)]
-    pub fn await_access(&mut self) {
-        if self.dispatch.table().access.is_none() {
-            // A new `Arc` tells the driver.
-            (self.intake.access.closed, self.intake.access.list) = (true, Arc::default());
-        }
-    }
-
     /// Requests a new access list. Returns whether it is in force. Call this again until it is.
     ///
     /// # Errors

@@ -77,7 +77,7 @@ pub enum ListChangeError {
     )]
     Name,
     /// The key to add was revoked (A4).
-    #[error("the key in this file was revoked. Delete the file, or choose another one")]
+    #[error("the key in this file was revoked. Choose another file with --output")]
     AddsRevoked,
     /// The new list contradicts the record (A4). The text names each key and its remedy.
     #[error("the file is outdated. {0}")]
@@ -85,12 +85,6 @@ pub enum ListChangeError {
 }
 
 impl Revocation {
-    /// Whether the revoked key had this name.
-    #[must_use]
-    pub fn is_named(&self, name: &str) -> bool {
-        self.name == Self::recorded_name(name)
-    }
-
     /// The part of a name that a revocation keeps.
     #[must_use]
     pub fn recorded_name(name: &str) -> &str {

@@ -96,25 +96,19 @@ impl Differences {
 
 /// Applies the backup's additions and revocations to the plan's list. The error is the reason to refuse a bootstrap.
 pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
-    if plan.access.is_open() && plan.missing_keys.is_empty() {
+    if plan.access.is_open() {
         return Ok(());
     }
     let saved = plan.credentials.keys().and_then(|keys| origin.access(&keys));
     let sealed = origin.sealed_access().unwrap_or_default();
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
-    let is_revoked = |name: &&String| saved.revocations().iter().any(|it| it.is_named(name));
-    if let Some(name) = plan.missing_keys.iter().find(|name| !is_revoked(name)) {
-        return Err(format!(
-            "the file of the client key {name} is missing. Copy it here, or remove the key from cluster.ron"
-        ));
-    }
     let list = saved.replayed_on(&plan.access).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
     })?;
     if list.is_open() {
         return Err("all client keys in cluster.ron were revoked. List a new one".to_owned());
     }
-    (plan.access, plan.missing_keys) = (list, Vec::new());
+    plan.access = list;
     Ok(())
 }
 

@@ -150,7 +150,9 @@ pub(super) fn revoke(
         return Ok(format!("{}\n", json!({"who": name, "key": id})));
     }
     Ok(format!(
-        "Key {name} ({id}) is revoked. Save a new backup, because earlier ones still admit it.\n"
+        "Key {name} ({id}) is revoked. Save a new backup, because earlier ones still admit it.\n\
+         If a cluster.ron lists the key, remove that entry before you delete the key's file. A node does not start if a \
+         listed file is missing.\n"
     ))
 }
 
