@@ -189,6 +189,29 @@ fn a_restore_keeps_the_changes_before_its_backup() {
 }
 
 #[test]
+fn a_restore_with_changed_clients_inherits_only_the_revocations() {
+    let cluster = &secure(1);
+    for words in ["add leaked", "add shop", "revoke write"] {
+        cluster.ctl(&format!("clients {words}")).succeeds();
+    }
+    put(&mut cluster.client(), b"k", b"v");
+    cluster.ctl("snapshot save backup").succeeds();
+    cluster.ctl("clients revoke leaked").succeeds();
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+    let shop = r#"(name: "shop", may: write, file: "shop.key"), "#;
+    cluster.edit(WRITE_ENTRY, &format!("{WRITE_ENTRY}{shop}"));
+
+    cluster.start_with(1, "--restore backup --restore-changed-clients");
+    assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
+    assert_keys(cluster, &["operate", "read", "shop"]);
+    assert!(!is_admitted(cluster, "leaked.key") && !is_admitted(cluster, "write.key"));
+    cluster.wait_for_log(1, "leaves out the added client keys [leaked]");
+    cluster.ctl("clients add leaked").succeeds();
+    assert_value(&mut client(cluster, "leaked.key"), b"k", b"v");
+}
+
+#[test]
 fn the_list_shows_when_each_key_was_last_used() {
     let cluster = &secure(3);
     let unused = |name: &str| {

@@ -78,6 +78,8 @@ pub struct SealedKey {
     pub name: String,
     /// Its right.
     pub may: Right,
+    /// Whether it was added singly.
+    pub is_added: bool,
     secret: [u8; 16],
 }
 
@@ -255,7 +257,7 @@ impl AccessList {
             return None;
         }
         let mut keys = Vec::new();
-        let addresses = Self::parse(rest, |nonce, place, SealedKey { name, may, secret }| {
+        let addresses = Self::parse(rest, |nonce, place, SealedKey { name, may, secret, .. }| {
             keys.push(KeyGrant {
                 name,
                 key: ClientKey::new(masked(&secret, under, nonce, place)),
@@ -291,7 +293,8 @@ impl AccessList {
         for place in 0..count {
             let [may, secret @ .., len] = take::<18>(&mut rest)?;
             let name = str::from_utf8(rest.split_off(..usize::from(len))?).ok()?.to_owned();
-            found(&nonce, place, SealedKey { name, may: right(may)?, secret });
+            let is_added = matches!(Entry::of(&name), Entry::Added(_));
+            found(&nonce, place, SealedKey { name, may: right(may)?, is_added, secret });
         }
         let mut addresses = Vec::new();
         for _ in 0..*rest.split_off_first()? {

@@ -31,7 +31,8 @@ pub struct NodeArgs {
     /// Restore a backup that had a client access list although cluster.ron has none. Every client is then admitted
     #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
     pub(crate) restore_open: bool,
-    /// Restore a backup although cluster.ron has client keys, addresses or permissions that the backup lacks
+    /// Restore a backup although cluster.ron has client keys, addresses or permissions that the backup lacks. This
+    /// leaves out the keys from `hovercraft-ctl clients add` that cluster.ron does not list
     #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
     pub(crate) restore_changed_clients: bool,
     /// Run an observer instead of a member, with this admin address. An observer follows the log over TCP, and does not

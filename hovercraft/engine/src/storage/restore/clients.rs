@@ -1,5 +1,5 @@
 //! The access list of a restored cluster (design HC16g). It is that of the node's files, after the additions and
-//! revocations that the backup records.
+//! revocations that the backup records. The override leaves out the additions, which may have been revoked since.
 
 use core::time::Duration;
 
@@ -102,7 +102,7 @@ pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String>
     let saved = plan.credentials.keys().and_then(|keys| origin.access(&keys));
     let sealed = origin.sealed_access().unwrap_or_default();
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
-    let list = saved.replayed_on(&plan.access).map_err(|why| {
+    let list = saved.replayed_on(&plan.access, !plan.restore_changed_clients).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
     })?;
     if list.is_open() {
@@ -123,6 +123,7 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     let (sealed, addresses) =
         outline.ok_or("the backup's client access list is malformed. Use another file")?;
     let list = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let added = Vec::from_iter(sealed.iter().filter(|it| it.is_added).map(|it| it.name.clone()));
     let saved: Vec<_> = match &list {
         Some(list) => list.keys().iter().map(SavedKey::from).collect(),
         None => sealed
@@ -150,6 +151,20 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     }
     if !texts.is_empty() {
         warn!("the restore changes the client access list: {texts}");
+    }
+    let is_kept = |old: &SavedKey| {
+        let is_it =
+            |new: &KeyGrant| old.has_secret_of(new) || (old.key.is_none() && old.name == new.name);
+        plan.access.keys().iter().any(is_it)
+    };
+    let left_out = saved.iter().filter(|old| added.contains(&old.name) && !is_kept(old));
+    let left_out = Vec::from_iter(left_out.map(|old| old.name.as_str()));
+    if !left_out.is_empty() && !plan.access.is_open() {
+        warn!(
+            "the restore leaves out the added client keys [{}]. To admit one again, repeat its `hovercraft-ctl clients \
+             add` with its key file",
+            left_out.join(", ")
+        );
     }
     let names = Vec::from_iter(plan.access.keys().iter().map(|it| it.name.as_str()));
     warn!(
