@@ -1,6 +1,6 @@
 //! `hovercraft-ctl clients add`, `revoke` and `list` on real nodes (HC16h).
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 
 use hovercraft_config::Encryption;
 
@@ -149,6 +149,29 @@ fn the_file_of_a_revoked_key_is_needed_until_its_entry_is_removed() {
     cluster.edit(WRITE_ENTRY, "");
     cluster.start_all();
     assert_keys(cluster, &["operate", "read"]);
+}
+
+#[test]
+fn an_existing_file_is_used_only_if_it_is_private_and_never_silently() {
+    let cluster = &secure(1);
+    let (file, heading) =
+        (cluster.path("shop.key"), "# Written by `hovercraft-ctl clients add shop`.");
+    fs::write(&file, format!("{heading} Keep it secret.\n{}\n", "5a".repeat(32))).unwrap();
+    let refused = || drop(cluster.ctl("clients add shop").exits(1).warns("another user"));
+    let set_mode = |mode| fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+    for mode in [0o640, 0o602] {
+        set_mode(mode);
+        refused();
+    }
+    set_mode(0o600);
+    if rustix::process::geteuid().is_root() {
+        chown(&file, Some(1), None).unwrap();
+        refused();
+        chown(&file, Some(0), None).unwrap();
+    }
+    assert_keys(cluster, &["operate", "read", "write"]);
+    cluster.ctl("clients add shop --json").succeeds().warns("using the key in");
+    put(&mut client(cluster, "shop.key"), b"k", b"v");
 }
 
 #[test]

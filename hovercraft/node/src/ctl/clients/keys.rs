@@ -3,15 +3,15 @@
 //! Invariants:
 //! - C1. A new secret is durable in its file before it is sent. The file appears complete or not at all, and replaces
 //!   no other.
-//! - C2. An existing file is used only if this command has written it for the same name. A repeated command then sends
-//!   the same key, and no key that a file once listed comes back.
+//! - C2. An existing file is used only if this command has written it for the same name, and it is private to
+//!   the caller. A repeated command then sends the same key, and no other user can supply or know it.
 //! - C3. A new file is removed only if the cluster has certainly refused its key.
 
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{self, Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -22,6 +22,8 @@ use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::{Durability, KEY_VARIABLE, KeyFile};
 use hovercraft_engine::admin_client::hex;
 use hovercraft_engine::admin_client::responses::KeyRecord;
+use rustix::fs::{Mode, OFlags};
+use rustix::process::geteuid;
 use serde_json::json;
 use stdio::eprintln;
 
@@ -84,8 +86,10 @@ pub(super) fn add(
         }
         None => save_new_key(&path, name, &before).map_err(unusable)?,
     };
-    if !cli.json {
-        eprintln!("{} the key in {file}", if saved.is_some() { "using" } else { "saved" });
+    if saved.is_some() {
+        eprintln!("using the key in {file}, which already exists");
+    } else if !cli.json {
+        eprintln!("saved the key in {file}");
     }
     let id = key.id().to_string();
     let list = AccessList::new(vec![KeyGrant { name: name.clone(), key, may }], Vec::new());
@@ -179,9 +183,21 @@ fn heading(name: &str) -> String {
 /// The key that an earlier run has saved (C2). `None` if there is no file.
 fn saved_key(path: &Path, name: &str) -> io::Result<Option<ClientKey>> {
     let Ok(metadata) = path.symlink_metadata() else { return Ok(None) };
-    let text = if metadata.is_file() { fs::read_to_string(path)? } else { String::new() };
+    let exists = || io::Error::other("it exists, and is never overwritten");
+    if !metadata.is_file() {
+        return Err(exists());
+    }
+    // The checks apply to the open file, because the path can be replaced.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let opened = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let (metadata, text) = (opened.metadata()?, io::read_to_string(&opened)?);
     let file = KeyFile::from_text(&text).ok().filter(|_| text.starts_with(&heading(name)));
-    let file = file.ok_or_else(|| io::Error::other("it exists, and is never overwritten"))?;
+    let file = file.ok_or_else(exists)?;
+    if metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o077 != 0 {
+        return Err(io::Error::other(
+            "another user owns it or has access to it, so its key is not used",
+        ));
+    }
     sync_directory(path)?;
     Ok(Some(file.keys().first_mac().into()))
 }
