@@ -153,13 +153,8 @@ fn apply(
         };
         return Err((WRONG, format!("{} {why}", cli.cluster.file.display())));
     }
-    let at = leader(cli)?;
-    // Only a leader of an earlier release shows the record, as keys with a colon in their names.
-    if !open && in_force(cli, at).is_ok_and(|all| all.iter().any(|one| one.who.contains(':'))) {
-        let why = "the leader runs an earlier release, which would undo `clients add` and `clients revoke`. Upgrade it";
-        return Err((REFUSED, why.to_owned()));
-    }
-    command(cli, keys, at, patience, |key| sealed("apply", &list, key))
+    let check = |at| if open { Ok(()) } else { check_leader(in_force(cli, at)) };
+    command(cli, keys, leader(cli)?, patience, check, |key| sealed("apply", &list, key))
         .map_err(|failed| failed.failure)?;
     if is_client_key(cli) && locks_out(&list, keys) {
         eprintln!(
@@ -168,6 +163,22 @@ fn apply(
         );
     }
     Ok(table(cli, grants(&list)))
+}
+
+/// Checks a leader's response to `GET /clients` before it gets a new list. Only a leader of an earlier release shows the
+/// record of added and revoked keys, as keys with a colon in their names. An error has the status that the command would.
+fn check_leader(answer: Result<Vec<Grant>, AdminError>) -> Result<(), AdminError> {
+    match answer {
+        Ok(all) if all.iter().any(|one| one.who.contains(':')) => {
+            let text = "the leader runs an earlier release, which would undo `clients add` and `clients revoke`. \
+                        Upgrade it";
+            Err(AdminError::Refused { status: 409, text: text.to_owned() })
+        }
+        Ok(_) => Ok(()),
+        // The command would get the same response.
+        Err(why @ AdminError::Refused { status: 401 | 404, .. }) => Err(why),
+        Err(why) => Err(AdminError::Refused { status: 503, text: why.to_string() }),
+    }
 }
 
 /// The path of a command that carries a list.
@@ -183,17 +194,18 @@ struct Failed {
     is_uncertain: bool,
 }
 
-/// Sends a change to the leader, first at `at`, until it is in force.
+/// Sends a change to the leader, first at `at`, until it is in force. `check` precedes each attempt.
 fn command(
     cli: &Context<'_>,
     keys: &ClusterKeys,
     mut at: SocketAddr,
     patience: Duration,
+    check: impl Fn(SocketAddr) -> Result<(), AdminError>,
     path: impl Fn(Option<&MacKey>) -> String,
 ) -> Result<(), Failed> {
     let (begin, keys, mut is_uncertain) = (Instant::now(), sealing(keys), false);
     loop {
-        match command_of_key(at, cli.timeout, Some(&keys), &path) {
+        match check(at).and_then(|()| command_of_key(at, cli.timeout, Some(&keys), &path)) {
             Ok(_) => return Ok(()),
             Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
             Err(why) => {

@@ -94,7 +94,8 @@ pub(super) fn add(
     let id = key.id().to_string();
     let list = AccessList::new(vec![KeyGrant { name: name.clone(), key, may }], Vec::new());
     let list = list.map_err(|why| (WRONG, why.to_string()))?;
-    let sent = command(cli, keys, at, args.patience.or(PATIENCE), |key| sealed("add", &list, key));
+    let patience = args.patience.or(PATIENCE);
+    let sent = command(cli, keys, at, patience, |_| Ok(()), |key| sealed("add", &list, key));
     let after = record(cli, at).ok();
     if let Err(failed) = sent {
         // Another command may have added the key of this file.
@@ -139,7 +140,8 @@ pub(super) fn revoke(
     let id = in_force.or(revoked).ok_or_else(|| {
         (REFUSED, format!("the cluster has no key named {name}. Run `hovercraft-ctl clients list`"))
     })?;
-    command(cli, keys, at, args.patience.or(PATIENCE), |_| format!("/clients/revoke?key={id}"))
+    let path = |_: Option<&MacKey>| format!("/clients/revoke?key={id}");
+    command(cli, keys, at, args.patience.or(PATIENCE), |_| Ok(()), path)
         .map_err(|failed| failed.failure)?;
     // The record came from a leader that may not have applied the last list yet.
     let has_name = |(_, now): (_, KeyRecord)| now.keys.iter().any(|it| it.who == *name);
