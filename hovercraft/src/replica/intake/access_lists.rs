@@ -8,8 +8,8 @@
 //!   appends the upgrade entry that encrypting clients need.
 //! - G6. Where encryption is required, the addresses of a list admit no client.
 //! - G7. A leader derives a changed list from the last list in its log, once that is in force. No change is lost.
-//! - G8. A client key adds or revokes a key only while it may operate, and never revokes itself. So a key that can
-//!   administer the cluster always remains.
+//! - G8. A client key changes the list only while it may operate, and never revokes itself. So a revocation leaves a key
+//!   that can administer the cluster.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ pub enum AccessError {
     /// The list in force does not allow the change.
     #[error(transparent)]
     Change(#[from] ListChangeError),
-    /// The key that asks for the change would not remain as a way to administer the cluster.
+    /// The key that asks for the change may not operate, or would revoke itself.
     #[error(
         "the key of this command could no longer operate the cluster. Run it with the cluster key, or name another \
          key with `may: operate` in HOVERCRAFT_KEY"
@@ -138,6 +138,10 @@ impl Replica {
         if is_in_force {
             return Ok(true);
         }
+        // G8. It comes second, because a list that has removed its sender's key must still be reported as in force.
+        if by.is_some_and(|key| !self.current_access().is_some_and(|it| operates(it, key))) {
+            return Err(AccessError::LocksOut);
+        }
         for new in list.keys() {
             let Some(old) = self.intake.access.list.key(new.key.id()) else { continue };
             if old.key != new.key {
@@ -153,22 +157,24 @@ impl Replica {
         Ok(false)
     }
 
+    /// The list that a change applies to.
+    fn current_access(&self) -> Option<&AccessList> {
+        self.intake.access.logged.as_deref().or(self.intake.access.first.as_deref())
+    }
+
     /// The list that a change would produce (G8).
     fn changed_access(
         &self,
         change: &ListChange,
         by: Option<&ClientKey>,
     ) -> Result<AccessList, AccessError> {
-        let access = &self.intake.access;
         let sealed = self.dispatch.table().access.as_deref().unwrap_or_default();
-        let list = match access.logged.as_ref().or(access.first.as_ref()) {
+        let list = match self.current_access() {
             Some(current) => current.changed(change)?,
             None => AccessList::sealed_revocations(sealed).changed(change)?,
         };
-        let operates = |key: &ClientKey| {
-            list.key(key.id()).is_some_and(|one| one.key == *key && one.may == Right::Operate)
-        };
-        let is_allowed = matches!(change, ListChange::Replace(_)) || by.is_none_or(operates);
+        let is_allowed =
+            matches!(change, ListChange::Replace(_)) || by.is_none_or(|key| operates(&list, key));
         is_allowed.then_some(list).ok_or(AccessError::LocksOut)
     }
 
@@ -343,5 +349,68 @@ impl Replica {
         self.bind_own(index, &request, at, term, now);
         self.ordering.appended(Work::Write);
         Ok(index)
+    }
+}
+
+fn operates(list: &AccessList, key: &ClientKey) -> bool {
+    list.key(key.id()).is_some_and(|one| one.key == *key && one.may == Right::Operate)
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::replica::Settings;
+    use crate::replica::fixtures::settings;
+    use crate::wire::ClusterKeys;
+
+    fn grant(byte: u8) -> KeyGrant {
+        KeyGrant { name: format!("k{byte}"), key: ClientKey::new([byte; 16]), may: Right::Operate }
+    }
+
+    fn list(bytes: &[u8]) -> AccessList {
+        AccessList::new(bytes.iter().copied().map(grant).collect(), Vec::new()).unwrap()
+    }
+
+    /// Repeats a request as the admin port does, until it is in force or refused.
+    fn request(
+        replica: &mut Replica,
+        now: &mut Instant,
+        change: &ListChange,
+        by: u8,
+    ) -> Result<(), AccessError> {
+        for _ in 0..1_000 {
+            *now += Duration::from_millis(1);
+            replica.tick(*now);
+            replica.end_burst(*now);
+            while replica.poll_output().is_some() {}
+            match replica.request_access(*now, change, Some(&grant(by).key)) {
+                Ok(false) | Err(AccessError::Cluster(_)) => {}
+                done => return done.map(drop),
+            }
+        }
+        panic!("{change:?} is not in force");
+    }
+
+    #[test]
+    fn g8_a_change_that_waited_for_the_removal_of_its_key_is_refused() {
+        let (now, keys) = (&mut Duration::from_secs(1), Some(ClusterKeys::new([9; 32], None)));
+        let replica = &mut Replica::new(Settings { keys, ..settings() }, *now);
+        replica.bootstrap_with_newest_rules();
+        replica.set_first_access(list(&[1, 2, 3]));
+        let revoke = ListChange::Revoke(grant(1).key.id().to_string());
+        assert_eq!(request(replica, now, &revoke, 2), Ok(()));
+        for bytes in [&[2, 3, 4][..], &[]] {
+            let replace = ListChange::Replace(list(bytes));
+            assert_eq!(request(replica, now, &replace, 1), Err(AccessError::LocksOut));
+        }
+        // A list may remove its sender's key, which then cannot add itself.
+        assert_eq!(request(replica, now, &ListChange::Replace(list(&[3])), 2), Ok(()));
+        assert_eq!(
+            request(replica, now, &ListChange::Add(grant(2)), 2),
+            Err(AccessError::LocksOut)
+        );
+        assert_eq!(replica.current_access().unwrap().keys(), [grant(3)]);
     }
 }
