@@ -12,6 +12,7 @@
 //! - A3. Keys and revocations together number at most [`KEYS_MAX`]. A new key displaces the oldest revocation.
 //! - A4. No change admits a key whose revocation is recorded. Only a revocation or an empty list removes an added key.
 //! - A5. Adding or revoking a key never switches between a list with keys and one without.
+//! - A6. No change gives a key a name with these prefixes. A sealed list with any entry never unseals as an open list.
 
 use r2p2::signed::{ClientKey, KeyId};
 use thiserror::Error;
@@ -76,6 +77,11 @@ pub enum ListChangeError {
         "the name of an added key must have 1 to {ADDED_NAME_MAX} letters, digits, hyphens and underscores"
     )]
     Name,
+    /// The name of a key could be taken for a part of the record.
+    #[error(
+        "key {0} needs another name, because the prefixes `added:` and `revoked:` are reserved"
+    )]
+    Reserved(String),
     /// The key to add was revoked (A4).
     #[error("the key in this file was revoked. Choose another file with --output")]
     AddsRevoked,
@@ -137,6 +143,18 @@ impl AccessList {
     #[must_use]
     pub fn revocations(&self) -> &[Revocation] {
         &self.revoked
+    }
+
+    /// Checks that no key's name has a prefix of the record.
+    ///
+    /// # Errors
+    ///
+    /// [`ListChangeError::Reserved`].
+    pub fn check_names(&self) -> Result<(), ListChangeError> {
+        let is_reserved =
+            |one: &&KeyGrant| one.name.starts_with("added:") || one.name.starts_with("revoked:");
+        let reserved = self.keys.iter().find(is_reserved);
+        reserved.map_or(Ok(()), |one| Err(ListChangeError::Reserved(one.name.clone())))
     }
 
     /// A list with only the revocations of a sealed list. They need no key, and are not authenticated.
@@ -204,6 +222,7 @@ impl AccessList {
     }
 
     fn replaced(&self, new: &Self) -> Result<Self, ListChangeError> {
+        new.check_names()?;
         let revoked = new.keys.iter().filter(|one| self.is_revoked(one.key.id()));
         let revoked = revoked.map(|KeyGrant { name, .. }| {
             format!("Key {name} was revoked: remove it from the file")
@@ -295,7 +314,8 @@ impl AccessList {
             }
         }
         added.sort();
-        Some(Self { added, revoked, ..Self::new(keys, addresses).ok()? })
+        let list = Self { added, revoked, ..Self::new(keys, addresses).ok()? };
+        (!list.is_open() || list.revoked.is_empty()).then_some(list) // A6
     }
 }
 
@@ -343,6 +363,22 @@ mod tests {
     fn a5_no_single_key_opens_or_closes_a_cluster() {
         assert_eq!(list(&[]).changed(&Add(key(1))), Err(ListChangeError::NoKeys));
         assert_eq!(list(&[1]).changed(&revoke(1)), Err(ListChangeError::LastKey("k1".into())));
+    }
+
+    #[test]
+    fn a6_a_reserved_name_is_refused_and_never_opens_a_list() {
+        let under = MacKey::derive(&[1; 32]);
+        for name in ["revoked:a:b", "added:a"] {
+            let sole = AccessList::new(vec![KeyGrant { name: name.into(), ..key(1) }], Vec::new())
+                .unwrap();
+            assert!(
+                AccessList::unseal(&sole.seal(&under, 1), &under).is_none_or(|it| !it.is_open())
+            );
+            assert_eq!(
+                list(&[2]).changed(&Replace(sole)),
+                Err(ListChangeError::Reserved(name.into()))
+            );
+        }
     }
 
     #[test]
