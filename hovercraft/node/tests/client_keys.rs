@@ -1,5 +1,7 @@
 //! `hovercraft-ctl clients add`, `revoke` and `list` on real nodes (HC16h).
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 
 use hovercraft_config::Encryption;
@@ -104,6 +106,41 @@ fn a_stale_file_undoes_no_change_and_a_corrected_one_applies() {
     assert!(!cluster.ctl("health").stdout.contains("cluster.ron"));
     cluster.edit(shop, WRITE_ENTRY);
     cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
+}
+
+#[test]
+fn apply_checks_the_leader_before_each_attempt() {
+    let cluster = &nodes(1).client_keys().start();
+    cluster.ctl_until("clients list", Output::is_success);
+    let members = cluster.get(1, "/members");
+    cluster.kill(1);
+    // A leader of 0.3.0, which shows a revocation only after the first attempt.
+    let listener = wait_for("the free port", || TcpListener::bind(cluster.admin(1)).ok());
+    let leader = thread::spawn(move || {
+        let challenge = json!({"challenge": "00".repeat(16)}).to_string();
+        let recorded = r#"[{"who": "revoked:0001:old", "key": "0002", "may": "read"}]"#;
+        let (mut script, mut asked) =
+            (vec![(200, recorded), (503, ""), (200, "[]"), (500, "")], Vec::new());
+        while !script.is_empty() {
+            let mut stream = listener.accept().unwrap().0;
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            let (status, body) = match head[0].split([' ', '?']).nth(1).unwrap() {
+                "/members" => (200, members.as_str()),
+                "/challenge" => (200, challenge.as_str()),
+                path => {
+                    asked.push(path.to_owned());
+                    script.pop().unwrap()
+                }
+            };
+            let text =
+                format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(text.as_bytes()).unwrap();
+        }
+        asked
+    });
+    cluster.ctl("clients apply").exits(1).warns("would undo");
+    assert_eq!(leader.join().unwrap(), ["/clients", "/clients", "/clients/apply", "/clients"]);
 }
 
 #[test]
