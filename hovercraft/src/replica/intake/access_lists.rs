@@ -79,11 +79,9 @@ impl Replica {
     ///
     /// # Panics
     ///
-    /// If this node has no cluster key, or runs in mode `unreplicated`. If a key's name begins with `added:` or
-    /// `revoked:`, which no name in cluster.ron does.
+    /// If this node has no cluster key, or runs in mode `unreplicated`.
     pub fn set_first_access(&mut self, list: AccessList) {
         assert!(self.settings.keys.is_some() && self.settings.mode != Mode::Unreplicated, "HC16");
-        assert_eq!(list.check_names(), Ok(()), "HC16h");
         if self.dispatch.table().access.is_none() && !list.is_open() {
             self.intake.access.closed = true;
             self.intake.access.list = Arc::new(list.without_keys());
