@@ -98,15 +98,6 @@ struct Rig {
 impl Rig {
     /// A half that has executed enough quick requests to time them in runs.
     fn warm(flush_takes: Duration) -> Self {
-        Self::cold(flush_takes).warmed()
-    }
-
-    fn warmed(mut self) -> Self {
-        self.serve(&[Duration::from_nanos(500); 256]);
-        self
-    }
-
-    fn cold(flush_takes: Duration) -> Self {
         let timed = Timed { flush_takes, ..Timed::default() };
         let settings =
             ApplicationSettings { answer_ttl: SLOW, long_answer_bytes: 1, reply_max: 8, seed: 1 };
@@ -117,7 +108,9 @@ impl Rig {
                 .unwrap();
         let (shared, mailbox) = (Arc::clone(&timed.shared), link::mailbox([None, None]).1);
         let half = ApplicationHalf::new(timed, application, ring, shared, mailbox, None, 8, desk);
-        Self { half, commands, index: LogIndex::ZERO }
+        let mut rig = Self { half, commands, index: LogIndex::ZERO };
+        rig.serve(&[Duration::from_nanos(500); 256]);
+        rig
     }
 
     /// Executes requests that all wait in the ring. Returns the wait of each reply, and the number of flushes.
@@ -167,11 +160,10 @@ fn p3_a_cheap_flush_is_frequent_and_a_system_call_is_not() {
 #[test]
 fn a_thread_with_both_halves_executes_more_quick_commands_per_turn() {
     let flushes = |apart| {
-        // The real cycle counter would decide how many tokens for flushes the warm-up leaves.
-        let mut rig = Rig::cold(Duration::ZERO);
-        rig.half.ignore_cycle_counter();
-        let mut rig = rig.warmed();
+        let mut rig = Rig::warm(Duration::ZERO);
         rig.half.set_apart(apart);
+        // This uses up the warm-up's tokens for flushes. Their number depends on the real cycle counter.
+        rig.serve(&[Duration::ZERO; 256]);
         rig.serve(&[Duration::ZERO; 256]).1
     };
     assert_eq!([flushes(true), flushes(false)], [8, 1]);
