@@ -67,8 +67,11 @@ fn a_trace_that_is_off_keeps_nothing_and_a_copy_is_off() {
 fn no_event_is_half_read() {
     let mut trace = Trace::new(8, NodeId::default(), 0);
     let reader = trace.reader().unwrap();
+    // The writer goes on until the reader has had a turn, which a busy machine can delay.
+    let (has_read, was_read) = std::sync::mpsc::channel::<()>();
     let writer = thread::spawn(move || {
-        for number in 1..=2_000_000_u64 {
+        let is_needed = |&number: &u64| number <= 2_000_000 || was_read.try_recv().is_err();
+        for number in (1..=500_000_000).take_while(is_needed) {
             trace.at(Duration::from_nanos(number));
             trace.record(Phase::Complete, index(number), &id(number));
         }
@@ -78,6 +81,9 @@ fn no_event_is_half_read() {
         for event in reader.read() {
             let TraceEvent { sequence, at_ns, index, id: found, .. } = event;
             assert_eq!((at_ns, index, found), (sequence, sequence, id(sequence)));
+            if seen == 0 {
+                let _ = has_read.send(());
+            }
             seen += 1;
         }
     }
