@@ -90,7 +90,8 @@ pub const VERSION: u8 = 1;
 ///   encrypted packets.
 /// - 7 adds message 35, which tells a follower that its disk was rolled back.
 ///   Its messages 36 and 37 check the retries of reads. Its nodes can undo a change of the service's version.
-pub const PROTOCOL: u16 = 7;
+/// - 8 adds keys that HKDF derives. Its upgrade entry enables them.
+pub const PROTOCOL: u16 = 8;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.
 pub(crate) const ORDERED_SESSIONS: u16 = 5;
@@ -98,8 +99,11 @@ pub(crate) const ORDERED_SESSIONS: u16 = 5;
 /// The protocol level that introduced the faster body hash (design HC6b) and the faster MAC of clients (wire.md 9).
 pub(crate) const FAST_HASHES: u16 = 6;
 
+/// The protocol level that introduced keys that HKDF derives.
+pub(crate) const HKDF_KEYS: u16 = 8;
+
 /// The level to which this release upgrades a cluster: the last one that changed entries or how they are applied.
-pub(crate) const NEWEST_RULES: u16 = FAST_HASHES;
+pub(crate) const NEWEST_RULES: u16 = HKDF_KEYS;
 
 /// Bytes before the entries.
 pub const HEAD_LEN: usize = 112;

@@ -6,6 +6,8 @@
 
 pub mod access;
 pub mod fast_mac;
+#[doc(hidden)]
+pub mod kdf;
 pub mod keys;
 pub mod limits;
 pub mod middlebox;
