@@ -179,6 +179,7 @@ impl<T: Transport> Sender<'_, '_, T> {
             self.thread.transport.flush();
             self.take_turn();
         }
+        self.count_packets();
     }
 
     /// S3.
@@ -311,14 +312,19 @@ impl<T: Transport> Sender<'_, '_, T> {
         let ticked = self.take_completions(wait);
         self.thread.gauge.set_open(self.pending.len());
         if ticked {
-            let packets = self.thread.transport.new_packets();
-            let phase = self.job.phases.place_of(self.elapsed());
-            let counts = &mut self.recording.measures.phases[phase].counts;
-            counts.nacks += packets.nacks;
-            counts.retries += packets.retries;
-            self.thread.gauge.add(Count::Nacks, packets.nacks);
-            self.thread.gauge.add(Count::Retries, packets.retries);
+            self.count_packets();
         }
+    }
+
+    /// Adds the refusals and retries since the last call to the present phase.
+    fn count_packets(&mut self) {
+        let packets = self.thread.transport.new_packets();
+        let phase = self.job.phases.place_of(self.elapsed());
+        let counts = &mut self.recording.measures.phases[phase].counts;
+        counts.nacks += packets.nacks;
+        counts.retries += packets.retries;
+        self.thread.gauge.add(Count::Nacks, packets.nacks);
+        self.thread.gauge.add(Count::Retries, packets.retries);
     }
 
     /// Polls the connections. Returns whether a tick has passed.
