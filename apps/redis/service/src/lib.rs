@@ -104,7 +104,7 @@ impl Redis {
         Self::start_as(Role::Live, program)
     }
 
-    /// Starts a server for a trial restore, which is all that it may be used for (R5). It ends with the calling thread.
+    /// Starts a server for a trial restore or a backup (R5). It ends with the calling thread.
     /// `obstacle` gets the reason if the restore fails because of this machine.
     ///
     /// # Errors

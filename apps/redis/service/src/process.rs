@@ -76,7 +76,7 @@ pub(crate) fn identify(role: Role, program: &Path) -> Result<String, ServerError
     }
 }
 
-/// Whether a server executes the log, or only loads a snapshot on trial.
+/// Whether a server executes the log, or only serves a trial restore or a backup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Role {
     Live,

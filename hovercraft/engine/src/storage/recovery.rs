@@ -6,6 +6,8 @@
 
 pub(crate) mod running;
 
+pub use running::{NoInstance, is_for_backup};
+
 use hovercraft::snapshot::SnapshotHead;
 use raft_core::ids::{Member, NodeSet};
 

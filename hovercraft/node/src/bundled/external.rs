@@ -1,8 +1,10 @@
 //! The services that run another program: `redis` and `server`.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use hovercraft_config::Group;
+use hovercraft_engine::storage::recovery::{NoInstance, is_for_backup};
 use hovercraft_engine::{DataDirs, Services};
 use hovercraft_machine::Runtime;
 use hovercraft_storage::Name;
@@ -12,7 +14,7 @@ use server_service::{Server, Storage};
 
 pub(super) fn add_to(services: Services) -> Services {
     services
-        .with("redis", |_, _| Redis::start_or_end().into_machine())
+        .with("redis", |_, _| make_redis().into_machine())
         .with_isolated_trials(
             |_, obstacle| match Redis::start_spare(obstacle) {
                 Ok(spare) => Ok(Box::new(spare.into_machine())),
@@ -25,6 +27,15 @@ pub(super) fn add_to(services: Services) -> Services {
             |group, obstacle| Ok(Box::new(Runtime::new(Server::spare(group, obstacle)))),
             server_service::work_dir,
         )
+}
+
+/// The installed server may have changed since the node started. A backup then fails, and the node continues.
+fn make_redis() -> Redis {
+    if !is_for_backup() {
+        return Redis::start_or_end();
+    }
+    Redis::start_spare(Arc::default())
+        .unwrap_or_else(|error| resume_unwind(Box::new(NoInstance(error.to_string()))))
 }
 
 fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {

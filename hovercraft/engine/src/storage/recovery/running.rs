@@ -1,5 +1,6 @@
 //! The state at the end of a running node's log.
 
+use core::cell::Cell;
 use core::fmt;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,6 +23,20 @@ pub(crate) struct Tail {
     pub(crate) entries: Vec<Record>,
 }
 
+thread_local! {
+    static IS_EXTENDING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Why a backup's instance of the service cannot start. Its constructor unwinds with this instead of ending the node.
+#[derive(Debug)]
+pub struct NoInstance(pub String);
+
+/// Whether an instance of the service that this thread creates is only for a backup.
+#[must_use]
+pub fn is_for_backup() -> bool {
+    IS_EXTENDING.get()
+}
+
 type Extend = dyn Fn(&Plan, &mut Taken, &Tail) -> Result<Taken, String> + Send + Sync;
 
 /// Executes entries on a copy of the node's service. Hides the service's type.
@@ -31,8 +46,13 @@ impl Extender {
     pub(crate) fn new<S: Service + Send + 'static>(make: Make<S>) -> Self {
         Self(Box::new(move |plan, taken, tail| {
             let replay = || steps::replaying(tail.verdicts(), || extend(plan, &*make, taken, tail));
+            IS_EXTENDING.set(true);
             let extended = catch_unwind(AssertUnwindSafe(replay));
-            extended.unwrap_or_else(|_| Err("the service panicked on its own snapshot".to_owned()))
+            IS_EXTENDING.set(false);
+            extended.unwrap_or_else(|cause| match cause.downcast::<NoInstance>() {
+                Ok(why) => Err(why.0),
+                Err(_) => Err("the service panicked on its own snapshot".to_owned()),
+            })
         }))
     }
 
