@@ -152,6 +152,23 @@ impl Replica {
         peers.fold(NodeSet::EMPTY, |set, peer| set.or(NodeSet::only(peer.member.id)))
     }
 
+    /// Whether a set of IDs includes this voter. While a member is replaced, its ID has two incarnations (HC3a). A leader
+    /// then includes those that answer it, and a follower the newer one.
+    pub(super) fn includes(&self, ids: NodeSet, voter: Member) -> bool {
+        let configuration = self.core.configuration();
+        let is_present = || match self.leads() {
+            true => (self.followers().chain([self.own_peer()]))
+                .any(|peer| peer.member == voter && peer.answers),
+            false => configuration.voters.contains(&voter),
+        };
+        ids.contains(voter.id) && (configuration.incarnation_of(voter.id).is_some() || is_present())
+    }
+
+    /// Whether the voters that these IDs include are a majority.
+    pub(super) fn is_majority(&self, ids: NodeSet) -> bool {
+        self.core.is_quorum(|voter| self.includes(ids, voter))
+    }
+
     fn peer(
         &self,
         member: Member,

@@ -273,8 +273,9 @@ impl Replica {
         if counted != configuration.electorate() {
             self.monitor.reports_left = SAMPLES;
         }
+        let has_majority = self.is_majority(counted);
         let lacking = &mut self.monitor.without_majority;
-        *lacking = if configuration.is_quorum(counted) { 0 } else { lacking.saturating_add(1) };
+        *lacking = if has_majority { 0 } else { lacking.saturating_add(1) };
         let hint = lacking.checked_sub(HINT_AFTER + 1).and_then(|it| {
             if it < HINTS {
                 Some(it)

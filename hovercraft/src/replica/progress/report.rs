@@ -71,15 +71,13 @@ impl Replica {
         // A voter behind a blocked path cannot get long requests, or cannot pass them on.
         let sound = able.without(self.monitor.paths.blocked());
         // If too few are sound, the voters that count evidently suffice. One service that keeps up must remain.
-        let present =
-            [sound, able].into_iter().find(|&it| configuration.is_quorum(it)).unwrap_or(all);
+        let present = [sound, able].into_iter().find(|&it| self.is_majority(it)).unwrap_or(all);
         let spare = |half: &[Member]| {
-            let there = half.iter().filter(|member| present.contains(member.id)).count();
+            let there = half.iter().filter(|&&voter| self.includes(present, voter)).count();
             u8::try_from(there.checked_sub(half.len() / 2 + 1)?).ok()
         };
         let halves = [&configuration.voters, &configuration.outgoing];
-        let is_dispensable =
-            |&one: &NodeSet| one != able && configuration.is_quorum(present.without(one));
+        let is_dispensable = |&one: &NodeSet| one != able && self.is_majority(present.without(one));
         let lasts = now.saturating_sub(self.monitor.stalled_at.unwrap_or(now));
         Progress {
             stall: self.stall(now).map(|stall| (stall, lasts + self.settings.election_timeout_max)),
@@ -128,8 +126,8 @@ impl Replica {
         let counted = if self.leads() {
             let is_stuck = monitor.stuck > SAMPLES && core.commit() <= monitor.newest().commit;
             // After slow votes, check-quorum lets a leader that is cut off stay for longer (HC19f).
-            let is_cut_off = monitor.term.1 > SAMPLES
-                && !core.configuration().is_quorum(self.peers_that(Peer::answers));
+            let is_cut_off =
+                monitor.term.1 > SAMPLES && !self.is_majority(self.peers_that(Peer::answers));
             if is_of_term && (is_stuck || is_cut_off) {
                 return Some(Stall::Commit);
             }
