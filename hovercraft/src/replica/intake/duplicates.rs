@@ -126,6 +126,10 @@ impl Replica {
             self.store.client_copy(at, origin, true);
             self.pool.give_back(request.body);
         } else {
+            // A silent drop would not slow down the client that fills the set (HC20a).
+            if costs && key.id.session != 0 && !self.store.has_room(request.body.len()) {
+                self.refuse_until_later(now, &asker);
+            }
             self.store_from_client(key, origin, request.body);
         }
         if is_starved && self.intake.overload.is_expiring(now) {

@@ -214,6 +214,12 @@ impl Replica {
         if self.load().1 < limit + reserve {
             return false;
         }
+        self.refuse_until_later(now, asker);
+        true
+    }
+
+    /// Refuses a request for overload, and names when to retry it.
+    pub(super) fn refuse_until_later(&mut self, now: Instant, asker: &AnswerTo) {
         let pause = self.intake.overload.next_pause(now, self.delay_target());
         self.intake.overload.refused_at = now;
         self.counters.refused_overload += 1;
@@ -225,7 +231,6 @@ impl Replica {
             asker.client.socket(),
             refusal,
         );
-        true
     }
 
     /// Notifies the client if the cancelled request was not executed (HC20c). Called before the committed cancellation

@@ -194,6 +194,11 @@ fn hc27_seeds_with_rare_stalls_pass() {
         957_013_894,
         // A leader whose disk hangs keeps its only follower fetching new bodies.
         958_000_044,
+        // A leader whose disk hangs counts a replaced member's new incarnation among the outgoing voters.
+        964_004_977,
+        964_014_837,
+        // One client keeps the leader's unordered set full.
+        964_005_816,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
