@@ -286,6 +286,21 @@ tests:
           - {labels: '{instance="stuck"}', value: 1}
           - {labels: '{instance="slow"}', value: 1}
 
+  - name: A missing observer across an election, beside a member that is cut off
+    interval: 1m
+    input_series:
+      - {series: 'hovercraft_missing_observers{job="gone", instance="one"}', values: 1x8}
+      - {series: 'hovercraft_has_leader{job="gone", instance="one"}', values: 1 1 1 1 1 0 1 1 1}
+      - {series: 'hovercraft_missing_observers{job="cut", instance="one"}', values: 1x8}
+      - {series: 'hovercraft_has_leader{job="cut", instance="one"}', values: '0x8'}
+      - {series: 'hovercraft_missing_observers{job="cut", instance="two"}', values: '0x8'}
+      - {series: 'hovercraft_has_leader{job="cut", instance="two"}', values: 1x8}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="HovercraftObserverMissing", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{job="gone"}', value: 1}
+
   - name: An observer that cannot retain its log, beside one that can
     interval: 1m
     input_series:

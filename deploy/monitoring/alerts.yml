@@ -421,6 +421,18 @@ groups:
           description: Its state and its backups are out of date. Read `problem` and `stopped` in its /status.
           docs: docs/operations/health.md, check observer
 
+      - alert: HovercraftObserverMissing
+        # A member that is cut off hears no observer. The window bridges elections.
+        expr: max by (job) (hovercraft_missing_observers and max_over_time(hovercraft_has_leader[2m]) == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An observer of {{ $labels.job }} is stopped or cut off, or the members refuse its key.
+          description: >-
+            `hovercraft-ctl health` names it. If it is no longer needed, run `hovercraft-ctl observers remove`.
+          docs: docs/operations/health.md, check observer-missing
+
       - alert: HovercraftRetentionFailing
         expr: hovercraft_observer_retention_failing == 1
         for: 5m

@@ -9,6 +9,7 @@ use hovercraft_integrity::comparison::Comparison;
 
 use crate::check::Check;
 use crate::facts::{Denial, Failure};
+use crate::known_observers::KnownObserver;
 use crate::noticed::{Namesake, Problem};
 use crate::probe::ProbeError;
 use crate::progress::ProgressReport;
@@ -122,6 +123,9 @@ pub enum Cause {
         address: SocketAddr,
         reason: String,
     },
+    ObserverGone(Box<KnownObserver>),
+    /// It is missing, and no member accepts a key that it last reported.
+    ObserverRefused(Box<KnownObserver>),
     ObserverSnapshotFails {
         address: SocketAddr,
         fault: String,
@@ -236,6 +240,7 @@ impl Cause {
             Self::ChangePending(_) | Self::ChangeInProgress => Check::Change,
             Self::SeveralClusters { .. } => Check::Cluster,
             Self::StaleObserver { .. } => Check::Observer,
+            Self::ObserverGone(_) | Self::ObserverRefused(_) => Check::ObserverMissing,
             Self::ObserverSnapshotFails { .. } | Self::SnapshotFails { .. } => Check::Snapshot,
             Self::ReplayReordered { .. } => Check::ReplayOrder,
             Self::RestoreReordered { .. } => Check::RestoreOrder,

@@ -239,8 +239,13 @@ checks! {
         }
         Observer = "observer" {
             cause: "An observer has reported to a member that it is [stale](observers.md#monitor-an-observer).",
-            remedy: "Read the reason in the finding, and the observer's log. Stop the observer if it is no longer \
-                needed.",
+            remedy: "Read the reason in the finding, and the observer's log. Stop and remove an observer that is no \
+                longer needed.",
+        }
+        ObserverMissing = "observer-missing" {
+            cause: "A [known observer](observers.md#the-record-of-observers) has not reported for 30 s. It is stopped \
+                or cut off, or the members refuse its key.",
+            remedy: "Start it, or give it the current cluster key. If it is no longer needed, run `observers remove`.",
         }
         Entry = "entry" {
             cause: "No majority serves, and the service has been executing one entry for over a second.",

@@ -41,6 +41,8 @@ pub mod fixtures;
 #[doc(hidden)]
 pub mod keys;
 #[doc(hidden)]
+pub mod known_observers;
+#[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
 pub mod noticed;

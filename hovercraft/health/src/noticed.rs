@@ -9,6 +9,7 @@ use hovercraft_integrity::comparison::Comparison;
 use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
+use crate::known_observers::KnownObserver;
 use crate::limits::Values;
 
 /// The response to `GET /noticed`.
@@ -61,9 +62,9 @@ pub struct Noticed {
     /// The observers that have recently told this node that they are stale, with their reasons.
     #[serde(default)]
     pub stale_observers: Vec<(SocketAddr, String)>,
-    /// The cluster keys of the observers that have recently contacted this node. Earlier releases do not send it.
+    /// Its record of observers, including the removed ones. Earlier releases do not send it.
     #[serde(default)]
-    pub observer_keys: Vec<ObserverKeys>,
+    pub observers: Vec<KnownObserver>,
     /// The entry in which its server is busy. Release 0.2.0 does not send it.
     pub slow_entry: Option<SlowEntry>,
     /// The setting `encryption` that is in force. Release 0.2.0 does not send it.
@@ -98,31 +99,6 @@ impl Noticed {
 
     pub(crate) fn has_encryption(&self, setting: Encryption) -> bool {
         self.encryption_word() == encryption_word(setting)
-    }
-}
-
-/// An observer's cluster keys, by their check values.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[non_exhaustive]
-pub struct ObserverKeys {
-    /// Its admin address. An observer of an earlier release reports neither that nor a second key.
-    pub address: Option<SocketAddr>,
-    /// Its first key.
-    pub sends: String,
-    /// Its second key.
-    pub accepts: Option<String>,
-    /// The time since its last request.
-    pub silent_ms: u64,
-}
-
-impl ObserverKeys {
-    /// Three of the intervals at which a running observer probes all its sources.
-    pub const SILENT_MS: u64 = 30_000;
-
-    /// Whether both describe one observer. Observers without an address are told apart only by their keys.
-    #[must_use]
-    pub fn is_same_observer(&self, other: &Self) -> bool {
-        self.address == other.address && (self.address.is_some() || self.sends == other.sends)
     }
 }
 

@@ -94,6 +94,12 @@ pub enum Remedy {
     StartOrCancel {
         id: u8,
     },
+    StartObserver {
+        address: SocketAddr,
+    },
+    GiveObserverKey {
+        address: SocketAddr,
+    },
     /// Tells the leader the new address of a member.
     Readdress {
         id: u8,

@@ -10,6 +10,7 @@ use crate::machines::streams::event;
 use crate::support::*;
 
 mod damage;
+mod record;
 mod retention;
 
 /// An observer of a cluster.
@@ -212,6 +213,8 @@ fn the_log_needs_the_cluster_key() {
         assert!(matches!(refused, Err(AdminError::Refused { status: 401, .. })), "{refused:?}");
     };
     assert_refused(1, "/log?from=0");
+    assert_refused(1, "/observers/merge?entries=5b5d");
+    assert_refused(1, "/observers/remove?address=127.0.0.1:1");
     write_other_key(&cluster, &[]);
     let observer = Observer::start(&cluster, "--config other.ron");
     assert_eq!(observer.says("problem", "another cluster key")["applied"], 0);

@@ -35,6 +35,7 @@ fn healthy_cluster() {
             "hovercraft-ctl --json compare",
             "hovercraft-ctl --json config",
             "hovercraft-ctl --json members list",
+            "hovercraft-ctl --json observers list",
             "hovercraft-ctl --json limits show",
             "hovercraft-ctl --json limits apply",
             "hovercraft-ctl --json settings show",
@@ -72,6 +73,8 @@ fn healthy_cluster() {
     cases.metrics("leader", leader, "hovercraft_");
     cluster.wait_until_ready(OBSERVER);
     cluster.stop(OBSERVER);
+    cases.define("{observer}", &cluster.admin(OBSERVER).to_string());
+    cases.poll("healthy", &["hovercraft-ctl --json observers remove {observer}"]);
     cluster.start_with(OBSERVER, "--retain-log 1h");
     cluster.wait_until_ready(OBSERVER);
     cases.routes("observer", || OBSERVER, &["/livez", "/readyz", "/status"]);
@@ -81,6 +84,7 @@ fn healthy_cluster() {
         &[
             "hovercraft-ctl --json transfer --to 9",
             "hovercraft-ctl --json members promote --id 9",
+            "hovercraft-ctl --json observers remove 127.0.0.1:1",
             "hovercraft-ctl --json trace --index 999999",
             "hovercraft-ctl --json server status",
         ],

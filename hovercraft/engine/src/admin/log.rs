@@ -8,7 +8,8 @@
 //! | `from=I` | sends the entries from this index on, or a snapshot first. Without it, only the position is sent |
 //! | `retain` | keeps new entries for a while, because the observer may fail over to this node |
 //! | `observer=HEX`, `stale=HEX` | the observer at this address is stale for this reason, or without `stale` is not |
-//! | `address=HEX`, `keys=A,B` | the observer's admin address, and the check values of its one or two cluster keys |
+//! | `report=HEX` | the observer's identity, admin address and cluster keys (`shipping/known.rs`) |
+//! | `relayed=HEX` | the same for the observers that follow it |
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -19,10 +20,9 @@ use tracing::info;
 
 use super::auth::Guard;
 use crate::admin_client::hex;
-use crate::admin_client::responses::ObserverKeys;
 use crate::http::{Answer, Content, Request, Status, write, write_head};
 use crate::shipping::frames::{Frame, FrameWriter};
-use crate::shipping::{Shipping, Stream};
+use crate::shipping::{Shipping, Stream, known};
 
 /// What a valid request gets.
 enum Granted<'a> {
@@ -37,16 +37,15 @@ pub(crate) fn answer(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let own_keys = guard.cluster.clone();
-    let granted = |key: MacKey| Ok((key, grant(shipping, group, request)?));
+    let granted = |key: MacKey| {
+        check_group(group, request)?;
+        note_observers(shipping, request, own_keys.as_ref().map(|own| used_key(own, &key)));
+        Ok((key, grant(shipping, request)?))
+    };
     let (key, granted) = match guard.cluster_key_of(request).and_then(granted) {
         Ok(both) => both,
         Err(refused) => return write(out, &refused),
     };
-    if let Some(own) = &own_keys {
-        shipping
-            .observer_keys
-            .report(reported_keys(request).unwrap_or_else(|| used_key(own, &key)));
-    }
     write_head(out, Status::Ok, Content::Bytes, &[])?;
     let mut frames = FrameWriter::new(out, key, request.target);
     match granted {
@@ -60,41 +59,22 @@ pub(crate) fn answer(
     }
 }
 
-fn reported_keys(request: &Request<'_>) -> Option<ObserverKeys> {
-    let address = text_of(hex::parse(request.field("address")?)?)?.parse().ok()?;
-    let check =
-        |digits| Some(KeyCheck::from_wire(u32::from_str_radix(digits, 16).ok()?).to_string());
-    let mut keys = request.field("keys")?.split(',').map_while(check);
-    let mut reported = ObserverKeys::default();
-    reported.address = Some(address);
-    reported.sends = keys.next()?;
-    reported.accepts = keys.next();
-    Some(reported)
-}
-
-/// What the MAC of its request shows about an observer of an earlier release.
-fn used_key(own: &ClusterKeys, used: &MacKey) -> ObserverKeys {
-    let key = own.second().filter(|_| *used != own.first_mac()).unwrap_or(own.first());
-    let mut keys = ObserverKeys::default();
-    keys.sends = KeyCheck::of(key).to_string();
-    keys
-}
-
-fn text_of(bytes: Vec<u8>) -> Option<String> {
-    String::from_utf8(bytes).ok()
-}
-
-fn grant<'a>(
-    shipping: &'a Arc<Shipping>,
-    group: &str,
-    request: &Request<'_>,
-) -> Result<Granted<'a>, Answer> {
-    let unavailable = |why: String| Answer::text(Status::ServiceUnavailable, &why);
-    let from = request.field("from").map(str::parse).transpose();
-    let from = from.map_err(|_| Answer::text(Status::BadRequest, "from must be a log index"))?;
+fn check_group(group: &str, request: &Request<'_>) -> Result<(), Answer> {
     if request.field("group").and_then(hex::parse).is_none_or(|name| name != group.as_bytes()) {
         let text = format!("this node is of the group {group}. Check --group and --from");
         return Err(Answer::text(Status::Conflict, &text));
+    }
+    Ok(())
+}
+
+/// Records what the request says about observers, even if it is then refused.
+fn note_observers(shipping: &Shipping, request: &Request<'_>, used_key: Option<KeyCheck>) {
+    let reports = ["report", "relayed"].map(|name| request.field(name).and_then(known::decode));
+    if let Some(key) = used_key.filter(|_| reports[0].is_none()) {
+        shipping.observers.note_earlier_release(key.to_string());
+    }
+    for report in reports.into_iter().flatten().flatten() {
+        shipping.observers.register().on_report(report);
     }
     if let Some(observer) = request.field("observer").and_then(hex::parse).and_then(text_of)
         && let Ok(observer) = observer.parse()
@@ -102,6 +82,20 @@ fn grant<'a>(
         let reason = request.field("stale").and_then(hex::parse).and_then(text_of);
         shipping.stale_observers.report(observer, reason);
     }
+}
+
+fn used_key(own: &ClusterKeys, used: &MacKey) -> KeyCheck {
+    KeyCheck::of(own.second().filter(|_| *used != own.first_mac()).unwrap_or(own.first()))
+}
+
+fn text_of(bytes: Vec<u8>) -> Option<String> {
+    String::from_utf8(bytes).ok()
+}
+
+fn grant<'a>(shipping: &'a Arc<Shipping>, request: &Request<'_>) -> Result<Granted<'a>, Answer> {
+    let unavailable = |why: String| Answer::text(Status::ServiceUnavailable, &why);
+    let from = request.field("from").map(str::parse).transpose();
+    let from = from.map_err(|_| Answer::text(Status::BadRequest, "from must be a log index"))?;
     let position = shipping.position().map_err(unavailable)?;
     let own = format!("{:016x}", position.cluster_id);
     if let Some(other) = request.field("cluster").filter(|&id| id != own) {

@@ -7,6 +7,7 @@ use core::fmt;
 use core::sync::atomic::Ordering::Relaxed;
 
 use hovercraft::replica::Role;
+use hovercraft_health::known_observers::KnownObserver;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -21,10 +22,12 @@ use crate::http::metrics::{count, describe, one, seconds, text_of};
 use crate::http::{Answer, clear_text};
 use crate::os::stderr;
 use crate::plan::words;
+use crate::shipping::Shipping;
 
 /// The response to `GET /metrics`.
-pub(super) fn answer(handle: &Handle) -> Answer {
-    text_of("hovercraft", Snapshot::of(handle.clone()))
+pub(super) fn answer(handle: &Handle, shipping: &Shipping) -> Answer {
+    let observers = shipping.observers.record().observers;
+    text_of("hovercraft", Snapshot { observers, ..Snapshot::of(handle.clone()) })
 }
 
 /// The values that a node's threads last published.
@@ -33,13 +36,14 @@ struct Snapshot {
     handle: Handle,
     network: Numbers,
     application: Numbers,
+    observers: Vec<KnownObserver>,
 }
 
 impl Snapshot {
     fn of(handle: Handle) -> Self {
         let boards = handle.boards();
         let (network, application) = (boards.network.read(), boards.application.read());
-        Self { handle, network, application }
+        Self { handle, network, application, observers: Vec::new() }
     }
 
     /// The values of the thread with this name.
@@ -59,6 +63,7 @@ impl Collector for Snapshot {
             metric.encode_gauge(&value)?;
         }
         self.peers(&mut encoder)?;
+        self.observers(&mut encoder)?;
         clear_text::encode(&self.handle.plan().credentials, &mut encoder)?;
         progress_metrics::encode(&self.network, &mut encoder)?;
         let help = "Log lines that were dropped because standard error was blocked";
@@ -179,6 +184,18 @@ impl Snapshot {
         family("peer_lag_entries", text, &|_, _, matched| last.saturating_sub(matched))?;
         let text = "The applied index that a member last reported";
         family("peer_applied_index", text, &|_, applied, _| applied)
+    }
+
+    fn observers(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let known = self.observers.iter().filter(|it| !it.is_removed);
+        let missing = known.clone().filter(|it| it.is_missing()).count();
+        for (name, help, count) in [
+            ("known_observers", "Observers in the cluster's record", known.count()),
+            ("missing_observers", "Known observers that have not reported for 30 s", missing),
+        ] {
+            describe(encoder, name, help, MetricType::Gauge)?.encode_gauge(&(count as u64))?;
+        }
+        Ok(())
     }
 
     /// Counters without their own metric name.

@@ -26,6 +26,7 @@
 //! | `/limits` | the limits in force |
 //! | `/clients` | the access list: `who`, `key` (the key's ID) and `may`. An empty list allows all clients |
 //! | `/clients/keys` | [`crate::admin_client::responses::KeyRecord`] |
+//! | `/observers` | this member's record of observers (`observers.rs`) |
 //! | `/members` | [`crate::report::Members`] |
 //!
 //! # Commands
@@ -48,6 +49,8 @@
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
 //!   `trial` appends the result of a trial restore (`storage/backup/trailer.rs`).
 //! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
+//! - `POST /observers/remove?address=A` forgets an observer. `POST /observers/merge?entries=HEX` takes another member's
+//!   record, and needs the cluster key itself.
 //! - `POST /rdma?from=A&to=A&offer=HEX` accepts an RDMA connection between two data addresses, and returns this node's
 //!   offer. It needs the cluster key itself. 404: the node does not use RDMA.
 //! - `POST /clients/apply?list=HEX` replaces the access list. The list is sealed with the key of the MAC
@@ -87,6 +90,7 @@ mod metric_names;
 mod metrics;
 mod neighbours;
 mod noticed;
+mod observers;
 mod overview;
 mod progress_metrics;
 mod rdma;

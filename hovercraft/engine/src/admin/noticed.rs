@@ -115,7 +115,7 @@ impl Notices {
         noticed.rerouted_hosts = progress.rerouted_hosts.into();
         noticed.narrow_paths = progress.narrow_paths.iter().map(NodeId::number).collect();
         noticed.stale_observers = shipping.stale_observers.list();
-        noticed.observer_keys = shipping.observer_keys.list();
+        noticed.observers = shipping.observers.record().observers;
         noticed.encryption =
             Some(encryption_word(handle.plan().credentials.encryption()).to_owned());
         noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();

@@ -17,6 +17,7 @@ use super::gateway_host::MemberHost;
 use super::hashes::Hashing;
 use super::log_source::MemberSource;
 use super::noticed::Notices;
+use super::observers::RecordKeeper;
 use super::overview::{self, Overview};
 use super::snapshot::from_snapshot;
 use super::{log, members, metrics};
@@ -33,7 +34,7 @@ use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, writ
 use crate::shipping::Shipping;
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 22] = [
+const QUERIES: [&str; 23] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -53,13 +54,14 @@ const QUERIES: [&str; 22] = [
     "/clients",
     "/clients/keys",
     "/members",
+    "/observers",
     "/limits",
     "/service",
     "/progress",
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 16] = [
     "/transfer",
     "/reload",
     "/snapshot",
@@ -73,6 +75,8 @@ const COMMANDS: [&str; 14] = [
     "/service/abort",
     "/compared",
     "/log",
+    "/observers/merge",
+    "/observers/remove",
     "/rdma",
 ];
 
@@ -87,7 +91,8 @@ pub(super) struct Routes {
     /// The index of the last change of the service whose result no command has got, or 0.
     pub(super) unreported_change: AtomicU64,
     gateway: Gateway,
-    shipping: Arc<Shipping>,
+    pub(super) shipping: Arc<Shipping>,
+    pub(super) keeper: RecordKeeper,
 }
 
 impl Respond for Routes {
@@ -141,23 +146,8 @@ impl Respond for Routes {
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
             "/service/abort" => self.abort(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
-            "/livez" => {
-                let vitals = self.handle.vitals();
-                member_health(
-                    "livez",
-                    vitals.live_checks().map(|it| (it, vitals.fault(it))),
-                    request,
-                )
-            }
-            "/readyz" => {
-                let vitals = self.handle.vitals();
-                member_health(
-                    "readyz",
-                    vitals.ready_checks().map(|it| (it, vitals.fault(it))),
-                    request,
-                )
-            }
-            "/metrics" => metrics::answer(&self.handle),
+            "/livez" | "/readyz" => self.probe(request),
+            "/metrics" => metrics::answer(&self.handle, &self.shipping),
             "/trace" => self.trace(request).unwrap_or_else(|refused| refused),
             "/challenge" => {
                 let challenge = hex::digits(&self.challenges.issue(Instant::now()));
@@ -168,6 +158,9 @@ impl Respond for Routes {
             "/noticed" => json(&self.notices.read(&self.handle, &self.shipping)),
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),
+            "/observers" => json(&self.shipping.observers.record()),
+            "/observers/merge" => self.merge_observers(request).unwrap_or_else(|refused| refused),
+            "/observers/remove" => self.remove_observer(request).unwrap_or_else(|refused| refused),
             "/upgrade" => self.upgrade(request).unwrap_or_else(|refused| refused),
             "/clients" => self.clients(),
             "/clients/keys" => self.client_keys().unwrap_or_else(|refused| refused),
@@ -189,6 +182,7 @@ impl Routes {
         let gateway =
             Gateway::new(MemberHost::new(handle.clone()), Arc::clone(&handle.boards().gateway));
         let shipping = Shipping::new(MemberSource::new(handle.clone()));
+        let keeper = RecordKeeper::start(handle.clone(), Arc::clone(&shipping))?;
         let overview = Overview::default();
         Ok(Self {
             handle,
@@ -199,7 +193,18 @@ impl Routes {
             unreported_change: 0.into(),
             gateway,
             shipping,
+            keeper,
         })
+    }
+
+    fn probe(&self, request: &Request<'_>) -> Answer {
+        let vitals = self.handle.vitals();
+        let with_fault = |check| (check, vitals.fault(check));
+        if request.path == "/livez" {
+            member_health("livez", vitals.live_checks().map(with_fault), request)
+        } else {
+            member_health("readyz", vitals.ready_checks().map(with_fault), request)
+        }
     }
 
     /// The requested events from the trace buffers.

@@ -7,6 +7,7 @@ pub mod auth;
 pub mod compare;
 pub mod health;
 pub mod limits;
+pub mod observers;
 pub mod responses;
 pub mod sample;
 pub mod survey;

@@ -7,13 +7,16 @@ use std::net::TcpStream;
 
 use dataplane::udp::stable_source_towards;
 use hovercraft::wire::{ClusterKeys, KeyCheck, MacKey};
+use hovercraft_health::known_observers::KnownObserver;
 use hovercraft_health::observer::Position;
 use hovercraft_tls::Stream;
+use raft_core::ids::Incarnation;
 
 use super::Observer;
 use crate::admin_client::auth::authorized;
 use crate::admin_client::{AdminError, hex};
 use crate::shipping::frames::{Frame, FrameReader};
+use crate::shipping::known;
 
 /// The size limit of a response's headers, and of the text of a refusal.
 const TEXT_MAX: u64 = 8 << 10;
@@ -68,17 +71,25 @@ impl Connection {
     }
 }
 
-/// The query fields that tell a source this observer's address and cluster keys.
-fn identity(observer: &Observer, source: SocketAddr) -> String {
+/// The admin address that this observer reports to a source.
+pub(super) fn own_address(observer: &Observer, source: SocketAddr) -> SocketAddr {
     let mut own = observer.options.address;
     // Observers on several hosts can have the same wildcard or loopback address.
     if own.ip().is_unspecified() || (own.ip().is_loopback() && !source.ip().is_loopback()) {
         own.set_ip(stable_source_towards(source).unwrap_or(own.ip()));
     }
+    observer.options.advertise.unwrap_or(own)
+}
+
+/// The query field that tells a source this observer's identity, address and cluster keys.
+fn identity(observer: &Observer, source: SocketAddr) -> String {
     let keys = observer.keys().unwrap_or(ClusterKeys::NONE);
-    let keys = [Some(keys.first()), keys.second()].into_iter().flatten();
-    let checks = Vec::from_iter(keys.map(|key| format!("{:08x}", KeyCheck::of(key).to_wire())));
-    format!("&address={}&keys={}", hex::digits(own.to_string().as_bytes()), checks.join(","))
+    let check = |key| KeyCheck::of(key).to_string();
+    let process = observer.plan.replica.incarnation;
+    let ids = [observer.state().directory_id.unwrap_or(process), process].map(Incarnation::to_wire);
+    let address = own_address(observer, source);
+    let report = KnownObserver::new(address, ids, check(keys.first()), keys.second().map(check));
+    format!("&report={}", String::from_iter(known::encode(&[report])))
 }
 
 pub(super) fn is_timeout(error: &io::Error) -> bool {

@@ -88,6 +88,7 @@ impl<S: Service + Send + 'static> Executor<S> {
     ) -> Result<(), String> {
         let observer = Arc::clone(&self.observer);
         let contents = directory.read(|bytes| build(&observer, make(), bytes))?;
+        observer.state().directory_id = Some(contents.incarnation());
         let mut executed = Ok(());
         if let Some(built) = contents.snapshot(make, observer.plan.replica.seed)? {
             let cluster_id = built.network.head.cluster_id;

@@ -6,6 +6,7 @@
 //! | standby | keeps a second source ready | `sources.rs` |
 //! | executor | stores and executes entries, and answers queries | `executor.rs`, `store.rs`, `retention.rs` |
 //! | monitor, reporter | notice that the observer is stale, and tell its sources | `staleness.rs` |
+//! | announcer | keeps the observer in the cluster's record | `presence.rs` |
 //! | main | signals | `start.rs` |
 //!
 //! [`Feed`] in `hovercraft-health` makes the decisions of all but the executor.
@@ -21,6 +22,7 @@ mod connection;
 mod executor;
 mod hash;
 mod migration;
+mod presence;
 mod receiver;
 pub(crate) mod retained;
 mod retention;
@@ -40,6 +42,7 @@ use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::MemberFinder;
 use hovercraft_health::observer::{CUT_OFF, Feed, Position, STALE_AFTER};
+use raft_core::ids::Incarnation;
 use serde::Serialize;
 use tracing::error;
 
@@ -75,6 +78,8 @@ pub(crate) struct Observer {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The incarnation of the data directory, once that is read.
+    directory_id: Option<Incarnation>,
     /// The cluster of the first snapshot that was received or loaded (V2).
     bound_to: Option<u64>,
     /// The same, once that snapshot is installed.

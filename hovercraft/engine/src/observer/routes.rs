@@ -36,8 +36,7 @@ pub(crate) struct ObserverRoutes {
 }
 
 impl ObserverRoutes {
-    pub(crate) fn new(observer: Arc<Observer>) -> Self {
-        let shipping = Shipping::new(Arc::clone(&observer));
+    pub(crate) fn new(observer: Arc<Observer>, shipping: Arc<Shipping>) -> Self {
         let statistics = Arc::default();
         let gateway = Gateway::new(Arc::clone(&observer), Arc::clone(&statistics));
         Self { observer, challenges: Challenges::default(), shipping, gateway, statistics }

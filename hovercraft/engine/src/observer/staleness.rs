@@ -5,11 +5,11 @@ use std::thread;
 
 use hovercraft_health::observer::{POLL_EVERY, Reporter};
 
-use super::connection::Connection;
+use super::connection::{Connection, own_address};
 use super::{Observer, sources};
 use crate::admin_client::{ask_each, hex};
 
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The longest reported reason, in characters.
 const REASON_MAX: usize = 400;
@@ -32,11 +32,11 @@ pub(super) fn report(observer: &Observer) {
         if !reporter.poll(reason.is_some(), previous != keys) {
             continue;
         }
-        let mut fields = field("observer", &observer.options.address.to_string());
-        fields.extend(
-            reason.map(|it| field("stale", &String::from_iter(it.chars().take(REASON_MAX)))),
-        );
+        let stale =
+            reason.map(|it| field("stale", &String::from_iter(it.chars().take(REASON_MAX))));
         ask_each(&sources::addresses(observer), |&address| {
+            let own = field("observer", &own_address(observer, address).to_string());
+            let fields = own + stale.as_deref().unwrap_or_default();
             // A source records the report even if it refuses the request.
             Ok(Connection::open(observer, address, &fields, REPORT_TIMEOUT).is_ok())
         });

@@ -25,6 +25,7 @@ use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
 use crate::plan::Plan;
 use crate::service::{Make, machine};
+use crate::shipping::Shipping;
 
 /// The capacity of the executor's mailbox.
 const QUERIES_MAX: usize = 1_024;
@@ -36,6 +37,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) address: SocketAddr,
+    /// The address at which tools reach it, if that is another one.
+    pub(crate) advertise: Option<SocketAddr>,
     /// The sources to use instead of the members.
     pub(crate) from: Vec<SocketAddr>,
     pub(crate) data_dir: Option<PathBuf>,
@@ -115,7 +118,9 @@ pub(crate) fn run<S: Service + Send + 'static>(
     observer.state().problem =
         Some("it is loading its data directory".to_owned()).filter(|_| directory.is_some());
     let mut executor = Executor::new(Arc::clone(&observer), service, access);
-    let _admin = Admin::serve(listener, ObserverRoutes::new(Arc::clone(&observer)))
+    let shipping = Shipping::new(Arc::clone(&observer));
+    let routes = ObserverRoutes::new(Arc::clone(&observer), Arc::clone(&shipping));
+    let _admin = Admin::serve(listener, routes)
         .map_err(|error| format!("cannot serve {address}: {error}"))?;
     info!(%address, group = observer.plan.group.name, "observer starts");
     let shared = Arc::clone(&observer);
@@ -127,6 +132,8 @@ pub(crate) fn run<S: Service + Send + 'static>(
         let (watched, reported) = (Arc::clone(&shared), Arc::clone(&shared));
         spawn("hc-monitor", move || super::staleness::watch(&watched))?;
         spawn("hc-reporter", move || super::staleness::report(&reported))?;
+        let announced = Arc::clone(&shared);
+        spawn("hc-announcer", move || super::presence::announce(&announced, &shipping))?;
         spawn("hc-standby", move || sources::keep_standby(&shared))?;
         notify::ready();
         executor.run(&inputs, &mailbox);

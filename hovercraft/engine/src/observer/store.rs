@@ -19,7 +19,7 @@ use hovercraft_storage::{
 use r2p2::buffer::Body;
 use r2p2::service::{Service, Snapshot};
 use raft_core::entry::Configuration;
-use raft_core::ids::{LogIndex, NodeId, Seq, Term};
+use raft_core::ids::{Incarnation, LogIndex, NodeId, Seq, Term};
 use tracing::warn;
 
 use super::migration::{self, OldDirectory};
@@ -167,6 +167,10 @@ pub(super) struct Contents<'a> {
 }
 
 impl Contents<'_> {
+    pub(super) fn incarnation(&self) -> Incarnation {
+        self.opened.survey.identity.incarnation
+    }
+
     /// Builds the stored snapshot, if there is one.
     pub(super) fn snapshot<S: Service + Send + 'static>(
         &self,

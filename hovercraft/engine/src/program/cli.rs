@@ -40,6 +40,9 @@ pub struct NodeArgs {
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["id", "restore"])]
     #[arg(help_heading = "Observer")]
     pub(crate) observe: Option<SocketAddr>,
+    /// The address at which tools reach the observer, if NAT makes it differ from --observe
+    #[arg(long, value_name = "ADDRESS", requires = "observe", help_heading = "Observer")]
+    pub(crate) advertise: Option<SocketAddr>,
     /// The admin addresses of the members or observers to follow. Defaults to all members
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', requires = "observe")]
     #[arg(help_heading = "Observer")]

@@ -110,7 +110,8 @@ fn observe(
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let (from, data_dir) = (args.from.clone(), args.data_dir.clone());
     let retain_log = args.retain_log.map(|span| span.0);
-    let options = observer::Options { address, from, data_dir, retain_log };
+    let options =
+        observer::Options { address, advertise: args.advertise, from, data_dir, retain_log };
     let (plan, options) = observer::plan(cluster, args.group.as_deref(), options)?;
     let data_dirs = options.data_dir.clone().map_or(DataDirs::None, DataDirs::Own);
     let known = services.find(&plan.cluster, &plan.group)?;

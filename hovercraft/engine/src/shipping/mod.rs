@@ -9,7 +9,7 @@
 //! | `tap.rs` | moves records from the replica into the ring |
 //! | `backlog.rs` | the latest records |
 //! | `frames.rs` | the format of the stream |
-//! | `observer_keys.rs` | the cluster keys that observers report |
+//! | `known.rs` | the observers that this node knows |
 //! | `stale.rs` | the reports of stale observers |
 //!
 //! Invariants:
@@ -23,7 +23,7 @@
 
 mod backlog;
 pub(crate) mod frames;
-mod observer_keys;
+pub(crate) mod known;
 mod stale;
 pub(crate) mod tap;
 
@@ -40,7 +40,7 @@ use tracing::info;
 
 use self::backlog::{Backlog, Unavailable};
 use self::frames::{Frame, FrameWriter};
-use self::observer_keys::KeyReports;
+use self::known::KnownObservers;
 use self::stale::StaleObservers;
 use self::tap::{Tap, TapReader};
 use crate::service::snapshot_faults;
@@ -81,7 +81,7 @@ pub(crate) struct Shipping {
     /// `None` while the tap is off.
     active: Mutex<Option<Active>>,
     pub(crate) stale_observers: StaleObservers,
-    pub(crate) observer_keys: KeyReports,
+    pub(crate) observers: KnownObservers,
 }
 
 struct Active {
@@ -108,7 +108,7 @@ impl Shipping {
             source: Box::new(source),
             active: Mutex::new(None),
             stale_observers: StaleObservers::default(),
-            observer_keys: KeyReports::default(),
+            observers: KnownObservers::new(),
         })
     }
 

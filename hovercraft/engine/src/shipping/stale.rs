@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use hovercraft_health::known_observers::OBSERVERS_MAX;
+
 /// A report is forgotten after this time, so a removed observer leaves no finding. A stale one repeats it sooner.
 const REPORT_LASTS: Duration = Duration::from_secs(10);
-
-pub(super) const OBSERVERS_MAX: usize = 64;
 
 /// The time and the reason of each observer's last report.
 #[derive(Debug, Default)]

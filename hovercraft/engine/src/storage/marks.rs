@@ -14,6 +14,9 @@ pub(crate) const ALARMS: &str = "alarms.json";
 /// The state came from another member, and no comparison has confirmed it (HC18f).
 pub(crate) const UNCONFIRMED_COPY: &str = "unconfirmed-copy";
 
+/// The record of observers (HC25e).
+pub(crate) const OBSERVERS: &str = "observers.json";
+
 /// Creates or replaces a file, atomically and durably.
 pub(crate) fn write(file: &Path, contents: &[u8]) -> io::Result<()> {
     let path = file.with_extension("new");

@@ -137,6 +137,16 @@ impl Cause {
             Self::StaleObserver { address, reason } => {
                 write!(f, "the observer at {address} is stale: {reason}")
             }
+            Self::ObserverGone(it) => {
+                write!(f, "the observer at {} has not reported for {}", it.address, it.silence())
+            }
+            Self::ObserverRefused(it) => {
+                write!(
+                    f,
+                    "the members refuse the cluster key {} of the observer at {}",
+                    it.sends, it.address
+                )
+            }
             Self::ObserverSnapshotFails { address, fault } => {
                 write!(f, "the observer at {address}: {fault}")
             }

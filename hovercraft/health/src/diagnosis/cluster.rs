@@ -9,6 +9,8 @@ use super::{Analysis, Member, versions};
 use crate::cause::{Cause, DiskTrouble};
 use crate::check::Check;
 use crate::facts::{Denial, Facts};
+use crate::keys::KeyedNode;
+use crate::known_observers::{KnownObserver, merged};
 use crate::noticed::{DiskReport, Problem};
 use crate::probe::{Measurement, ProbeError};
 use crate::readiness::Fault;
@@ -39,6 +41,7 @@ pub(super) fn causes(analysis: &Analysis<'_>, of_service: Vec<Problem>) -> Vec<C
     if serves {
         causes.extend(facts.probe.as_ref().and_then(stall));
         causes.extend(observers(facts));
+        causes.extend(missing_observers(facts));
     } else {
         causes.extend(blocking_entry(facts));
     }
@@ -130,6 +133,19 @@ fn observers(facts: &Facts) -> impl Iterator<Item = Cause> {
             Cause::ObserverSnapshotFails { address, fault: report }
         } else {
             Cause::StaleObserver { address, reason: report }
+        }
+    })
+}
+
+/// One member that has heard an observer is enough, so the result does not depend on the leader.
+fn missing_observers(facts: &Facts) -> impl Iterator<Item = Cause> {
+    let nodes = Vec::from_iter(facts.statuses().map(|it| KeyedNode::new(it.id, it.keys.clone())));
+    let known = merged(facts.noticed().flat_map(|(_, noticed)| &noticed.observers));
+    known.into_iter().filter(KnownObserver::is_missing).map(move |observer| {
+        if observer.keys().any(|key| nodes.iter().any(|node| node.accepts(key))) {
+            Cause::ObserverGone(Box::new(observer))
+        } else {
+            Cause::ObserverRefused(Box::new(observer))
         }
     })
 }

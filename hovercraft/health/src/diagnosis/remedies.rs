@@ -188,6 +188,8 @@ impl<'a> Situation<'a> {
                 Remedy::StartOrCancel { id: change.id }
             }
             Cause::ChangePending(_) => Remedy::StartChangedNode,
+            Cause::ObserverGone(ref it) => Remedy::StartObserver { address: it.address },
+            Cause::ObserverRefused(ref it) => Remedy::GiveObserverKey { address: it.address },
             Cause::WrongAddress { sender, from, .. } => {
                 // A member that counts has not moved, so the sender is a copy.
                 let moved =

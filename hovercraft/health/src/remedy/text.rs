@@ -14,6 +14,11 @@ const HOLDS_DATA: &str = "Its memory holds your data, and no majority is serving
 const FIRST_KEY: &str = "To give a cluster its first key, make `none` the first line of the key file, and restart the \
     nodes that already have the key (docs/operations/encryption.md)";
 
+const START_OBSERVER: &str =
+    "Start it. If it is running, its log shows whether it reaches no source or has a wrong key";
+
+const OBSERVER_KEY: &str = "Give it a key file with the current cluster key, and restart it";
+
 const MAY_SERVE: &str = "They may be serving, so do not restart them";
 
 const LOST_MAJORITY: &str = "run `hovercraft-ctl snapshot save FILE`. It saves everything that the running nodes \
@@ -87,6 +92,8 @@ impl Display for Remedy {
                 f,
                 "If it is down, start that node. To cancel the addition, run `hovercraft-ctl members remove --id {id}`"
             ),
+            Self::StartObserver { address } => observer(f, START_OBSERVER, *address),
+            Self::GiveObserverKey { address } => observer(f, OBSERVER_KEY, *address),
             Self::Readdress { id, data, admin } => readdress(f, *id, *data, *admin),
             _ => f.write_str(self.fixed_text()),
         }
@@ -244,7 +251,8 @@ fn standard_of_cluster(check: Check) -> &'static str {
         }
         Check::Observer => {
             "Its state and its backups are out of date. Its log shows whether it lacks a source or does not keep up \
-             (docs/operations/observers.md). Stop it if it is no longer needed"
+             (docs/operations/observers.md). If it is no longer needed, stop it and run `hovercraft-ctl observers \
+             remove`"
         }
         Check::Snapshot => advice::SNAPSHOT,
         Check::ReplayOrder => advice::REORDERED_REMEDY,
@@ -273,6 +281,13 @@ fn standard_of_cluster(check: Check) -> &'static str {
         }
         _ => "See its log",
     }
+}
+
+fn observer(f: &mut Formatter<'_>, step: &str, address: SocketAddr) -> fmt::Result {
+    write!(
+        f,
+        "{step}. If it has moved or is no longer needed, run `hovercraft-ctl observers remove {address}`"
+    )
 }
 
 fn readdress(

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use hovercraft_config::{Cluster, Group};
 use hovercraft_engine::admin_client::auth::command;
-use hovercraft_engine::admin_client::responses::{ObserverKeys, Reloaded};
+use hovercraft_engine::admin_client::observers::{KnownObserver, Observers};
+use hovercraft_engine::admin_client::responses::Reloaded;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
@@ -69,8 +70,8 @@ fn as_text(sends: &str, accepts: Option<&str>) -> String {
 }
 
 /// One line if all members use the same single key. During a rotation, one line per member and the next safe step.
-/// Each observer has a line too. Empty if the cluster has no key.
-pub(super) fn lines(rows: &[Row<'_>], reports: &[ObserverKeys]) -> Vec<String> {
+/// Each observer has a line too. Members without a key have none.
+pub(super) fn lines(rows: &[Row<'_>], observers: &Observers) -> Vec<String> {
     let known = rows.iter().filter_map(|(member, row)| {
         let keys = row.as_ref().ok()?.keys.as_ref()?;
         Some((member.id.number(), keys))
@@ -78,46 +79,40 @@ pub(super) fn lines(rows: &[Row<'_>], reports: &[ObserverKeys]) -> Vec<String> {
     let statuses = rows.iter().filter_map(|(_, row)| row.as_ref().ok());
     let leader = statuses.filter(|it| it.role == "leader").max_by_key(|it| it.term);
     let current = leader.and_then(|it| it.keys.as_ref()?.wraps.as_ref());
-    let observers = newest(reports);
-    let members = describe(&Vec::from_iter(known), &observers, rows.len(), current);
-    observers.iter().map(|it| observer_line(it)).chain(members).collect()
+    let members = describe(&Vec::from_iter(known), observers, rows.len(), current);
+    let earlier = observers.keys_of_earlier_releases.iter();
+    let earlier = earlier.map(|key| format!("{EARLIER_OBSERVER}: sends under key {key}"));
+    observers.known.iter().map(observer_line).chain(earlier).chain(members).collect()
 }
 
-/// The newest of the members' reports on each observer.
-fn newest(reports: &[ObserverKeys]) -> Vec<&ObserverKeys> {
-    let mut all = Vec::from_iter(reports);
-    all.sort_by_key(|it| (it.address.ok_or(&it.sends), it.silent_ms));
-    all.dedup_by(|one, other| one.is_same_observer(other));
-    all
-}
+const EARLIER_OBSERVER: &str = "an observer of an earlier release";
 
-fn observer_name(observer: &ObserverKeys) -> String {
-    observer.address.map_or_else(
-        || "an observer of an earlier release".to_owned(),
-        |it| format!("observer {it}"),
-    )
-}
-
-fn observer_line(observer: &ObserverKeys) -> String {
-    let keys = match observer.address {
-        Some(_) => as_text(&observer.sends, observer.accepts.as_deref()),
-        None => format!("sends under key {}", observer.sends),
+fn observer_line(observer: &KnownObserver) -> String {
+    let keys = match (observer.sends.as_str(), observer.accepts.as_deref()) {
+        ("none", None) => "has no cluster key".to_owned(),
+        (sends, accepts) => as_text(sends, accepts),
     };
-    let mut line = format!("{}: {keys}", observer_name(observer));
-    if observer.silent_ms >= ObserverKeys::SILENT_MS {
-        line += &format!(". It has been SILENT for {} s", observer.silent_ms / 1_000);
+    let mut line = format!("observer {}: {keys}", observer.address);
+    if observer.is_missing() {
+        line += &format!(". It has been MISSING for {}", observer.silence());
+    } else if !observer.is_connected() {
+        line += ". It has not reported since the members started";
     }
     line
 }
 
 /// The advice if observers do not send with the key that all members send with.
-fn observers_behind(observers: &[&ObserverKeys], sends: &str) -> Option<String> {
-    let behind =
-        Vec::from_iter(observers.iter().filter(|it| it.sends != sends).map(|it| observer_name(it)));
+fn observers_behind(observers: &Observers, sends: &str) -> Option<String> {
+    let known = observers.known.iter().filter(|it| it.sends != sends);
+    let mut behind = Vec::from_iter(known.map(|it| format!("observer {}", it.address)));
+    if observers.keys_of_earlier_releases.iter().any(|key| key != sends) {
+        behind.push(EARLIER_OBSERVER.to_owned());
+    }
     (!behind.is_empty()).then(|| {
         format!(
             "all members send with {sends}, unlike {}. Drop no key yet. Copy the members' key file to each such \
-             observer, and send it SIGHUP. Restart one that has no `key_file`",
+             observer, and send it SIGHUP. Restart one that has no `key_file`. For one that no longer exists, run \
+             `hovercraft-ctl observers remove`",
             behind.join(" and ")
         )
     })
@@ -126,7 +121,7 @@ fn observers_behind(observers: &[&ObserverKeys], sends: &str) -> Option<String> 
 /// `current` is the key that encrypts the hash key on the leader.
 fn describe(
     known: &[(u8, &KeysStatus)],
-    observers: &[&ObserverKeys],
+    observers: &Observers,
     members: usize,
     current: Option<&String>,
 ) -> Vec<String> {
@@ -245,7 +240,7 @@ mod tests {
         let [old, new] = ["old", "new"].map(str::to_owned);
         let (wraps, lacks) = (Some(old.clone()), Some(old.clone()));
         let keys = KeysStatus { sends: new.clone(), accepts: None, wraps, lacks };
-        let text = |current| describe(&[(3, &keys)], &[], 1, current).join("\n");
+        let text = |current| describe(&[(3, &keys)], &Observers::default(), 1, current).join("\n");
         for needed in [text(None), text(Some(&old))] {
             assert!(needed.contains("It LACKS key old: add"), "{needed}");
         }

@@ -20,6 +20,7 @@ mod init;
 mod keys;
 mod limits;
 mod members;
+mod observers;
 mod report;
 #[cfg(feature = "tools")]
 mod server;
@@ -60,7 +61,7 @@ const LATE: u8 = 5;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Setup", &["init", "switch"]),
     ("Monitoring", &["status", "health", "top", "trace", "compare", "report"]),
-    ("Maintenance", &["members", "transfer", "drain", "upgrade"]),
+    ("Maintenance", &["members", "observers", "transfer", "drain", "upgrade"]),
     ("Configuration", &["config", "limits", "settings", "clients", "reload"]),
     ("Backups and storage", &["snapshot", "storage"]),
     ("Unmodified servers", &["server"]),
@@ -132,6 +133,9 @@ enum Command {
     /// List, add, promote, replace or remove members
     #[command(subcommand)]
     Members(members::MembersCommand),
+    /// List the observers, or forget one
+    #[command(subcommand)]
+    Observers(observers::ObserversCommand),
     /// Manage client authentication and permissions
     #[command(subcommand)]
     Clients(clients::ClientsCommand),
@@ -313,6 +317,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Health { json } => health::run(cli, *json),
         Command::Compare(args) => compare::run(cli, args),
         Command::Members(command) => members::run(cli, command),
+        Command::Observers(command) => observers::run(cli, command),
         Command::Clients(command) => clients::run(cli, command),
         Command::Limits(command) => limits::run(cli, command),
         Command::Settings(command) => service::run(cli, command),
@@ -385,9 +390,9 @@ fn say(text: &str) -> bool {
 }
 
 /// The left-aligned text columns. All other columns are numbers, and are right-aligned.
-const TEXT_COLUMNS: [&str; 11] = [
+const TEXT_COLUMNS: [&str; 12] = [
     "limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin",
-    "server",
+    "server", "state",
 ];
 
 /// Formats a table. The first line holds the headings.

@@ -5,7 +5,8 @@ use std::io::IsTerminal as _;
 use std::thread;
 
 use hovercraft_config::Member;
-use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, ObserverKeys, PATH};
+use hovercraft_engine::admin_client::observers::{self, Observers};
+use hovercraft_engine::admin_client::responses::{IN_USE, Noticed, PATH};
 use hovercraft_engine::admin_client::survey::Surveyor;
 use hovercraft_engine::admin_client::{ask_all, ask_each, ask_status, get_json, switch_failures};
 use hovercraft_health::diagnosis::encryption;
@@ -47,7 +48,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool, watch: bool) -> u8 {
     }
 }
 
-/// The table, and the lines about the setting `encryption` if a node encrypts.
+/// The table, the observers, and the lines about the setting `encryption` if a node encrypts.
 fn text_of(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
     let answered = rows.iter().filter_map(|(member, row)| Some((member.admin, row.as_ref().ok()?)));
     let noticed = ask_each(&Vec::from_iter(answered), |&(admin, status)| match status.keys {
@@ -56,8 +57,9 @@ fn text_of(cli: &Context<'_>, rows: &[Row<'_>]) -> String {
     });
     let nodes = || noticed.iter().flatten().map(|(status, noticed)| (*status, noticed));
     let summary = encryption::summary(nodes().map(|(status, noticed)| (status.id, noticed)));
-    let observers = Vec::from_iter(nodes().flat_map(|(_, it)| it.observer_keys.iter().cloned()));
-    let is_partial = noticed.iter().any(|it| matches!(it, Err(AdminError::Silent(_))));
+    let running = Vec::from_iter(rows.iter().filter(|(_, row)| row.is_ok()).map(|(it, _)| **it));
+    let observers = observers::list(&running, cli.timeout);
+    let is_partial = !observers.failures.is_empty();
     let partial = is_partial.then(|| "a member did not list its observers in time".to_owned());
     let lines = partial.into_iter().chain(summary).chain(encryption::not_in_effect(nodes()));
     lines.fold(table(rows, &observers), |text, line| text + &line + "\n")
@@ -73,7 +75,7 @@ pub(super) fn json_of(rows: &[Row<'_>]) -> String {
 
 /// Formats the table. `lag` is the highest commit index of any member minus this node's applied index. `queue` is the
 /// node's queue depth as its leader counts it.
-pub(super) fn table(rows: &[Row<'_>], observers: &[ObserverKeys]) -> String {
+pub(super) fn table(rows: &[Row<'_>], observers: &Observers) -> String {
     let answered = || rows.iter().filter_map(|(_, row)| row.as_ref().ok());
     let commit = answered().map(|status| status.commit).max().unwrap_or(0);
     let leader = answered().filter(|status| status.role == "leader").max_by_key(|s| s.term);

@@ -4,6 +4,7 @@ use super::status::{Row, exit_code, json_of, table};
 use super::*;
 use crate::report::{NodeStatus, QueueStatus};
 use crate::testing::cluster;
+use hovercraft_engine::admin_client::observers::Observers;
 use hovercraft_health::fixtures::status;
 
 fn refused() -> AdminError {
@@ -20,7 +21,7 @@ fn the_table_shows_each_member_and_who_does_not_answer() {
     let follower = NodeStatus { serving: false, ..status(2, "follower", 990) };
     let answers = [Ok(leader), Ok(follower), Err(refused())];
     let rows: Vec<Row<'_>> = members.iter().zip(answers).collect();
-    let shown = table(&rows, &[]);
+    let shown = table(&rows, &Observers::default());
     let lines: Vec<Vec<&str>> =
         shown.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0][..4], ["node", "role", "term", "leader"]);
@@ -41,7 +42,7 @@ fn the_table_shows_each_member_and_who_does_not_answer() {
 fn a_refusal_is_not_shown_as_silence() {
     let cluster = cluster(1, "");
     let refusal = AdminError::Refused { status: 403, text: "clear text".to_owned() };
-    let shown = table(&[(&cluster.groups[0].members[0], Err(refusal))], &[]);
+    let shown = table(&[(&cluster.groups[0].members[0], Err(refusal))], &Observers::default());
     assert!(shown.contains(" refuses ") && !shown.contains("no answer"), "{shown}");
 }
 

@@ -18,6 +18,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         restore_open: false,
         restore_changed_clients: false,
         observe: None,
+        advertise: None,
         from: Vec::new(),
         data_dir: None,
         retain_log: None,

@@ -1,0 +1,119 @@
+//! The cluster's record of its observers.
+
+use hovercraft_config::Encryption;
+
+use super::*;
+
+fn secure(count: u8) -> Builder {
+    nodes(count).on_disk().encryption(Encryption::Required)
+}
+
+/// Waits until `observers list` shows exactly these observers and states. Returns the list.
+#[track_caller]
+fn lists(cluster: &TestCluster, options: &str, expected: &[(u8, &str)]) -> Value {
+    let expected =
+        Vec::from_iter(expected.iter().map(|&(id, state)| json!([cluster.admin(id), state])));
+    let is_expected = |output: &Output| {
+        let rows: Result<Vec<Value>, _> = serde_json::from_str(&output.stdout);
+        let short = |row: &Value| json!([row["address"], row["state"]]);
+        rows.is_ok_and(|rows| Vec::from_iter(rows.iter().map(short)) == expected)
+    };
+    cluster.ctl_until(&format!("{options} observers list --json"), is_expected).json()
+}
+
+/// Sleeps for most of the time after which an observer is missing. Polling would keep virtual time from jumping.
+fn let_it_age() {
+    thread::sleep(Duration::from_secs(28));
+}
+
+fn stored(cluster: &TestCluster, id: u8) -> String {
+    fs::read_to_string(cluster.path(format!("data/{id}/observers.json"))).unwrap_or_default()
+}
+
+#[test]
+fn an_observer_that_disappears_is_reported_until_it_is_removed() {
+    let cluster = &secure(3).steady().observers(1).start();
+    let address = cluster.admin(OBSERVER);
+    let remove = format!("observers remove {address}");
+    lists(cluster, "", &[(OBSERVER, "connected")]);
+    cluster.ctl(&remove).exits(1).warns("Stop it first");
+    cluster.ctl(&format!("observers remove {}", cluster.admin(1))).exits(1).warns("no observer at");
+    cluster.kill(OBSERVER);
+    let_it_age();
+    health_says(cluster, "observer-missing").exits(1).prints(&format!("hovercraft-ctl {remove}"));
+    cluster.ctl("status").prints(&format!("observer {address}: sends")).prints("MISSING");
+
+    // Members stay ready, and neither a new leader nor a restart clears the finding.
+    let leader = cluster.leader();
+    cluster.wait_for_metric(leader, "missing_observers", |it| it == 1.0);
+    cluster.ctl_until(&format!("drain --node {leader}"), Output::is_success);
+    cluster.restart(leader);
+    ALL.into_iter().for_each(|id| cluster.wait_until_ready(id));
+    cluster.ctl("health").exits(1).prints("observer-missing");
+
+    // A member that misses the removal does not undo it.
+    cluster.kill(leader);
+    let other = ALL.into_iter().find(|&id| id != leader).unwrap();
+    assert!(cluster.try_get(other, "/observers").unwrap().contains(&address.to_string()));
+    cluster.ctl(&remove).succeeds().warns(&format!("node {leader}"));
+    cluster.kill_all();
+    cluster.start_all();
+    wait_until("the removal", || stored(cluster, leader).contains(r#""is_removed":true"#));
+    lists(cluster, "", &[]);
+    cluster.ctl_until("health", Output::is_success);
+    cluster.ctl(&remove).succeeds();
+    cluster.start(OBSERVER);
+    lists(cluster, "", &[(OBSERVER, "connected")]);
+}
+
+#[test]
+fn the_record_outlasts_all_members_and_names_a_refused_key() {
+    let cluster = &secure(1).observers(1).start();
+    let id = lists(cluster, "", &[(OBSERVER, "connected")])[0]["id"].clone();
+    cluster.kill(OBSERVER);
+    cluster.variant("two.ron", &[(&cluster.entries(&[1]), &cluster.entries(&[1, 2]))]);
+    cluster.start_with(2, "--config two.ron");
+    let add = format!("members add --id 2 --data {} --admin {}", cluster.data(2), cluster.admin(2));
+    cluster.ctl(&add).succeeds();
+    cluster.ctl_until("members promote --id 2", Output::is_success);
+    cluster.ctl_until("members remove --id 1", Output::is_success);
+    wait_until("the record", || stored(cluster, 2).contains(id.as_str().unwrap()));
+    cluster.kill_all();
+    cluster.start_with(2, "--config two.ron");
+    assert_eq!(lists(cluster, "--config two.ron", &[(OBSERVER, "awaited")])[0]["id"], id);
+
+    for keys in [&[9, 5][..], &[5, 9], &[5]] {
+        write_keys(cluster, keys);
+        cluster.ctl_until("--config two.ron reload", Output::is_success);
+    }
+    let_it_age();
+    cluster.ctl_until("--config two.ron health", |it| {
+        it.stdout.contains("the members refuse the cluster key")
+    });
+    cluster.start_with(OBSERVER, "--config two.ron");
+    cluster.ctl_until("--config two.ron health", Output::is_success);
+}
+
+#[test]
+fn an_observer_moves_or_starts_empty_and_relays_its_follower() {
+    let cluster = &secure(1).observers(1).start();
+    let [follower, moved, translated] = [1, 2, 3].map(|it| OBSERVER + it);
+    let id = lists(cluster, "", &[(OBSERVER, "connected")])[0]["id"].clone();
+    cluster.kill(OBSERVER);
+    cluster.start_with(moved, &format!("--data-dir data/{OBSERVER}"));
+    assert_eq!(lists(cluster, "", &[(moved, "connected")])[0]["id"], id);
+    cluster.kill(moved);
+    cluster.start_with(moved, "--data-dir data/empty");
+    wait_until("the new ID", || lists(cluster, "", &[(moved, "connected")])[0]["id"] != id);
+
+    let (source, advertised) = (cluster.admin(moved), cluster.admin(translated));
+    cluster.start_with(follower, &format!("--from {source} --advertise {advertised}"));
+    let both = [(moved, "connected"), (translated, "connected")];
+    lists(cluster, "", &both);
+    write_keys(cluster, &[9, 5]);
+    cluster.signal(follower, Signal::HUP);
+    wait_until("the second key", || lists(cluster, "", &both)[1]["accepts"].is_string());
+    cluster.kill(follower);
+    let_it_age();
+    lists(cluster, "", &[(moved, "connected"), (translated, "missing")]);
+}
