@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use crossbeam::channel;
+use hovercraft::access::{AccessList, ClientKey, KeyGrant, Right};
 use hovercraft_config::{Cluster, MemberFinder, Mode};
 use r2p2::service::Service;
 use tracing::{info, warn};
@@ -78,12 +79,25 @@ pub(crate) fn plan(
         return Err("--retain-log needs a data directory. Give --data-dir".into());
     }
     let (name, id) = (group.name.clone(), group.members.first().map(|first| first.id.number()));
-    let mut plan = Plan::new(cluster, Some(&name), id)?;
+    let mut plan = Plan::with_clients(cluster, Some(&name), id, |cluster| {
+        Ok(cluster.load_access().unwrap_or_else(|_| (closed_list(), Vec::new())))
+    })?;
     let certificate = plan.cluster.certificate_files("observer");
     plan.credentials =
         Credentials::new(plan.replica.keys.clone(), plan.access.clone(), certificate);
     plan.credentials.load_certificate()?;
     Ok((plan, Options { data_dir, ..args }))
+}
+
+/// An access list that admits no client. An observer takes the client keys from the log, and so needs none of their
+/// files. Those that it has only let clients probe it over TLS before that.
+fn closed_list() -> AccessList {
+    let nobody = KeyGrant {
+        name: "nobody".to_owned(),
+        key: ClientKey::new(rand::random()),
+        may: Right::Read,
+    };
+    AccessList::new(vec![nobody], Vec::new()).expect("one key fits")
 }
 
 /// Runs an observer until a signal ends it.

@@ -28,6 +28,8 @@ use crate::service::execution::Execution;
 use crate::service::profile::Profile;
 use crate::service::trial::Trials;
 
+type LoadAccess = fn(&Cluster) -> Result<(AccessList, Vec<Warning>), ConfigError>;
+
 /// All settings that a node starts with.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -165,12 +167,22 @@ impl Plan {
     /// [`PlanError`] if no member or several members match, the key file is invalid, or a lower layer rejects a
     /// setting.
     pub fn new(cluster: Cluster, group: Option<&str>, id: Option<u8>) -> Result<Self, PlanError> {
+        Self::with_clients(cluster, group, id, Cluster::load_access)
+    }
+
+    /// Like [`Self::new`], with another source of the first access list.
+    pub(crate) fn with_clients(
+        cluster: Cluster,
+        group: Option<&str>,
+        id: Option<u8>,
+        load_access: LoadAccess,
+    ) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
-        let warnings = check(&cluster)?;
+        let warnings = check(&cluster, load_access)?;
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
         let raft = raft(&cluster, &group)?;
-        let access = cluster.load_access()?.0;
+        let access = load_access(&cluster)?.0;
         let certificate = cluster.certificate_files(&member.id.number().to_string());
         Ok(Self {
             credentials: Credentials::new(keys.clone(), access.clone(), certificate),
@@ -282,7 +294,7 @@ impl Plan {
 }
 
 /// Checks the limits of the lower layers that apply to every member. Returns warnings for the operator.
-pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
+pub(crate) fn check(cluster: &Cluster, load_access: LoadAccess) -> Result<Vec<Warning>, PlanError> {
     if cluster.name.len() > NAME_MAX {
         let file = cluster.file.display().to_string();
         return Err(PlanError::Name { file, name: cluster.name.clone() });
@@ -292,7 +304,7 @@ pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     }
     let mut warnings = cluster.warnings.clone();
     warnings.extend(cluster.load_keys()?.and_then(|(_, warning)| warning));
-    warnings.extend(cluster.load_access()?.1);
+    warnings.extend(load_access(cluster)?.1);
     Ok(warnings)
 }
 

@@ -169,7 +169,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
 /// Runs all of a node's configuration checks, and prints the effective configuration.
 fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
-    let mut warnings = plan::check(&cluster)?;
+    let mut warnings = plan::check(&cluster, Cluster::load_access)?;
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.

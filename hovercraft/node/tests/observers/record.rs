@@ -117,3 +117,33 @@ fn an_observer_moves_or_starts_empty_and_relays_its_follower() {
     let_it_age();
     lists(cluster, "", &[(moved, "connected"), (translated, "missing")]);
 }
+
+#[test]
+fn an_observer_needs_no_client_key_files() {
+    let cluster = &secure(1).start();
+    let index = put(&mut cluster.client(), b"key", b"value");
+    let files =
+        ["read", "write", "operate"].map(|name| [format!("{name}.key"), format!("{name}.absent")]);
+    cluster.variant("bare.ron", &Vec::from_iter(files.iter().map(|[from, to]| (&**from, &**to))));
+    let save = |key: &str| {
+        let line = Observer(cluster, OBSERVER).save_command("backup");
+        run(cluster.command(CTL, &line).env("HOVERCRAFT_KEY", key))
+    };
+    let observer = Observer::start(cluster, "--config bare.ron");
+    observer.reaches(index);
+    save("operate").succeeds();
+    save("write").exits(1).warns("needs a key that may operate");
+
+    // Without a state, it does not take the missing files for an open cluster.
+    cluster.kill_all();
+    cluster.variant("bare.ron", &[("read.key", "read.absent"), ("required", "preferred")]);
+    cluster.start_with(OBSERVER, "--config bare.ron --data-dir data/empty");
+    observer.says("problem", "no source");
+    let keyless = hovercraft_engine::admin_client::auth::get_under(
+        &[],
+        cluster.admin(OBSERVER),
+        "/status",
+        PATIENCE,
+    );
+    assert!(matches!(keyless, Err(AdminError::Refused { status: 401, .. })), "{keyless:?}");
+}
