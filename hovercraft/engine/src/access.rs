@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
-use hovercraft::access::{AccessList, KeyId, Signer};
+use hovercraft::access::{AccessList, KeyGrant, KeyId, Revocation, Signer};
 use hovercraft::replica::Replica;
 use hovercraft_config::Encryption;
+
+use crate::admin_client::responses::{KeyRecord, KeyState, RevokedKey};
 
 /// The access settings that a replica enforces.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +49,26 @@ impl KeyUses {
 }
 
 impl Access {
+    /// The response to `GET /clients/keys`. `packets` has the ages of the last uses on the data path.
+    pub(crate) fn key_record(&self, packets: &[(KeyId, Duration)]) -> KeyRecord {
+        let state = |grant: &KeyGrant| {
+            let id = grant.key.id();
+            let ages = packets.iter().filter(|(key, _)| *key == id).map(|&(_, age)| age);
+            KeyState {
+                who: grant.name.clone(),
+                key: id.to_string(),
+                added: self.list.is_added(id),
+                unused_seconds: ages.chain(self.uses.age(id)).min().map(|age| age.as_secs()),
+            }
+        };
+        let revoked = |it: &Revocation| RevokedKey { who: it.name.clone(), key: it.id.clone() };
+        KeyRecord {
+            keys: self.list.keys().iter().map(state).collect(),
+            revoked: self.list.revocations().iter().map(revoked).collect(),
+            recorded_seconds: self.uses.since.elapsed().as_secs(),
+        }
+    }
+
     /// Whether clients need keys that this node has not learned from the log yet.
     pub(crate) fn lacks_keys(&self) -> bool {
         self.asks_for_keys && self.list.keys().is_empty()

@@ -1,12 +1,12 @@
 //! The routes below `/clients`: the access list (design HC16).
 
-use hovercraft::access::{AccessList, KeyGrant, ListChange, Revocation, Right};
+use hovercraft::access::{AccessList, KeyGrant, ListChange, Right};
 use hovercraft::replica::{AccessError, NotNewer};
 use hovercraft::wire::MacKey;
 
 use super::routes::Routes;
 use crate::admin_client::hex;
-use crate::admin_client::responses::{KeyRecord, KeyState, RevokedKey, grants};
+use crate::admin_client::responses::grants;
 use crate::control_plane::handle::unavailable;
 use crate::data_path::questions::NetworkQuestion;
 use crate::http::{Answer, Request, Status, json};
@@ -18,23 +18,7 @@ impl Routes {
 
     pub(super) fn client_keys(&self) -> Result<Answer, Answer> {
         let packets = self.handle.ask_network(NetworkQuestion::KeyUses).map_err(unavailable)?;
-        let access = self.handle.boards().access.get();
-        let state = |grant: &KeyGrant| {
-            let id = grant.key.id();
-            let ages = packets.iter().filter(|(key, _)| *key == id).map(|&(_, age)| age);
-            KeyState {
-                who: grant.name.clone(),
-                key: id.to_string(),
-                added: access.list.is_added(id),
-                unused_seconds: ages.chain(access.uses.age(id)).min().map(|age| age.as_secs()),
-            }
-        };
-        let revoked = |it: &Revocation| RevokedKey { who: it.name.clone(), key: it.id.clone() };
-        Ok(json(&KeyRecord {
-            keys: access.list.keys().iter().map(state).collect(),
-            revoked: access.list.revocations().iter().map(revoked).collect(),
-            recorded_seconds: access.uses.since.elapsed().as_secs(),
-        }))
+        Ok(json(&self.handle.boards().access.get().key_record(&packets)))
     }
 
     /// Waits up to a second for the change to take effect. The caller may be unable to retry, because a new list can

@@ -23,7 +23,8 @@ use crate::report::Challenge;
 use crate::service::execution::Execution;
 use crate::shipping::Shipping;
 
-const QUERIES: [&str; 6] = ["/status", "/hash", "/livez", "/readyz", "/metrics", "/challenge"];
+const QUERIES: [&str; 7] =
+    ["/status", "/clients/keys", "/hash", "/livez", "/readyz", "/metrics", "/challenge"];
 const COMMANDS: [&str; 2] = ["/snapshot", "/log"];
 
 /// The request handler of an observer.
@@ -108,6 +109,9 @@ impl Respond for ObserverRoutes {
                 json(&Challenge { challenge: hex::digits(&self.challenges.issue(Instant::now())) })
             }
             _ => match self.guard().authorize_query(request) {
+                Ok(()) if request.path == "/clients/keys" => {
+                    json(&observer.access().key_record(&[]))
+                }
                 Ok(()) => json(&observer.status()),
                 Err(refused) => refused,
             },

@@ -147,3 +147,36 @@ fn an_observer_needs_no_client_key_files() {
     );
     assert!(matches!(keyless, Err(AdminError::Refused { status: 401, .. })), "{keyless:?}");
 }
+
+#[test]
+fn no_key_looks_unused_after_a_restart_or_a_use_on_an_observer() {
+    let cluster = &secure(3).steady().observers(1).start();
+    let unused = |name: &str| {
+        let rows = cluster.ctl_until("clients list --json", Output::is_success).json();
+        let row = rows.as_array().unwrap().iter().find(|it| it["who"] == name).unwrap();
+        row["unused_seconds"].as_u64()
+    };
+    Observer(cluster, OBSERVER).reaches(put(&mut cluster.client(), b"key", b"value"));
+    assert_eq!(unused("read"), None);
+    let key = with_key(cluster, Some("read.key")).load_own_key().unwrap().unwrap().keys();
+    let use_on = |id| {
+        hovercraft_engine::admin_client::auth::get_under(
+            core::slice::from_ref(&key),
+            cluster.admin(id),
+            "/status",
+            PATIENCE,
+        )
+        .unwrap()
+    };
+    use_on(OBSERVER);
+    wait_until("an older use", || unused("read").unwrap() >= 5);
+
+    let (follower, began) = (cluster.followers()[0], Instant::now());
+    use_on(follower);
+    cluster.kill(follower);
+    cluster.ctl("clients list").succeeds().prints("s ago or later");
+    assert_eq!(unused("read"), Some(0));
+    cluster.start(follower);
+    cluster.wait_until_ready(follower);
+    assert!(unused("read").unwrap() <= began.elapsed().as_secs());
+}
