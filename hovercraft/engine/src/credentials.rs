@@ -2,6 +2,7 @@
 //!
 //! No lock here is held while a file is read or another thread is asked, so probes can rely on them.
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,6 +33,9 @@ struct Current {
     /// `None` while the node starts.
     access: Option<Arc<InForce>>,
     certificate: Option<Certificate>,
+    /// Why the node has started without its certificate.
+    certificate_problem: Option<String>,
+    is_problem_logged: bool,
     was_overruled: bool,
     /// The whole days that the certificate had left at the last warning.
     warned_days: Option<i64>,
@@ -115,8 +119,22 @@ impl Credentials {
 
     /// Reads the files of `admin_tls`. Returns whether that is set. An error changes nothing. An expired certificate is
     /// accepted, because a node serves its cluster without one.
-    pub(crate) fn load_certificate(&self) -> Result<bool, String> {
+    pub(crate) fn check_certificate(&self) -> Result<bool, String> {
         self.install_certificate(true)
+    }
+
+    /// The same for a start, which only fails if a file cannot be opened. An interrupted renewal can leave invalid files.
+    pub(crate) fn load_certificate(&self) -> Result<(), String> {
+        let Err(why) = self.check_certificate() else { return Ok(()) };
+        if self.certificate_files.iter().flatten().any(|file| File::open(file).is_err()) {
+            return Err(why);
+        }
+        self.current().certificate_problem = Some(why);
+        Ok(())
+    }
+
+    pub(crate) fn certificate_problem(&self) -> Option<String> {
+        self.current().certificate_problem.clone()
     }
 
     fn install_certificate(&self, may_be_expired: bool) -> Result<bool, String> {
@@ -132,11 +150,12 @@ impl Credentials {
                 "admin_tls: a certificate in {file} {expired}. Renew it, or remove it if the chain does not need it"
             ));
         }
-        self.current().certificate = Some(certificate);
+        let mut current = self.current();
+        (current.certificate, current.certificate_problem) = (Some(certificate), None);
         Ok(true)
     }
 
-    /// Like [`Self::load_certificate`], on a running node. It refuses an expired certificate, and logs the result.
+    /// Like [`Self::check_certificate`], on a running node. It refuses an expired certificate, and logs the result.
     pub(crate) fn reload_certificate(&self) -> Result<bool, String> {
         let loaded = self.install_certificate(false).map_err(|why| {
             tracing::warn!("cannot reload the certificate: {why}");
@@ -158,8 +177,14 @@ impl Credentials {
         self.current().certificate.as_ref()?.seconds_left_if_due(unix_time())
     }
 
-    /// Logs a warning once a day while the certificate is due for renewal, and when it expires.
+    /// Logs a warning once a day while the certificate is due for renewal, and when it expires. An unusable one gets one
+    /// warning.
     pub(crate) fn warn_if_expiring(&self) {
+        if let Some(why) = self.certificate_problem()
+            && !core::mem::replace(&mut self.current().is_problem_logged, true)
+        {
+            tracing::warn!("serving without a certificate: {why}. {}", remedies::CERTIFICATE);
+        }
         let left = self.certificate_seconds_left();
         let days = left.map(|left| left.div_euclid(86_400));
         let warned = core::mem::replace(&mut self.current().warned_days, days);

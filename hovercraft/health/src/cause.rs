@@ -151,6 +151,10 @@ pub enum Cause {
         sender: u8,
         from: SocketAddr,
     },
+    CertificateUnusable {
+        node: u8,
+        why: String,
+    },
     CertificateExpiry {
         node: u8,
         seconds_left: i64,
@@ -247,7 +251,7 @@ impl Cause {
             Self::Disk { trouble: DiskTrouble::Slow { .. }, .. } => Check::DiskSpeed,
             Self::Disk { .. } => Check::DiskRoom,
             Self::WrongAddress { .. } => Check::Address,
-            Self::CertificateExpiry { .. } => Check::Certificate,
+            Self::CertificateUnusable { .. } | Self::CertificateExpiry { .. } => Check::Certificate,
             Self::UndoneChange { .. } => Check::UndoneChange,
             Self::SplitChange { .. } => Check::SplitChange,
             Self::Switch(failure) => failure.check,

@@ -296,7 +296,7 @@ checks! {
                 ignores it.",
         }
         Certificate = "certificate" {
-            cause: "A member's certificate of `admin_tls` has expired, or expires soon.",
+            cause: "A member's certificate of `admin_tls` is invalid, has expired, or expires soon.",
             remedy: "[Renew it](admin-tls.md#renewal).",
         }
         Number = "number" {

@@ -78,6 +78,8 @@ pub struct Noticed {
     pub comparison_failure: Option<String>,
     /// The time until its certificate expires, if a renewal is overdue. It is negative after the expiry.
     pub certificate_seconds_left: Option<i64>,
+    /// Why it has started without its certificate.
+    pub certificate_problem: Option<String>,
     /// How the service's snapshots fail. Earlier releases do not send it.
     pub snapshot_fault: Option<String>,
     /// Why its last trial restore could not run. Earlier releases do not send it.

@@ -212,4 +212,17 @@ fn a_certificate_warns_before_it_expires_and_a_reload_refuses_an_expired_one() {
     cluster.ctl_until("reload", Output::is_success);
     assert!(!health_says(cluster, "node 1 (voter)").stdout.contains("certificate"));
     assert_eq!(cluster.log(1).matches("expires in").count(), 1);
+
+    // A renewal has replaced only the key.
+    let old = fs::read(cluster.path("1.crt")).unwrap();
+    issue(15 * 24);
+    fs::write(cluster.path("1.crt"), old).unwrap();
+    run(&mut cluster.node_command(1, "--check-config")).exits(2).warns("admin_tls");
+    cluster.restart(1);
+    put(&mut cluster.client(), b"key", b"value");
+    cluster.wait_for_log(1, "serving without a certificate");
+    health_says(cluster, "certificate: node 1 has no certificate").exits(1);
+    issue(15 * 24);
+    cluster.ctl_until("reload", Output::is_success);
+    assert!(!health_says(cluster, "node 1 (voter)").stdout.contains("certificate"));
 }

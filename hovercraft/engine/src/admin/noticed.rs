@@ -120,6 +120,7 @@ impl Notices {
             Some(encryption_word(handle.plan().credentials.encryption()).to_owned());
         noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();
         noticed.certificate_seconds_left = handle.plan().credentials.certificate_seconds_left();
+        noticed.certificate_problem = handle.plan().credentials.certificate_problem();
         noticed.snapshot_fault = handle.plan().execution.snapshots.open();
         noticed.reordered_restore = handle.plan().has_reordered_restore();
         noticed.changed_backup = handle.plan().execution.changed_backup.get().cloned();

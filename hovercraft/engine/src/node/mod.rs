@@ -99,7 +99,7 @@ impl Node {
         crate::plan::features::check_xdp(&plan.group, plan.card.is_some())?;
         let address = plan.member.admin;
         let loaded = plan.credentials.load_certificate().map_err(io::Error::other);
-        let listener = loaded.and_then(|_| listen(address));
+        let listener = loaded.and_then(|()| listen(address));
         let listener = listener.map_err(|cause| StartError::Admin { address, cause })?;
         let is_replicated = plan.group.mode != Mode::Unreplicated;
         if is_replicated && plan.owns_process {

@@ -138,7 +138,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
     span.in_scope(|| log_start(&plan));
     let address = plan.member.admin;
     let loaded = plan.credentials.load_certificate().map_err(std::io::Error::other);
-    let listener = loaded.and_then(|_| TcpListener::bind(address));
+    let listener = loaded.and_then(|()| TcpListener::bind(address));
     let listener = listener.map_err(|cause| StartError::Admin { address, cause })?;
     let ends = Ends { network, application, wake_network: None, wake_application: None };
     let Halves { network, application, handle } = halves(plan, make, ends.coalescing())?;

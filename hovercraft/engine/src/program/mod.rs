@@ -181,7 +181,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     }
     if args.id.is_some() || args.group.is_some() {
         let plan = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?;
-        plan.credentials.load_certificate()?;
+        plan.credentials.check_certificate()?;
         match admission::check(&plan) {
             Ok(unchecked) => unchecked.iter().for_each(|warning| eprintln!("warning: {warning}")),
             Err(why) => {

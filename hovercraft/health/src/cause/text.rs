@@ -170,6 +170,9 @@ impl Cause {
                 "node {receiver} ignores packets of node {sender} from {from}, because that address is in neither its \
                  log nor its cluster file"
             ),
+            Self::CertificateUnusable { node, why } => {
+                write!(f, "node {node} has no certificate: {why}")
+            }
             Self::CertificateExpiry { node, seconds_left } => {
                 write!(f, "the certificate of node {node} {}", advice::expiry(*seconds_left))
             }

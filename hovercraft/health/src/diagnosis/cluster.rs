@@ -174,6 +174,9 @@ fn wrong_address(facts: &Facts) -> Option<Cause> {
 
 fn certificates(facts: &Facts) -> impl Iterator<Item = Cause> {
     facts.noticed().filter_map(|(node, noticed)| {
+        if let Some(why) = noticed.certificate_problem.clone() {
+            return Some(Cause::CertificateUnusable { node, why });
+        }
         Some(Cause::CertificateExpiry { node, seconds_left: noticed.certificate_seconds_left? })
     })
 }
