@@ -290,3 +290,14 @@ fn the_list_shows_when_each_key_was_last_used() {
     under(cluster, "read", "clients list").succeeds().prints("s ago");
     assert_eq!([unused("read").is_some(), unused("shop").is_some()], [true, false]);
 }
+
+#[test]
+fn a_reload_says_that_it_ignores_a_changed_client_key() {
+    let cluster = &secure(1);
+    cluster.ctl("reload").succeeds().without_warning();
+    fs::write(cluster.path("write.key"), "5a".repeat(32)).unwrap();
+    cluster.ctl("reload").succeeds().warns("`reload` does not change it");
+    cluster.ctl("clients apply").succeeds();
+    cluster.ctl("reload").succeeds().without_warning();
+    assert!(is_admitted(cluster, "write.key"));
+}

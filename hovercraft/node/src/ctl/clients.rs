@@ -81,6 +81,12 @@ pub(super) fn notes(cli: &Context<'_>, seen: &Survey) -> Vec<String> {
     compare(cli, seen).unwrap_or_default()
 }
 
+/// Whether the file has clients, and `health` would have a note about them.
+pub(super) fn differs_from_file(cli: &Context<'_>) -> bool {
+    let has_clients = cli.cluster.load_access().is_ok_and(|(list, _)| !list.is_open());
+    has_clients && !notes(cli, &survey(cli.group, cli.timeout)).is_empty()
+}
+
 /// `None` if either list cannot be read.
 fn compare(cli: &Context<'_>, seen: &Survey) -> Option<Vec<String>> {
     let (at, file) = (seen.leader()?.0, cli.cluster.file.display());

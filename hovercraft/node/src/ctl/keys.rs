@@ -52,6 +52,13 @@ pub(super) fn reload(cli: &Context<'_>, file: &Cluster, group: &Group, node: Opt
             }
         }
     }
+    if super::clients::differs_from_file(cli) {
+        eprintln!(
+            "warning: the access list in force differs from {} or its key files, and `reload` does not change it. Use \
+             `hovercraft-ctl clients add`, `revoke` or `apply`",
+            file.file.display()
+        );
+    }
     if !rows.is_empty() {
         say(&format!("{}\n", Value::from(rows)));
     }
