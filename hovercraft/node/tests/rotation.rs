@@ -212,3 +212,16 @@ fn hc30g_a_replaced_key_is_refused_until_all_nodes_have_stopped() {
     cluster.start_all();
     assert_eq!(increment_once(&mut cluster.client(), b"n"), 1);
 }
+
+#[test]
+fn the_data_is_recovered_after_the_loss_of_its_cluster_key() {
+    let cluster = &nodes(1).on_disk().encryption(Encryption::Required).start();
+    put(&mut cluster.client(), b"key", b"value");
+    cluster.kill_all();
+    write_keys(cluster, &[5]);
+    run(&mut cluster.node_command(1, "")).warns("hovercraft-node recover --output FILE");
+    run(&mut cluster.command(NODE, "recover --output backup data/1")).succeeds();
+    fs::rename(cluster.path("data/1"), cluster.path("aside")).unwrap();
+    cluster.start_with(1, "--restore backup --restore-changed-clients");
+    assert_value(&mut cluster.client(), b"key", b"value");
+}

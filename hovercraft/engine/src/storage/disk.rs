@@ -51,6 +51,10 @@ const BOOTSTRAPPED_WITHOUT_KEY: &str = "it was written without a cluster key. If
 pub(crate) const WRITTEN_WITH_KEY: &str = "it was written under a cluster key, but cluster.ron has no key_file. Give \
     this node the cluster's current cluster.ron and key file";
 
+const KEY_IS_LOST: &str = "If that key is lost and no node starts, run `hovercraft-node recover --output FILE \
+    DIRECTORY...`, and move the directories aside. Check that cluster.ron lists no revoked client key, and start each \
+    node with `--restore FILE --restore-changed-clients` (docs/operations/recovery.md)";
+
 /// The mode in the identity of an observer's directory. No member starts on it.
 pub const OBSERVER_MODE: &str = "observer";
 
@@ -208,6 +212,8 @@ fn replay_log<S: Service + Send + 'static>(
             BOOTSTRAPPED_WITHOUT_KEY.to_owned()
         } else if matches!(error, FoundError::Key(_)) && plan.cluster.key_path().is_none() {
             WRITTEN_WITH_KEY.to_owned()
+        } else if matches!(error, FoundError::Key(_)) {
+            format!("{error}. {KEY_IS_LOST}")
         } else {
             error.to_string()
         })
