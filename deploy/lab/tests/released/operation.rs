@@ -96,6 +96,7 @@ fn healthy_cluster() {
         &[
             "hovercraft-ctl --json storage show data/1",
             "hovercraft-ctl --json storage verify data/1",
+            "hovercraft-ctl storage writes data/1",
             "hovercraft-node recover --output recovered data/1 data/2 data/3",
             "hovercraft-node recover --until 2000-01-01T00:00:00Z --output recovered data/101",
         ],

@@ -138,6 +138,17 @@ impl Retained {
         Ok(ranges)
     }
 
+    /// Passes each readable entry to `each`, with its time. It continues after a gap.
+    pub(crate) fn read_all(&self, mut each: impl FnMut(Date, Record<'_>)) -> io::Result<()> {
+        for &index in self.parts.keys() {
+            let mut frames = self.frames(index);
+            while let Some((moment, records)) = frames.next()? {
+                Record::all(records).for_each(|record| each(moment.time, record));
+            }
+        }
+        Ok(())
+    }
+
     /// The last snapshot at or before this index, with its length in bytes.
     pub(crate) fn snapshot_before(&self, index: u64) -> Option<(Point, u64)> {
         self.parts.range(..=index).rev().find_map(|(_, part)| part.snapshot)

@@ -7,6 +7,7 @@ mod launch;
 pub mod recover;
 pub(crate) mod services;
 pub(crate) mod starting;
+pub mod writes;
 
 use core::net::SocketAddr;
 use std::error::Error;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use hovercraft_engine::admin_client::size;
+use hovercraft_engine::program::writes::{self, LoggedWrite};
 use hovercraft_engine::service::execution;
 use hovercraft_engine::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, refuse_unconverted};
 use hovercraft_storage::{Damage, FORMAT, Folder, Name, StorageError, Survey};
@@ -25,22 +26,37 @@ pub(super) enum StorageCommand {
         /// A node's data_dir
         dir: PathBuf,
     },
+    /// List the clients' writes in the log, to find an index for `hovercraft-node recover`. This prints client data
+    Writes {
+        /// A node's data_dir
+        dir: PathBuf,
+    },
 }
+
+/// The bytes of a request that `storage writes` shows.
+const SHOWN_BYTES: usize = 100;
 
 /// Returns the exit code.
 pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
-    let (StorageCommand::Show { dir } | StorageCommand::Verify { dir }) = command;
+    let (StorageCommand::Show { dir }
+    | StorageCommand::Verify { dir }
+    | StorageCommand::Writes { dir }) = command;
     let verifies = matches!(command, StorageCommand::Verify { .. });
     let interrupted = execution::interrupted_at(dir);
-    match read(dir, verifies) {
-        Ok(survey) => {
-            say(&if json {
-                format!("{}\n", as_json(&survey, verifies, interrupted))
-            } else {
-                as_text(&survey, verifies, interrupted)
-            });
-            return if survey.damage.is_some() { REFUSED } else { 0 };
-        }
+    let describe = |survey: Survey| {
+        say(&if json {
+            format!("{}\n", as_json(&survey, verifies, interrupted))
+        } else {
+            as_text(&survey, verifies, interrupted)
+        });
+        if survey.damage.is_some() { REFUSED } else { 0 }
+    };
+    let done = match command {
+        StorageCommand::Writes { .. } => list_writes(dir, json).map(|()| 0),
+        _ => read(dir, verifies).map(describe),
+    };
+    match done {
+        Ok(code) => return code,
         Err(StorageError::Taken) => {
             eprintln!(
                 "{}: a running node is using this directory. Stop it first, or query it with `hovercraft-ctl health`",
@@ -50,6 +66,20 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
         Err(error) => eprintln!("{}: {error}", dir.display()),
     }
     REFUSED
+}
+
+/// Prints one line for each write, because a retained log can be larger than the memory.
+fn list_writes(dir: &Path, json: bool) -> Result<(), StorageError> {
+    writes::read(dir, |LoggedWrite { index, time, request, body, .. }| {
+        let (time, bytes) = (time.map(|it| it.to_string()), body.len());
+        let start = body[..bytes.min(SHOWN_BYTES)].escape_ascii().to_string();
+        say(&if json {
+            let row = json!({"index": index, "time": time, "request": request, "bytes": bytes, "start": start});
+            format!("{row}\n")
+        } else {
+            format!("{index}  {}  {request}  {bytes} B  {start}\n", time.as_deref().unwrap_or("-"))
+        });
+    })
 }
 
 fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {

@@ -234,3 +234,33 @@ fn the_retained_log_expires_but_only_under_the_option() {
     cluster.stop(OBSERVER);
     recover(cluster, &format!("--until {early}")).exits(1).warns("outside the retained log");
 }
+
+#[test]
+fn the_list_of_writes_shows_the_index_of_a_delete() {
+    let cluster = &builder(1).start();
+    let mut client = cluster.client();
+    Observer::start(cluster, RETAIN);
+    reaches(cluster, put(&mut client, b"key", b"first"));
+    checkpoints(cluster, &mut client, 1);
+    let delete = encoded(Request::Delete { key: b"precious" });
+    let deleted = client.call(Kind::Write, &delete).unwrap().index;
+    checkpoints(cluster, &mut client, 2);
+    let last = put(&mut client, b"key", b"latest");
+    reaches(cluster, last);
+    cluster.ctl(&format!("storage writes {STORED}")).exits(1).warns("Stop it first");
+    cluster.kill_all();
+    let lines = |directory: &str, text: &str| {
+        let all = cluster.ctl(&format!("storage writes {directory}")).succeeds().stdout;
+        Vec::from_iter(all.lines().filter(|it| it.contains(text)).map(str::to_owned))
+    };
+    for (text, index) in [("precious", deleted), ("latest", last)] {
+        let found = lines(STORED, text);
+        assert!(found.len() == 1 && found[0].starts_with(&format!("{index}  20")), "{found:?}");
+    }
+    // A new member has all its writes in its own log, without times.
+    fs::remove_dir_all(cluster.path("data/1")).unwrap();
+    cluster.start(1);
+    let index = put(&mut cluster.client(), b"key", b"on a member");
+    cluster.kill(1);
+    assert!(lines("data/1", "on a member")[0].starts_with(&format!("{index}  -")));
+}
