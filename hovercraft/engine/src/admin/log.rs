@@ -70,7 +70,8 @@ fn check_group(group: &str, request: &Request<'_>) -> Result<(), Answer> {
 /// Records what the request says about observers, even if it is then refused.
 fn note_observers(shipping: &Shipping, request: &Request<'_>, used_key: Option<KeyCheck>) {
     let reports = ["report", "relayed"].map(|name| request.field(name).and_then(known::decode));
-    if let Some(key) = used_key.filter(|_| reports[0].is_none()) {
+    let is_earlier_release = reports[0].is_none();
+    if let Some(key) = used_key.filter(|_| is_earlier_release) {
         shipping.observers.note_earlier_release(key.to_string());
     }
     for report in reports.into_iter().flatten().flatten() {
@@ -81,6 +82,10 @@ fn note_observers(shipping: &Shipping, request: &Request<'_>, used_key: Option<K
     {
         let reason = request.field("stale").and_then(hex::parse).and_then(text_of);
         shipping.stale_observers.report(observer, reason);
+        // Release 0.3.0 names its address only at its start and while it is stale, so it would soon count as missing.
+        if is_earlier_release {
+            shipping.observers.register().remove(observer);
+        }
     }
 }
 

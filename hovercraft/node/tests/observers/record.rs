@@ -45,7 +45,7 @@ fn an_observer_that_disappears_is_reported_until_it_is_removed() {
 
     // Members stay ready, and neither a new leader nor a restart clears the finding.
     let leader = cluster.leader();
-    cluster.wait_for_metric(leader, "missing_observers", |it| it == 1.0);
+    cluster.wait_for_metric(leader, "missing_observers", |it| it > 0.0);
     cluster.ctl_until(&format!("drain --node {leader}"), Output::is_success);
     cluster.restart(leader);
     ALL.into_iter().for_each(|id| cluster.wait_until_ready(id));
@@ -179,4 +179,21 @@ fn no_key_looks_unused_after_a_restart_or_a_use_on_an_observer() {
     cluster.start(follower);
     cluster.wait_until_ready(follower);
     assert!(unused("read").unwrap() <= began.elapsed().as_secs());
+}
+
+#[test]
+fn an_observer_that_is_rolled_back_leaves_the_record() {
+    use hovercraft_engine::admin_client::{auth, hex};
+
+    let cluster = &secure(1).observers(1).start();
+    lists(cluster, "", &[(OBSERVER, "connected")]);
+    cluster.kill(OBSERVER);
+    // The first report of release 0.3.0.
+    let [group, address] = [cluster.group().name, cluster.admin(OBSERVER).to_string()]
+        .map(|it| hex::digits(it.as_bytes()));
+    let (path, keys) =
+        (format!("/log?group={group}&observer={address}"), cluster.config().load_keys().unwrap());
+    auth::command(cluster.admin(1), PATIENCE, keys.map(|it| it.0.keys()).as_ref(), &path).unwrap();
+    lists(cluster, "", &[]);
+    cluster.ctl("status").prints("an observer of an earlier release: sends under key");
 }

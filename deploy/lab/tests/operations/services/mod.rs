@@ -7,6 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use hovercraft_testkit::processes::OBSERVER;
+
 use self::site::Site;
 use super::*;
 
@@ -22,6 +24,8 @@ fn roll(site: &mut Site, earlier: &Path, new: &Path) {
     site.stop_observer();
     // Release 0.2.0 cannot read a converted directory.
     site.shell("rm -r stored/observer");
+    // Its observer also names no address, so the record would report this one as missing.
+    site.cluster.ctl(&format!("observers remove {}", site.cluster.admin(OBSERVER)));
     site.start_observer(earlier);
     site.replace(2, new);
     site.serve(1, earlier);
