@@ -20,6 +20,7 @@ use core::num::NonZeroU16;
 use r2p2_mac::FastMac;
 use r2p2_mac::cipher::Cipher;
 use siphasher::sip128::SipHasher24;
+use zeroize::Zeroizing;
 
 use crate::buffer::copy_short;
 use crate::extension::{EXTENDED_LEN, Extension, Flags};
@@ -77,10 +78,10 @@ pub enum Sender {
 /// A secret that a client shares with all nodes; `Debug` shows its id alone.
 #[derive(Clone)]
 pub struct ClientKey {
-    secret: [u8; 16],
+    secret: Zeroizing<[u8; 16]>,
     id: KeyId,
     /// By [`Sender`] (S2).
-    keys: [[u8; 16]; 2],
+    keys: Zeroizing<[[u8; 16]; 2]>,
     expanded: Arc<Expanded>,
     encrypts: bool,
 }
@@ -123,6 +124,7 @@ impl ClientKey {
         let keys = [mac(&secret, b"client"), mac(&secret, b"server")];
         let fast = FastMac::new(mac(&secret, b"client fast"));
         let ciphers = [b"client cipher", b"server cipher"].map(|it| Cipher::new(mac(&secret, it)));
+        let (secret, keys) = (secret.into(), keys.into());
         Self { secret, id, keys, expanded: Arc::new(Expanded { fast, ciphers }), encrypts: false }
     }
 

@@ -21,6 +21,7 @@ use std::path::Path;
 
 use hovercraft_types::keys::{ClusterKeys, Encryption, KeyCheck};
 use thiserror::Error;
+use zeroize::Zeroizing;
 
 use crate::text;
 
@@ -162,7 +163,7 @@ impl KeyFile {
     ///
     /// [`KeyError`] when the file cannot be read or holds no keys.
     pub fn load(path: &Path) -> Result<(Self, Option<u32>), KeyError> {
-        let keys = Self::from_text(&text::read(path)?)?;
+        let keys = Self::from_text(&Zeroizing::new(text::read(path)?))?;
         let mode = fs::metadata(path)?.permissions().mode() & 0o777;
         Ok((keys, (mode & ClusterKey::OPEN != 0).then_some(mode)))
     }

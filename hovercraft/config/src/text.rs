@@ -12,6 +12,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use zeroize::Zeroizing;
 
 /// The maximum file size, in bytes.
 const LEN_MAX: u64 = 1 << 20;
@@ -22,7 +23,8 @@ const LEN_MAX: u64 = 1 << 20;
 ///
 /// If the file cannot be read or is longer than 1 MiB.
 pub fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
+    // A key file fits, so no reallocation leaves a copy of it behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(4_096));
     std::fs::File::open(path)?.take(LEN_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > LEN_MAX {
         let why = "it is longer than 1 MiB, the limit for such a file";

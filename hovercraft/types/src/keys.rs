@@ -68,7 +68,7 @@ pub struct WrappedHashKey {
 /// The key that authenticates messages between the nodes of a cluster.
 #[derive(Clone)]
 pub struct MacKey {
-    key: [u8; 16],
+    key: zeroize::Zeroizing<[u8; 16]>,
     expanded: Arc<(FastMac, Cipher)>,
     encrypts: bool,
 }
@@ -245,7 +245,7 @@ impl MacKey {
     fn new(key: [u8; 16]) -> Self {
         let fast = FastMac::new(wide_hash(&key, [b"hovercraft fast"]));
         let cipher = Cipher::new(wide_hash(&key, [b"hovercraft cipher"]));
-        Self { key, expanded: Arc::new((fast, cipher)), encrypts: false }
+        Self { key: key.into(), expanded: Arc::new((fast, cipher)), encrypts: false }
     }
 
     /// Whether what is sent under this key must be encrypted.
@@ -304,7 +304,7 @@ impl Eq for MacKey {}
 /// A client key file has the format of a cluster key file. The client's secret is the MAC key derived from it.
 impl From<MacKey> for ClientKey {
     fn from(key: MacKey) -> Self {
-        let client = Self::new(key.key);
+        let client = Self::new(*key.key);
         if key.encrypts { client.encrypting() } else { client }
     }
 }

@@ -10,6 +10,8 @@ use aes::Aes128Enc;
 use aes_gcm_siv::aead::inout::InOutBuf;
 use aes_gcm_siv::{AeadInOut as _, AesGcmSiv, Error, KeyInit as _, Tag};
 
+use crate::overwrite;
+
 #[cfg(target_arch = "x86_64")]
 #[allow(unsafe_code, reason = "AES instructions: see the header of the module")]
 mod ffi;
@@ -17,7 +19,7 @@ mod ffi;
 /// It should differ between the messages of a key, because the cipher's usage limits apply to each nonce.
 pub type Nonce = [u8; 12];
 
-/// An expanded key. `Debug` does not show it.
+/// An expanded key. `Debug` does not show it, and a drop wipes it.
 pub struct Cipher(Key);
 
 /// The key in the form that this CPU's code needs.
@@ -40,6 +42,18 @@ impl Cipher {
 
     fn portable(key: [u8; 16]) -> Self {
         Self(Key::Portable(Box::new(AesGcmSiv::new(&key.into()))))
+    }
+
+    fn wipe(&mut self) {
+        match &mut self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Key::Native(key) => {
+                if let Some(blank) = ffi::Native::new([0; 16]) {
+                    overwrite(&mut **key, blank);
+                }
+            }
+            Key::Portable(key) => overwrite(&mut **key, AesGcmSiv::new(&[0; 16].into())),
+        }
     }
 
     /// Encrypts `payload` in place. Returns the tag, which covers `header` too.
@@ -79,6 +93,12 @@ impl Cipher {
             out.fill(0);
         }
         result.is_ok()
+    }
+}
+
+impl Drop for Cipher {
+    fn drop(&mut self) {
+        self.wipe();
     }
 }
 
@@ -145,6 +165,21 @@ mod tests {
          "e42a3c02c25b64869e146d7b233987bddfc240871d",
          "391cc328d484a4f46406181bcd62efd9b3ee197d052d15506c84a9edd65e13e9d24a2a6e70"],
     ];
+
+    #[test]
+    fn nothing_of_a_wiped_key_is_left() {
+        for new in [Cipher::new as New, Cipher::portable] {
+            let [one, other] = [1, 2].map(|byte| {
+                let mut cipher = new([byte; 16]);
+                cipher.wipe();
+                let mut out = [0; 4];
+                let tag = new([0; 16]).encrypt(&[0; 12], b"", &mut out);
+                assert!(cipher.decrypt(&[0; 12], (b"", &out, &tag), &mut [0; 4]));
+                cipher.encrypt(&[0; 12], b"", &mut [])
+            });
+            assert_eq!(one, other);
+        }
+    }
 
     #[test]
     fn the_published_vectors_encrypt_and_decrypt() {

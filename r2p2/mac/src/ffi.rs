@@ -23,6 +23,8 @@ use core::mem::transmute;
 use core::sync::atomic::AtomicU8;
 use core::sync::atomic::Ordering::Relaxed;
 
+use zeroize::Zeroize as _;
+
 cpufeatures::new!(has_128, "aes", "avx", "pclmulqdq");
 cpufeatures::new!(has_avx2, "aes", "avx", "pclmulqdq", "avx2");
 cpufeatures::new!(has_512, "aes", "avx", "pclmulqdq", "avx2", "vpclmulqdq", "avx512f");
@@ -93,6 +95,12 @@ impl Powers {
         };
         // SAFETY: every width includes AES, AVX and PCLMULQDQ.
         is_supported.then(|| unsafe { Self::expand(keys, width) })
+    }
+
+    pub(crate) fn wipe(&mut self) {
+        self.h.zeroize();
+        self.d.zeroize();
+        self.rounds.zeroize();
     }
 
     /// The tag of `bytes`, little endian.

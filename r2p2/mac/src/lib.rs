@@ -32,7 +32,7 @@ pub mod cipher;
 #[allow(unsafe_code, reason = "vector instructions: see the header of the module")]
 mod ffi;
 
-/// An expanded key. `Debug` does not show it.
+/// An expanded key. `Debug` does not show it, and a drop wipes it.
 pub struct FastMac(Keys);
 
 /// The keys of the polynomial and of the cipher, in the form that this CPU's code needs.
@@ -56,9 +56,16 @@ impl FastMac {
         Self::portable(keys)
     }
 
-    fn portable([hash, cipher]: [[u8; 16]; 2]) -> Self {
-        let keys = (polyval::Polyval::new(&hash.into()), Aes128Enc::new(&cipher.into()));
-        Self(Keys::Portable(Box::new(keys)))
+    fn portable(keys: [[u8; 16]; 2]) -> Self {
+        Self(Keys::Portable(Box::new(portable_keys(keys))))
+    }
+
+    fn wipe(&mut self) {
+        match &mut self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Keys::Vector(powers) => powers.wipe(),
+            Keys::Portable(keys) => overwrite(&mut **keys, portable_keys([[0; 16]; 2])),
+        }
     }
 
     /// The tag of `bytes`.
@@ -72,6 +79,23 @@ impl FastMac {
         };
         tag.to_le_bytes()
     }
+}
+
+impl Drop for FastMac {
+    fn drop(&mut self) {
+        self.wipe();
+    }
+}
+
+/// Replaces a key of another crate with a blank one. The feature `zeroize` of those crates would also wipe the subkeys
+/// of each packet, on the request path.
+fn overwrite<T>(key: &mut T, blank: T) {
+    *key = blank;
+    zeroize::optimization_barrier(key);
+}
+
+fn portable_keys([hash, cipher]: [[u8; 16]; 2]) -> (polyval::Polyval, Aes128Enc) {
+    (polyval::Polyval::new(&hash.into()), Aes128Enc::new(&cipher.into()))
 }
 
 #[inline(never)]

@@ -59,3 +59,15 @@ fn tags_are_those_that_openssl_makes() {
         assert_eq!(format!("{:032x}", u128::from_be_bytes(mac.mac(&vec![7; len]))), tag);
     }
 }
+
+#[test]
+fn nothing_of_a_wiped_key_is_left() {
+    for new in [FastMac::new, |key| FastMac::portable([key; 2])] {
+        let [one, other] = [1, 2].map(|byte| {
+            let mut key = new([byte; 16]);
+            key.wipe();
+            key.mac(&[7; 1_000])
+        });
+        assert_eq!(one, other);
+    }
+}

@@ -60,7 +60,7 @@ fn hc6b_the_hash_key_outlives_the_cluster_key() {
 fn keys_differ_by_use_cluster_and_every_byte_of_the_cluster_key() {
     let base = [0; 32];
     let key = BodyHashKey::at_birth(&base, 7);
-    assert_ne!(key.0, MacKey::derive(&base).key);
+    assert_ne!(key.0, *MacKey::derive(&base).key);
     assert_ne!(key, BodyHashKey::at_birth(&base, 8));
     assert_ne!(key.wrap(&base, 7).bytes, key.0);
     for at in 0..32 {
