@@ -137,7 +137,7 @@ impl Dialer {
             let challenge = reply["challenge"].as_str().unwrap_or_default();
             let bytes =
                 u128::from_str_radix(challenge, 16).map_err(io::Error::other)?.to_be_bytes();
-            let mac = format!("{:032x}", u128::from_be_bytes(key.command_mac(&bytes, &path)));
+            let mac = key.command_header(&bytes, &path, reply["hkdf"] == true);
             send("POST", &path, &[("Hovercraft-Challenge", challenge), ("Hovercraft-Mac", &mac)])?
         } else {
             send("POST", &path, &[])?

@@ -93,8 +93,8 @@ pub(crate) fn request_under(
         let answer = exchange((address, Some(key)), "GET", "/challenge", &[])?;
         let answer: serde_json::Value = serde_json::from_slice(&answer.body)?;
         let challenge = answer["challenge"].as_str().context("the node sent no challenge")?;
-        let mac = key.command_mac(&u128::from_str_radix(challenge, 16)?.to_be_bytes(), path);
-        let mac = format!("{:032x}", u128::from_be_bytes(mac));
+        let bytes = u128::from_str_radix(challenge, 16)?.to_be_bytes();
+        let mac = key.command_header(&bytes, path, answer["hkdf"] == true);
         let headers = [("Hovercraft-Challenge", challenge), ("Hovercraft-Mac", &mac)];
         exchange((address, Some(key)), method, path, &headers)
     };

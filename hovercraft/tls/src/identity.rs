@@ -17,12 +17,16 @@ use rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConfig,
     SignatureScheme,
 };
+use zeroize::Zeroizing;
 
 /// The end of the server names that stand for keys. No host has such a name (RFC 6761).
 pub(crate) const DOMAIN: &str = ".hovercraft.invalid";
 
 /// What precedes the 32 bytes of an Ed25519 private key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// The ALPN name by which a client says that it accepts [`identity_of`] (T5). A node does not select it.
+pub(crate) const HKDF_OFFER: &[u8] = b"hovercraft-hkdf";
 
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but it builds much faster")]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| ring::default_provider().into());
@@ -32,10 +36,19 @@ pub(crate) fn name_of(key: &MacKey) -> String {
     format!("k{:032x}{DOMAIN}", u128::from_be_bytes(key.mac(b"hovercraft tls name")))
 }
 
-/// The key pair of a key (T2). No other MAC covers these labels, so none on the network reveals the private key.
+/// The key pair of a key (T2).
 pub(crate) fn identity_of(key: &MacKey) -> Result<CertifiedKey, Error> {
-    let [low, high] = [b"hovercraft tls identity 0", b"hovercraft tls identity 1"];
-    let private = any_eddsa_type(&[PKCS8_HEAD, &key.mac(low), &key.mac(high)].concat().into())?;
+    key_pair(&key.subkey("tls identity"))
+}
+
+/// The key pair that release 0.3.0 derives. No other MAC covers these labels, so none on the network reveals it.
+pub(crate) fn earlier_identity_of(key: &MacKey) -> Result<CertifiedKey, Error> {
+    let halves = [b"hovercraft tls identity 0", b"hovercraft tls identity 1"].map(|it| key.mac(it));
+    key_pair(&core::array::from_fn(|at| halves[at / 16][at % 16]))
+}
+
+fn key_pair(seed: &[u8; 32]) -> Result<CertifiedKey, Error> {
+    let private = any_eddsa_type(&Zeroizing::new([PKCS8_HEAD, seed].concat()).as_slice().into())?;
     let public = private.public_key().ok_or(Error::General("no public key".to_owned()))?.to_vec();
     Ok(CertifiedKey::new(vec![public.into()], private))
 }
@@ -56,21 +69,22 @@ pub(crate) fn server_config(
     Ok(config.into())
 }
 
-/// Starts a handshake that only a holder of `key` can answer (T1).
-pub(crate) fn client(key: &MacKey) -> Result<ClientConnection, Error> {
+/// Starts a handshake that only a holder of `key` can answer (T1). `offers` are ALPN names.
+pub(crate) fn client(key: &MacKey, offers: &[&[u8]]) -> Result<ClientConnection, Error> {
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Expected(identity_of(key)?.cert)))
+        .with_custom_certificate_verifier(Arc::new(Expected(key.clone())))
         .with_no_client_auth();
     config.resumption = Resumption::disabled(); // T3
+    config.alpn_protocols = offers.iter().map(|name| name.to_vec()).collect();
     let name = ServerName::try_from(name_of(key));
     ClientConnection::new(config.into(), name.map_err(|error| Error::General(error.to_string()))?)
 }
 
-/// Accepts only this raw public key.
+/// Accepts only the raw public keys of this key (T5).
 #[derive(Debug)]
-struct Expected(Vec<CertificateDer<'static>>);
+struct Expected(MacKey);
 
 impl ServerCertVerifier for Expected {
     fn verify_server_cert(
@@ -81,10 +95,12 @@ impl ServerCertVerifier for Expected {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.0.contains(presented) {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(CertificateError::UnknownIssuer.into()),
+        for derive in [identity_of, earlier_identity_of] {
+            if derive(&self.0)?.cert.contains(presented) {
+                return Ok(ServerCertVerified::assertion());
+            }
         }
+        Err(CertificateError::UnknownIssuer.into())
     }
 
     fn verify_tls12_signature(

@@ -12,6 +12,8 @@
 //! - T2. Each key has its own identity, so the holder of one key cannot impersonate a node to the holder of another.
 //! - T3. Sessions are not resumed, so each connection is checked against the current keys.
 //! - T4. A stream that ends without TLS's closing message ends with an error.
+//! - T5. A node presents the identity from HKDF if the client offers it, and otherwise that of release 0.3.0. A client
+//!   accepts both. Each needs the key, and the node's signature covers the offer, so no one else can force a choice.
 #![forbid(unsafe_code)]
 
 mod expiry;

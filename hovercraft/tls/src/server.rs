@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use hovercraft_types::keys::MacKey;
 use rustls::ServerConfig;
-use rustls::server::Acceptor;
+use rustls::server::{Acceptor, ClientHello};
 use rustls::sign::SingleCertAndKey;
 
-use crate::identity::{DOMAIN, identity_of, name_of, presenting, server_config};
+use crate::identity::{
+    DOMAIN, HKDF_OFFER, earlier_identity_of, identity_of, name_of, presenting, server_config,
+};
 use crate::stream::Sender;
 use crate::{Refusal, Stream, expiry, files};
 
@@ -71,12 +73,14 @@ pub struct Identities {
 }
 
 impl Identities {
-    fn choose(self, name: Option<&str>) -> io::Result<Arc<ServerConfig>> {
-        let Some(name) = name.filter(|name| name.ends_with(DOMAIN)) else {
+    fn choose(self, hello: &ClientHello<'_>) -> io::Result<Arc<ServerConfig>> {
+        let Some(name) = hello.server_name().filter(|name| name.ends_with(DOMAIN)) else {
             return Ok(self.certificate.ok_or(Refusal::NoIdentity)?.config);
         };
+        let has_hkdf = hello.alpn().is_some_and(|mut offers| offers.any(|it| it == HKDF_OFFER));
+        let derive = if has_hkdf { identity_of } else { earlier_identity_of };
         match self.keys.iter().find(|key| name_of(key) == name) {
-            Some(key) => identity_of(key).and_then(presenting).map_err(io::Error::other),
+            Some(key) => derive(key).and_then(presenting).map_err(io::Error::other),
             None if self.keys.is_empty() => Err(Refusal::NoIdentity.into()),
             None if self.is_incomplete => Err(Refusal::KeysNotLearned.into()),
             None => Err(Refusal::UnknownKey.into()),
@@ -115,7 +119,7 @@ impl Hello {
                 break accepted;
             }
         };
-        let config = identities().choose(accepted.client_hello().server_name());
+        let config = identities().choose(&accepted.client_hello());
         let config = config.inspect_err(|error| {
             let _ = Refusal::of(error).map(|refusal| out.write_all(&refusal.record()));
         })?;

@@ -56,7 +56,8 @@ impl Stream {
     pub fn client(socket: TcpStream, key: Option<&MacKey>) -> io::Result<Self> {
         let mut stream = Self::from(socket);
         if let Some(key) = key.filter(|key| key.encrypts()) {
-            stream.start_tls(identity::client(key).map_err(io::Error::other)?.into())?;
+            let connection = identity::client(key, &[identity::HKDF_OFFER]);
+            stream.start_tls(connection.map_err(io::Error::other)?.into())?;
         }
         Ok(stream)
     }

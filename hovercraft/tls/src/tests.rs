@@ -4,13 +4,17 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use hovercraft_types::keys::{ClusterKeys, Encryption, MacKey};
-use rustls::ServerConnection;
 use rustls::sign::CertifiedKey;
+use rustls::{Error, ServerConnection};
 
-use crate::identity::{identity_of, name_of, presenting};
+use crate::identity::{HKDF_OFFER, client, earlier_identity_of, identity_of, name_of, presenting};
 use crate::*;
 
 const SECRET: &[u8] = b"a secret request";
+
+type Derive = fn(&MacKey) -> Result<CertifiedKey, Error>;
+
+const FORMS: [Derive; 2] = [identity_of, earlier_identity_of];
 
 fn key(byte: u8) -> MacKey {
     ClusterKeys::listed(Some([byte; 32]), None, Encryption::Preferred).first_mac()
@@ -86,15 +90,44 @@ fn t1_a_server_without_tls_never_sees_the_request() {
 
 #[test]
 fn t2_the_holder_of_another_key_cannot_impersonate_a_node() {
-    let [wanted, own] = [1, 2].map(|byte| identity_of(&key(byte)).unwrap());
-    // The public key is no secret, so an impostor can also present the right one.
-    for identity in [own.clone(), CertifiedKey::new(wanted.cert, own.key)] {
+    let forgeries = FORMS.map(|derive| {
+        let [wanted, own] = [1, 2].map(|byte| derive(&key(byte)).unwrap());
+        // The public key is no secret, so an impostor can also present the right one.
+        [own.clone(), CertifiedKey::new(wanted.cert, own.key)]
+    });
+    for identity in forgeries.into_iter().flatten() {
         let server = |mut stream: Stream| {
             let connection = ServerConnection::new(presenting(identity).unwrap()).unwrap();
             stream.start_tls(connection.into()).unwrap();
             stream.read(&mut [0; 64]).unwrap_err();
         };
         assert_eq!(refusal_of(server), Some(Refusal::Impostor));
+    }
+}
+
+#[test]
+fn t5_a_client_accepts_a_node_that_ignores_its_offer() {
+    let answer = answer_of(|mut stream| {
+        let config = presenting(earlier_identity_of(&key(1)).unwrap()).unwrap();
+        stream.start_tls(ServerConnection::new(config).unwrap().into()).unwrap();
+        stream.read_exact(&mut [0; SECRET.len()]).unwrap();
+        stream.write_all(b"ok").and_then(|()| stream.finish()).unwrap();
+    });
+    assert_eq!(answer.unwrap(), b"ok");
+}
+
+#[test]
+fn t5_the_offer_selects_the_identity() {
+    for (offers, derive) in [&[HKDF_OFFER][..], &[]].into_iter().zip(FORMS) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let mut connection = client(&key(1), offers).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(|| serve(&mut listener.accept().unwrap().0.into(), b""));
+            let mut stream = rustls::Stream::new(&mut connection, &mut socket);
+            stream.write_all(SECRET).and_then(|()| stream.flush()).unwrap();
+        });
+        assert_eq!(connection.peer_certificates().unwrap(), derive(&key(1)).unwrap().cert);
     }
 }
 
@@ -111,11 +144,16 @@ fn a_key_that_does_not_encrypt_uses_clear_text() {
 /// Programs of different releases must derive the same.
 #[test]
 fn the_name_and_the_identity_of_a_key_are_fixed() {
-    let public = identity_of(&key(1)).unwrap().cert.remove(0);
-    let public: String = public.iter().map(|byte| format!("{byte:02x}")).collect();
+    let [current, public] = FORMS.map(|derive| {
+        let public = derive(&key(1)).unwrap().cert.remove(0);
+        public.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+    });
     assert_eq!(name_of(&key(1)), "k3cc062265db132e0ad26bd5dcc1470be.hovercraft.invalid");
     let released = "a6833cdce871ad3fe67c877b72b33114ea7a5993be7fd45802f6d825f0df47a6";
     assert_eq!(public, format!("302a300506032b6570032100{released}"));
+    // From the Python package `cryptography`.
+    let from_hkdf = "7180f6b20d3ce3110916152f0c7f4e63b3ac2210f49f603ec76adb364860cdec";
+    assert_eq!(current, format!("302a300506032b6570032100{from_hkdf}"));
 }
 
 #[test]

@@ -428,5 +428,6 @@ impl fmt::Debug for BodyHashKey {
     }
 }
 
+mod admin;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,6 @@ use hovercraft::access::{ClientKey, Right};
 use hovercraft::wire::{ClusterKeys, MacKey};
 
 use super::challenges::Challenges;
-use super::command_mac;
 use super::routes::Routes;
 use crate::access::Access;
 use crate::admin_client::auth::PASSWORD_TEXT;
@@ -86,20 +85,16 @@ impl Guard<'_> {
     /// Verifies the request's MAC, and returns the key that made it.
     pub(super) fn key_of(&self, request: &Request<'_>, needed: Right) -> Result<MacKey, Answer> {
         let refused = |text: &str| Err(Answer::text(Status::Unauthorized, text));
-        let given = |name| request.header(name).and_then(sixteen);
-        let (Some(challenge), Some(mac)) = (given("hovercraft-challenge"), given("hovercraft-mac"))
-        else {
+        let challenge = request.header("hovercraft-challenge").and_then(sixteen);
+        let mac = request.header("hovercraft-mac").and_then(hex::parse);
+        let (Some(challenge), Some(mac)) = (challenge, mac) else {
             return refused(
                 "this needs the cluster key. Use hovercraft-ctl, which reads the key file named in \
                 cluster.ron",
             );
         };
-        let is_good = |(key, _): &(MacKey, Right)| {
-            let good = command_mac(key, &challenge, request.target);
-            // A constant-time comparison.
-            let differs = good.iter().zip(mac).fold(0, |all, (a, b)| all | (a ^ b));
-            core::hint::black_box(differs) == 0
-        };
+        let is_good =
+            |(key, _): &(MacKey, Right)| key.is_command_mac(&challenge, request.target, &mac);
         let Some((key, may)) = self.keys().into_iter().find(is_good) else {
             let or = match self.access.asks_for_keys {
                 true if self.access.lacks_keys() => {

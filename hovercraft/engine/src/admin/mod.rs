@@ -22,7 +22,7 @@
 //! | `/noticed` | `Noticed`: a recent bootstrap, the last state comparison, and other observations |
 //! | `/progress[?through=I&probe]` | `ProgressReport`. With `probe`, an idle leader appends a no-op to reach index I |
 //! | `/metrics` | counters, gauges and histograms for Prometheus |
-//! | `/challenge` | [`crate::report::Challenge`] |
+//! | `/challenge` | [`crate::admin_client::responses::IssuedChallenge`] |
 //! | `/limits` | the limits in force |
 //! | `/clients` | the access list: `who`, `key` (the key's ID) and `may`. An empty list allows all clients |
 //! | `/clients/keys` | [`crate::admin_client::responses::KeyRecord`] |
@@ -31,7 +31,7 @@
 //!
 //! # Commands
 //!
-//! With a cluster key, each command needs a MAC (see [`command_mac`]). Status 503 means that the command should be
+//! With a cluster key, each command needs a MAC (wire.md 12). Status 503 means that the command should be
 //! retried later, or sent to the leader. Status 409 means that it was refused.
 //!
 //! - `POST /transfer[?to=N]` starts a leadership transfer, and returns [`crate::report::TransferStarted`].
@@ -136,7 +136,6 @@ use std::sync::Arc;
 
 pub use self::challenges::CHALLENGE_LIFE;
 use self::startup::Stage;
-use crate::admin_client::auth::command_mac;
 use crate::control_plane::handle::Handle;
 use crate::http::Admin;
 use crate::plan::Plan;

@@ -22,6 +22,7 @@ use super::overview::{self, Overview};
 use super::snapshot::from_snapshot;
 use super::{log, members, metrics};
 use crate::admin_client::hex;
+use crate::admin_client::responses::IssuedChallenge;
 use crate::admin_client::trace::{self, REQUESTS_MAX};
 use crate::control_plane::handle::{Handle, unavailable};
 use crate::control_plane::keys::ReloadError;
@@ -149,10 +150,7 @@ impl Respond for Routes {
             "/livez" | "/readyz" => self.probe(request),
             "/metrics" => metrics::answer(&self.handle, &self.shipping),
             "/trace" => self.trace(request).unwrap_or_else(|refused| refused),
-            "/challenge" => {
-                let challenge = hex::digits(&self.challenges.issue(Instant::now()));
-                json(&crate::report::Challenge { challenge })
-            }
+            "/challenge" => json(&IssuedChallenge::new(&self.challenges.issue(Instant::now()))),
             "/hash" => from_snapshot(|| self.hash(request)),
             "/output-hash" => self.output_hash(request).unwrap_or_else(|refused| refused),
             "/noticed" => json(&self.notices.read(&self.handle, &self.shipping)),

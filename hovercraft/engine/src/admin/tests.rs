@@ -8,6 +8,7 @@ use hovercraft::wire::MacKey;
 use kv::Kv;
 
 use super::*;
+use crate::admin_client::auth::command_mac;
 use crate::admin_client::{self, AdminError, hex};
 use crate::http::{HEAD_MAX, Request, Respond, accept};
 use crate::node::Node;
@@ -213,6 +214,16 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
     // Authentication succeeds. The node then refuses the command, because it is not a leader.
     assert!(order(&first, &mac(&first, 7), "/transfer").starts_with("409: "));
     assert!(order(&first, &mac(&first, 7), "/transfer").starts_with("401: the challenge was used"));
+    assert!(get(address, "/challenge").unwrap().contains("hkdf"));
+    let next = challenge();
+    let hmac = |key: u8| {
+        let bytes = hex::parse(&next).unwrap().try_into().unwrap();
+        MacKey::derive(&[key; 32]).command_header(&bytes, "/transfer", true)
+    };
+    assert!(order(&next, &hmac(8), "/transfer").starts_with("401: the MAC is wrong"));
+    assert!(order(&next, &hmac(7)[..32], "/transfer").starts_with("401: the MAC is wrong"));
+    assert!(order(&next, &hmac(7), "/transfer").starts_with("409: "));
+    assert!(order(&next, &mac(&next, 7), "/transfer").starts_with("401: the challenge was used"));
     // A replay of the same bytes.
     let second = challenge();
     let bytes = format!(

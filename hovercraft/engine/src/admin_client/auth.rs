@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use hovercraft::wire::{ClusterKeys, MacKey};
 
+use super::responses::IssuedChallenge;
 use super::transport::{UNAUTHORIZED, exchange, post_into};
 use super::{AdminError, hex};
-use crate::report::Challenge;
 
 /// The length of a MAC in bytes.
 const MAC_LEN: usize = 16;
@@ -193,16 +193,17 @@ fn under<T>(
     let Some(key) = key else { return tell(&[]) };
     let answer = exchange((address, Some(key)), "GET", "/challenge", &[], timeout)?;
     let unknown_format = || AdminError::Strange("the challenge has an unknown format");
-    let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| unknown_format())?;
+    let challenge: IssuedChallenge =
+        serde_json::from_slice(&answer).map_err(|_| unknown_format())?;
     let bytes = hex::parse(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());
     let bytes: [u8; 16] = bytes.ok_or_else(unknown_format)?;
-    let mac = hex::digits(&command_mac(key, &bytes, path));
+    let mac = key.command_header(&bytes, path, challenge.hkdf);
     let headers =
         [("Hovercraft-Challenge", challenge.challenge.as_str()), ("Hovercraft-Mac", mac.as_str())];
     tell(&headers)
 }
 
-/// The MAC that authenticates an admin request. It covers a fixed label, the challenge, and the path with its query.
+/// The SipHash MAC of an admin request, which all releases accept. It covers the challenge, path and query.
 #[must_use]
 pub fn command_mac(key: &MacKey, challenge: &[u8; 16], path: &str) -> [u8; MAC_LEN] {
     key.command_mac(challenge, path)

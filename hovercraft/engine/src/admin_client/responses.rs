@@ -57,6 +57,23 @@ pub struct KeyState {
     pub unused_seconds: Option<u64>,
 }
 
+/// The response to `GET /challenge`. It extends the frozen [`crate::report::Challenge`].
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct IssuedChallenge {
+    /// 32 hex digits.
+    pub challenge: String,
+    /// Whether the node accepts the MAC and the sealed list whose keys HKDF derives. Release 0.3.0 omits it.
+    #[serde(default)]
+    pub hkdf: bool,
+}
+
+impl IssuedChallenge {
+    pub(crate) fn new(bytes: &[u8; 16]) -> Self {
+        Self { challenge: super::hex::digits(bytes), hkdf: true }
+    }
+}
+
 /// A key that `clients revoke` has removed.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[non_exhaustive]

@@ -12,14 +12,13 @@ use prometheus_client::metrics::MetricType;
 use crate::admin::auth::Guard;
 use crate::admin::challenges::Challenges;
 use crate::admin::{log, snapshot};
-use crate::admin_client::hex;
+use crate::admin_client::responses::IssuedChallenge;
 use crate::credentials::Credentials;
 use crate::gateway::{Gateway, Statistics};
 use crate::http::metrics::{describe, text_of};
 use crate::http::probes::health;
 use crate::http::{Answer, Request, Respond, Status, Upgrade, clear_text, json, write};
 use crate::observer::{Observer, ObserverStatus};
-use crate::report::Challenge;
 use crate::service::execution::Execution;
 use crate::shipping::Shipping;
 
@@ -105,9 +104,7 @@ impl Respond for ObserverRoutes {
                     execution: Arc::clone(&observer.plan.execution),
                 },
             ),
-            "/challenge" => {
-                json(&Challenge { challenge: hex::digits(&self.challenges.issue(Instant::now())) })
-            }
+            "/challenge" => json(&IssuedChallenge::new(&self.challenges.issue(Instant::now()))),
             _ => match self.guard().authorize_query(request) {
                 Ok(()) if request.path == "/clients/keys" => {
                     json(&observer.access().key_record(&[]))
