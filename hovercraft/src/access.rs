@@ -9,7 +9,9 @@ pub use hovercraft_types::access::{
     ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, ListError, Right, SEALED_MAX,
 };
 #[doc(hidden)]
-pub use hovercraft_types::access::{ListChange, ListChangeError, Revocation, check_added_name};
+pub use hovercraft_types::access::{
+    ListChange, ListChangeError, ListKey, Revocation, check_added_name,
+};
 use r2p2::header::DATAGRAM_MAX;
 use r2p2::request_id::ClientAddress;
 use r2p2::signed::{Buffer, Sender};

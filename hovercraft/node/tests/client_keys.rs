@@ -109,38 +109,39 @@ fn a_stale_file_undoes_no_change_and_a_corrected_one_applies() {
 }
 
 #[test]
-fn apply_checks_the_leader_before_each_attempt() {
+fn apply_uses_hkdf_unless_the_leader_is_of_an_earlier_release() {
     let cluster = &nodes(1).client_keys().start();
     cluster.ctl_until("clients list", Output::is_success);
     let members = cluster.get(1, "/members");
     cluster.kill(1);
-    // A leader of 0.3.0, which shows a revocation only after the first attempt.
     let listener = wait_for("the free port", || TcpListener::bind(cluster.admin(1)).ok());
+    // The leader of the first attempt runs 0.3.0, and does not commit the list.
     let leader = thread::spawn(move || {
-        let challenge = json!({"challenge": "00".repeat(16)}).to_string();
-        let recorded = r#"[{"who": "revoked:0001:old", "key": "0002", "may": "read"}]"#;
-        let (mut script, mut asked) =
-            (vec![(200, recorded), (503, ""), (200, "[]"), (500, "")], Vec::new());
-        while !script.is_empty() {
+        let mut forms = Vec::new();
+        while forms.len() < 2 {
             let mut stream = listener.accept().unwrap().0;
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-            let (status, body) = match head[0].split([' ', '?']).nth(1).unwrap() {
-                "/members" => (200, members.as_str()),
-                "/challenge" => (200, challenge.as_str()),
+            let (challenge, is_earlier) = ("00".repeat(16), forms.is_empty());
+            let (status, body) = match head[0].split(' ').nth(1).unwrap() {
+                "/members" => (200, members.clone()),
+                "/challenge" if is_earlier => (200, json!({"challenge": challenge}).to_string()),
+                "/challenge" => (200, json!({"challenge": challenge, "hkdf": true}).to_string()),
                 path => {
-                    asked.push(path.to_owned());
-                    script.pop().unwrap()
+                    let version = &path.strip_prefix("/clients/apply?list=").unwrap()[..2];
+                    let mac = head.iter().find_map(|it| it.strip_prefix("Hovercraft-Mac: "));
+                    forms.push(format!("version {version}, {} digits", mac.unwrap().len()));
+                    (if is_earlier { 503 } else { 200 }, String::new())
                 }
             };
             let text =
                 format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n{body}", body.len());
             stream.write_all(text.as_bytes()).unwrap();
         }
-        asked
+        forms
     });
-    cluster.ctl("clients apply").exits(1).warns("would undo");
-    assert_eq!(leader.join().unwrap(), ["/clients", "/clients", "/clients/apply", "/clients"]);
+    cluster.ctl("clients apply").succeeds();
+    assert_eq!(leader.join().unwrap(), ["version 01, 32 digits", "version 03, 64 digits"]);
 }
 
 #[test]

@@ -144,6 +144,9 @@ impl Beginning {
     #[must_use]
     pub fn access(&self, keys: &ClusterKeys) -> Option<AccessList> {
         let (sealed, cluster_id) = (self.sealed_access()?, self.head.cluster_id);
+        if let Some((list, _)) = AccessList::decrypt_logged(sealed, keys, cluster_id) {
+            return Some(list);
+        }
         let wrapped = &self.head.point.configuration.data.wrapped_hash_key;
         let of_hashes = BodyHashKey::unwrap(wrapped, keys, cluster_id).map(|it| it.for_sealing());
         let mut keys = keys.for_sealing(cluster_id).map(|(_, key)| key).chain(of_hashes);

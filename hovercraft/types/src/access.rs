@@ -1,7 +1,8 @@
 //! Access lists (design HC16): the rights of client keys, and of addresses that need no key.
 //!
 //! A list is *sealed* (its secrets encrypted, and all of it authenticated) in the log, in snapshots, and when an
-//! operator sends it to the leader. The numbers are lengths in bytes:
+//! operator sends it to the leader. The module `encrypted` has the form of protocol level 8. This module has the form
+//! of earlier levels, which has no record of added and revoked keys. The numbers are lengths in bytes:
 //!
 //! ```text
 //! version 1 · nonce 16 · count 1 of keys, each: right 1, secret 16, name's length 1, name
@@ -22,12 +23,15 @@ use r2p2::request_id::ClientAddress;
 use r2p2::signed::{ClientKey, KeyId};
 use thiserror::Error;
 
-use self::changes::Entry;
 #[doc(hidden)]
 pub use self::changes::{ListChange, ListChangeError, Revocation, check_added_name};
+#[doc(hidden)]
+pub use self::encrypted::ListKey;
+use self::encrypted::Outline;
 use crate::keys::MacKey;
 
 mod changes;
+mod encrypted;
 
 /// The maximum number of keys in a list.
 pub const KEYS_MAX: usize = 64;
@@ -35,14 +39,17 @@ pub const KEYS_MAX: usize = 64;
 /// The maximum number of addresses and networks in a list.
 pub const ADDRESSES_MAX: usize = 32;
 
+/// The maximum number of revocations that a list records.
+const REVOCATIONS_MAX: usize = 255;
+
 /// The maximum length of a key's name, in bytes.
 const NAME_MAX: usize = 63;
 
-/// The length of a sealed list without keys and addresses, in bytes.
+/// The length of a list of version 1 or 2 without keys and addresses, in bytes.
 const SEALED_MIN: usize = 35;
 
 /// The maximum length of a sealed list, in bytes.
-pub const SEALED_MAX: usize = SEALED_MIN + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
+pub const SEALED_MAX: usize = encrypted::LEN_MAX;
 
 const VERSION: u8 = 1;
 const REQUIRES_ENCRYPTION: u8 = 2;
@@ -70,9 +77,10 @@ pub struct KeyGrant {
     pub may: Right,
 }
 
-/// A [`KeyGrant`] whose secret is encrypted.
+/// A [`KeyGrant`] without its secret.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct SealedKey {
     /// The key's name.
     pub name: String,
@@ -80,7 +88,6 @@ pub struct SealedKey {
     pub may: Right,
     /// Whether it was added singly.
     pub is_added: bool,
-    secret: [u8; 16],
 }
 
 /// A network, and the right of its clients that have no key.
@@ -206,7 +213,8 @@ impl AccessList {
         Self { addresses: Vec::new(), ..self }
     }
 
-    /// Encodes and seals the list. Never use a `nonce` twice with the same key.
+    /// Encodes and seals the keys and addresses, in the form that all releases read.
+    /// Never use a `nonce` twice with the same key.
     #[must_use]
     pub fn seal(&self, under: &MacKey, nonce: u128) -> Vec<u8> {
         self.seal_recording(under, nonce, false)
@@ -217,21 +225,16 @@ impl AccessList {
     #[must_use]
     pub fn seal_recording(&self, under: &MacKey, nonce: u128, is_required: bool) -> Vec<u8> {
         let version = if is_required { REQUIRES_ENCRYPTION } else { VERSION };
-        let count = |len: usize| u8::try_from(len).unwrap_or(u8::MAX);
         let nonce = nonce.to_be_bytes();
-        let entries = self.entries(under, &nonce);
-        let mut out = [&[version], &nonce[..], &[count(entries.len())]].concat();
-        for (place, one) in (0..).zip(&entries) {
+        let mut out = [&[version], &nonce[..], &[count(self.keys.len())]].concat();
+        for (place, one) in (0..).zip(&self.keys) {
             out.push(one.may as u8);
             out.extend(masked(one.key.secret(), under, &nonce, place));
             out.push(count(one.name.len()));
             out.extend(one.name.as_bytes());
         }
         out.push(count(self.addresses.len()));
-        for one in &self.addresses {
-            let [a, b, c, d] = one.network.octets();
-            out.extend([one.may as u8, a, b, c, d, one.prefix]);
-        }
+        out.extend(self.addresses.iter().flat_map(|one| one.to_wire()));
         out.extend(under.mac(&out));
         out
     }
@@ -239,17 +242,23 @@ impl AccessList {
     /// Whether a sealed list [is open](Self::is_open). This needs no key.
     #[must_use]
     pub fn is_sealed_open(sealed: &[u8]) -> bool {
-        sealed.len() == SEALED_MIN
+        match sealed {
+            [encrypted::VERSION, _, keys, addresses, ..] => (*keys, *addresses) == (0, 0),
+            _ => sealed.len() == SEALED_MIN,
+        }
     }
 
     /// Whether a sealed list records that its cluster requires encryption. This needs no key.
     #[doc(hidden)]
     #[must_use]
     pub fn requires_encryption(sealed: &[u8]) -> bool {
-        sealed.first() == Some(&REQUIRES_ENCRYPTION)
+        matches!(
+            sealed,
+            [REQUIRES_ENCRYPTION, ..] | [encrypted::VERSION, encrypted::REQUIRES_ENCRYPTION, ..]
+        )
     }
 
-    /// Decodes a sealed list. Returns `None` if the bytes are malformed or were not sealed with this key.
+    /// The inverse of [`Self::seal`]. Returns `None` if the bytes are malformed or were not sealed with this key.
     #[must_use]
     pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
         let (rest, mac) = sealed.split_last_chunk()?;
@@ -257,52 +266,67 @@ impl AccessList {
             return None;
         }
         let mut keys = Vec::new();
-        let addresses = Self::parse(rest, |nonce, place, SealedKey { name, may, secret, .. }| {
+        let addresses = Self::parse(rest, |nonce, place, SealedKey { name, may, .. }, secret| {
             keys.push(KeyGrant {
                 name,
                 key: ClientKey::new(masked(&secret, under, nonce, place)),
                 may,
             });
         })?;
-        Self::of_entries(keys, addresses)
+        Self::new(keys, addresses).ok()
     }
 
     /// The parts of a sealed list that need no key. They are not authenticated. `None` if the bytes are malformed.
     #[doc(hidden)]
     #[must_use]
     pub fn outline(sealed: &[u8]) -> Option<(Vec<SealedKey>, Vec<AddressGrant>)> {
+        if let Some(Outline { keys, addresses, .. }) = Outline::of(sealed) {
+            return Some((keys, addresses));
+        }
         let mut keys = Vec::new();
-        let addresses = Self::parse(sealed.split_last_chunk::<16>()?.0, |_, _, key| {
-            if let Entry::Listed(name) | Entry::Added(name) = Entry::of(&key.name) {
-                keys.push(SealedKey { name: name.to_owned(), ..key });
-            }
-        })?;
+        let addresses =
+            Self::parse(sealed.split_last_chunk::<16>()?.0, |_, _, key, _| keys.push(key))?;
         Some((keys, addresses))
     }
 
-    /// Parses a sealed list without its MAC. `found` gets each key, with the list's nonce and the key's position.
+    /// Parses a sealed list without its MAC. `found` gets the nonce, and each key with its position and secret.
     fn parse(
         mut rest: &[u8],
-        mut found: impl FnMut(&[u8; 16], u8, SealedKey),
+        mut found: impl FnMut(&[u8; 16], u8, SealedKey, [u8; 16]),
     ) -> Option<Vec<AddressGrant>> {
-        let right =
-            |byte: u8| [Right::Read, Right::Write, Right::Operate].get(usize::from(byte)).copied();
         let [VERSION | REQUIRES_ENCRYPTION, nonce @ .., count] = take::<18>(&mut rest)? else {
             return None;
         };
         for place in 0..count {
             let [may, secret @ .., len] = take::<18>(&mut rest)?;
             let name = str::from_utf8(rest.split_off(..usize::from(len))?).ok()?.to_owned();
-            let is_added = matches!(Entry::of(&name), Entry::Added(_));
-            found(&nonce, place, SealedKey { name, may: right(may)?, is_added, secret });
+            found(&nonce, place, SealedKey { name, may: right(may)?, is_added: false }, secret);
         }
         let mut addresses = Vec::new();
         for _ in 0..*rest.split_off_first()? {
-            let [may, network @ .., prefix] = take::<6>(&mut rest)?;
-            addresses.push(AddressGrant { network: network.into(), prefix, may: right(may)? });
+            addresses.push(AddressGrant::from_wire(take(&mut rest)?)?);
         }
         rest.is_empty().then_some(addresses)
     }
+}
+
+impl AddressGrant {
+    fn to_wire(self) -> [u8; 6] {
+        let [a, b, c, d] = self.network.octets();
+        [self.may as u8, a, b, c, d, self.prefix]
+    }
+
+    fn from_wire([may, network @ .., prefix]: [u8; 6]) -> Option<Self> {
+        Some(Self { network: network.into(), prefix, may: right(may)? })
+    }
+}
+
+fn right(byte: u8) -> Option<Right> {
+    [Right::Read, Right::Write, Right::Operate].get(usize::from(byte)).copied()
+}
+
+fn count(len: usize) -> u8 {
+    u8::try_from(len).unwrap_or(u8::MAX)
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
@@ -338,7 +362,7 @@ mod tests {
             AccessList::new((1..=64).map(key).collect(), vec![address; ADDRESSES_MAX]).unwrap();
         let under = MacKey::derive(&[1; 32]);
         let sealed = list.seal(&under, 5);
-        assert_eq!(sealed.len(), SEALED_MAX);
+        assert_eq!(sealed.len(), 5_411, "the bound of earlier releases");
         assert!(
             !sealed
                 .windows(16)

@@ -1,6 +1,6 @@
 //! The routes below `/clients`: the access list (design HC16).
 
-use hovercraft::access::{AccessList, KeyGrant, ListChange, Right};
+use hovercraft::access::{AccessList, KeyGrant, ListChange, ListKey, Right};
 use hovercraft::replica::{AccessError, NotNewer};
 use hovercraft::wire::MacKey;
 
@@ -78,7 +78,10 @@ fn change_of(request: &Request<'_>, key: &MacKey) -> Result<ListChange, &'static
         return Ok(ListChange::Revoke(id.to_owned()));
     }
     let sealed = request.field("list").and_then(hex::parse);
-    let list = sealed.and_then(|sealed| AccessList::unseal(&sealed, key));
+    let list = sealed.and_then(|sealed| {
+        AccessList::decrypt(&sealed, &ListKey::of_command(key))
+            .or_else(|| AccessList::unseal(&sealed, key))
+    });
     let list = list.ok_or("list must be sealed with the key of the MAC")?;
     match list.keys() {
         _ if request.path == "/clients/apply" => Ok(ListChange::Replace(list)),

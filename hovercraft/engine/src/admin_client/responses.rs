@@ -82,13 +82,6 @@ pub struct RevokedKey {
     pub key: String,
 }
 
-impl RevokedKey {
-    /// Whether it had this name. The record has only the start of a long one.
-    pub fn is_named(&self, name: &str) -> bool {
-        self.who == hovercraft::access::Revocation::recorded_name(name)
-    }
-}
-
 /// The prefix of an offload's back-end counter in `/status`. The value is 1 if it is active, and 0 if it is only
 /// configured.
 pub const IN_USE: &str = "in_kernel_";

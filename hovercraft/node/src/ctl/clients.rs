@@ -9,11 +9,11 @@ use std::thread;
 use std::time::Instant;
 
 use clap::Subcommand;
-use hovercraft::access::{AccessList, Right};
+use hovercraft::access::{AccessList, ListKey, Right};
 use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::Cluster;
 use hovercraft_engine::admin_client::auth::{command_of_key, password};
-use hovercraft_engine::admin_client::responses::{Grant, KeyRecord, grants};
+use hovercraft_engine::admin_client::responses::{Grant, IssuedChallenge, KeyRecord, grants};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use hovercraft_engine::admin_client::{get_json, hex};
 use r2p2::signed::ClientKey;
@@ -159,9 +159,11 @@ fn apply(
         };
         return Err((WRONG, format!("{} {why}", cli.cluster.file.display())));
     }
-    let check = |at| if open { Ok(()) } else { check_leader(in_force(cli, at)) };
-    command(cli, keys, leader(cli)?, patience, check, |key| sealed("apply", &list, key))
-        .map_err(|failed| failed.failure)?;
+    let send = |at, keys: &ClusterKeys| {
+        let leader: IssuedChallenge = get_json(at, "/challenge", cli.timeout)?;
+        command_of_key(at, cli.timeout, Some(keys), |key| sealed("apply", &list, key, leader.hkdf))
+    };
+    command(cli, keys, leader(cli)?, patience, send).map_err(|failed| failed.failure)?;
     if is_client_key(cli) && locks_out(&list, keys) {
         eprintln!(
             "warning: the key of this command may no longer operate. Further commands need the cluster key, or \
@@ -171,26 +173,13 @@ fn apply(
     Ok(table(cli, grants(&list)))
 }
 
-/// Checks a leader's response to `GET /clients` before it gets a new list. Only a leader of an earlier release shows the
-/// record of added and revoked keys, as keys with a colon in their names. An error has the status that the command would.
-fn check_leader(answer: Result<Vec<Grant>, AdminError>) -> Result<(), AdminError> {
-    match answer {
-        Ok(all) if all.iter().any(|one| one.who.contains(':')) => {
-            let text = "the leader runs an earlier release, which would undo `clients add` and `clients revoke`. \
-                        Upgrade it";
-            Err(AdminError::Refused { status: 409, text: text.to_owned() })
-        }
-        Ok(_) => Ok(()),
-        // The command would get the same response.
-        Err(why @ AdminError::Refused { status: 401 | 404, .. }) => Err(why),
-        Err(why) => Err(AdminError::Refused { status: 503, text: why.to_string() }),
-    }
-}
-
-/// The path of a command that carries a list.
-fn sealed(command: &str, list: &AccessList, key: Option<&MacKey>) -> String {
-    let sealed = key.map(|key| list.seal(key, rand::random())).unwrap_or_default();
-    format!("/clients/{command}?list={}", hex::digits(&sealed))
+/// The path of a command that carries a list. Without `hkdf`, the list has the form that release 0.3.0 reads.
+fn sealed(command: &str, list: &AccessList, key: Option<&MacKey>, hkdf: bool) -> String {
+    let sealed = key.map(|key| match hkdf {
+        true => list.encrypt(&ListKey::of_command(key), rand::random(), false),
+        false => list.seal(key, rand::random()),
+    });
+    format!("/clients/{command}?list={}", hex::digits(&sealed.unwrap_or_default()))
 }
 
 /// A change that is not known to be in force.
@@ -200,18 +189,17 @@ struct Failed {
     is_uncertain: bool,
 }
 
-/// Sends a change to the leader, first at `at`, until it is in force. `check` precedes each attempt.
+/// Sends a change to the leader, first at `at`, until it is in force.
 fn command(
     cli: &Context<'_>,
     keys: &ClusterKeys,
     mut at: SocketAddr,
     patience: Duration,
-    check: impl Fn(SocketAddr) -> Result<(), AdminError>,
-    path: impl Fn(Option<&MacKey>) -> String,
+    send: impl Fn(SocketAddr, &ClusterKeys) -> Result<Vec<u8>, AdminError>,
 ) -> Result<(), Failed> {
     let (begin, keys, mut is_uncertain) = (Instant::now(), sealing(keys), false);
     loop {
-        match check(at).and_then(|()| command_of_key(at, cli.timeout, Some(&keys), &path)) {
+        match send(at, &keys) {
             Ok(_) => return Ok(()),
             Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
             Err(why) => {

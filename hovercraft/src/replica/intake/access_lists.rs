@@ -5,11 +5,12 @@
 //!   entry names a client key before all members support client keys.
 //! - G4. An access list that cannot be decrypted admits no client.
 //! - G5. A leader appends the list in force again if it would seal it differently. If the leader encrypts, it first
-//!   appends the upgrade entry that encrypting clients need.
+//!   appends the upgrade entry that encrypting clients need. It does the same for a first list that has a record.
 //! - G6. Where encryption is required, the addresses of a list admit no client.
 //! - G7. A leader derives a changed list from the last list in its log, once that is in force. No change is lost.
 //! - G8. A client key changes the list only while it may operate, and never revokes itself. So a revocation leaves a key
 //!   that can administer the cluster.
+//! - G9. A list that follows the upgrade entry of level 8 has that level's form. No other list has a record.
 
 use std::sync::Arc;
 
@@ -21,18 +22,17 @@ use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 use thiserror::Error;
 
-use crate::access::{AccessList, CLUSTER, ClientKey, KeyGrant, ListChange, ListChangeError, Right};
+use crate::access::{
+    AccessList, CLUSTER, ClientKey, KeyGrant, ListChange, ListChangeError, ListKey, Right,
+};
 use crate::entry::{EntryKind, Request};
 use crate::replica::{Mode, NotNewer, Replica};
 use crate::replier::Work;
 use crate::store::BodyKey;
-use crate::wire::{FAST_HASHES, KeyCheck, body_hash};
+use crate::wire::{FAST_HASHES, HKDF_KEYS, KeyCheck, body_hash};
 
 /// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
 pub(in crate::replica) const LISTS: u16 = 3;
-
-/// The level from which a leader refuses a list that would undo the change of a single key.
-const KEY_CHANGES: u16 = 7;
 
 /// Why the access list was not changed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -62,6 +62,11 @@ pub enum AccessError {
          `hovercraft-ctl upgrade` first"
     )]
     NeedsUpgrade,
+    /// Only a list of protocol level 8 records added and revoked keys.
+    #[error(
+        "this cluster cannot record added and revoked keys yet. Upgrade all nodes, and run `hovercraft-ctl upgrade`"
+    )]
+    NeedsLevel8,
     /// The list in force does not allow the change.
     #[error(transparent)]
     Change(#[from] ListChangeError),
@@ -122,8 +127,10 @@ impl Replica {
             if needs_no_key && self.encryption() == Encryption::Required {
                 return Err(AccessError::NeedsKeys);
             }
-        } else if let Some(member) = self.member_below(KEY_CHANGES) {
+        } else if let Some(member) = self.member_below(HKDF_KEYS) {
             return Err(NotNewer::Earlier(member).into());
+        } else if self.level_in_log() < HKDF_KEYS {
+            return Err(AccessError::NeedsLevel8);
         }
         if self.intake.access.newest > self.dispatch.dispatched()
             || self.core.first_of_term() > Some(self.dispatch.dispatched())
@@ -193,10 +200,14 @@ impl Replica {
     /// G3 and G5. What fails is retried in each turn, and `hovercraft-ctl clients apply` reports why.
     #[cold]
     fn update_access(&mut self, now: Instant) {
-        if self.encryption() != Encryption::Off
-            && self.level_in_log() < FAST_HASHES
-            && self.all_understand(FAST_HASHES).is_ok()
-            && self.append_own(now, &[], FAST_HASHES).is_err()
+        let needed = match &self.intake.access.first {
+            Some(list) if list.has_record() => HKDF_KEYS,
+            _ if self.encryption() != Encryption::Off => FAST_HASHES,
+            _ => 0,
+        };
+        if self.level_in_log() < needed
+            && self.all_understand(needed).is_ok()
+            && self.append_own(now, &[], needed).is_err()
         {
             return;
         }
@@ -220,6 +231,7 @@ impl Replica {
         self.dispatch.table().access.as_ref().is_none_or(|sealed| {
             let is_required = AccessList::requires_encryption(sealed);
             (self.intake.access.sealed_under, is_required) == self.wanted_seal()
+                && AccessList::has_level_8_form(sealed) == (self.level_in_log() >= HKDF_KEYS)
         })
     }
 
@@ -248,7 +260,11 @@ impl Replica {
         let before = self.encryption();
         self.follow_encryption();
         let Some(sealed) = &self.dispatch.table().access else { return };
-        let (logged, sealed_under) = self.unseal(sealed).unzip();
+        let opened =
+            AccessList::decrypt_logged(sealed, self.cluster_keys(), self.membership.cluster_id());
+        let opened =
+            opened.map(|(list, under)| (list, Some(under))).or_else(|| self.unseal(sealed));
+        let (logged, sealed_under) = opened.unzip();
         let is_required = self.encryption() == Encryption::Required;
         let closed = is_required || logged.as_ref().is_none_or(|list| !list.is_open()); // G4
         let list = logged.clone().unwrap_or_default();
@@ -282,19 +298,33 @@ impl Replica {
         if !self.has_lists() {
             self.all_understand(LISTS)?;
         }
+        if !self.is_authenticated() {
+            return Err(AccessError::NoClusterKey);
+        }
+        let sealed = self.seal(list)?;
+        self.intake.access.newest = self.append_own(now, &sealed, 0)?;
+        Ok(())
+    }
+
+    /// Seals a list for the next position in the log (G9).
+    fn seal(&self, list: &AccessList) -> Result<Vec<u8>, AccessError> {
         let (under, is_required) = self.wanted_seal();
+        let (term, index) = (self.core.term(), self.core.last_index().next());
+        let position = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
+        if self.level_in_log() >= HKDF_KEYS {
+            let mut keys = ListKey::of_cluster(self.cluster_keys(), self.membership.cluster_id());
+            let (_, key) = keys.find(|&(check, _)| Some(check) == under).ok_or(NotNewer::Busy)?;
+            let [_, _, _, _, nonce @ ..] = position.to_be_bytes();
+            return Ok(list.encrypt(&key, nonce, is_required));
+        }
         let key = match self.sealing_key(under) {
-            _ if !self.is_authenticated() => return Err(AccessError::NoClusterKey),
+            _ if list.has_record() => return Err(AccessError::NeedsLevel8),
             None if under.is_none() => return Err(AccessError::NeedsUpgrade),
             key => key.ok_or(NotNewer::Busy)?,
         };
         // The nonce depends on the list, because two clones of a cluster may append different lists at one position.
-        let (term, index) = (self.core.term(), self.core.last_index().next());
-        let position = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
         let nonce = key.mac(&[b"nonce", &list.seal(&key, position)[..]].concat());
-        let sealed = list.seal_recording(&key, u128::from_be_bytes(nonce), is_required);
-        self.intake.access.newest = self.append_own(now, &sealed, 0)?;
-        Ok(())
+        Ok(list.seal_recording(&key, u128::from_be_bytes(nonce), is_required))
     }
 
     /// Appends an `Open` entry whose client is the cluster: an access list with `level` 0, or an upgrade entry (HC14).
@@ -391,6 +421,41 @@ mod tests {
             }
         }
         panic!("{change:?} is not in force");
+    }
+
+    /// A single node that bootstraps with this list, and without an upgrade entry.
+    fn not_upgraded(now: Instant, first: AccessList) -> Replica {
+        let keys = Some(ClusterKeys::new([9; 32], None));
+        let mut replica = Replica::new(Settings { keys, ..settings() }, now);
+        replica.set_first_access(first);
+        replica
+    }
+
+    fn has_new_form(replica: &Replica) -> bool {
+        AccessList::has_level_8_form(replica.dispatch.table().access.as_ref().unwrap())
+    }
+
+    #[test]
+    fn g9_single_keys_change_only_after_the_upgrade_which_reseals_the_list() {
+        let now = &mut Duration::from_secs(1);
+        let replica = &mut not_upgraded(*now, list(&[1]));
+        let (same, add) = (ListChange::Replace(list(&[1, 2])), ListChange::Add(grant(3)));
+        assert_eq!(request(replica, now, &same, 1), Ok(()));
+        assert_eq!(request(replica, now, &add, 1), Err(AccessError::NeedsLevel8));
+        assert!(!has_new_form(replica));
+        assert_eq!(replica.take_newer_rules(*now), Ok(true));
+        (0..3).for_each(|_| request(replica, now, &same, 1).unwrap());
+        assert!(has_new_form(replica) && **replica.access() == list(&[1, 2]));
+        assert_eq!(request(replica, now, &add, 1), Ok(()));
+    }
+
+    #[test]
+    fn g9_a_first_list_keeps_its_record() {
+        let now = &mut Duration::from_secs(1);
+        let restored = list(&[1]).changed(&ListChange::Add(grant(2))).unwrap();
+        let replica = &mut not_upgraded(*now, restored.clone());
+        assert_eq!(request(replica, now, &ListChange::Replace(list(&[1, 2])), 1), Ok(()));
+        assert!(has_new_form(replica) && **replica.access() == restored);
     }
 
     #[test]

@@ -1,33 +1,23 @@
 //! Changes of single keys, and the record of them that a list carries (design HC16h).
 //!
-//! The record is stored in the names of a sealed list's keys. Every release can therefore read such a list, and keeps
-//! the record when it seals the list again. A name in cluster.ron has no colon.
-//!
-//! | name | entry |
-//! |---|---|
-//! | `added:NAME` | a key that was added singly |
-//! | `revoked:ID:NAME` | a revocation. Earlier releases take it for a read-only key, whose secret no client has. |
+//! Only the sealed form of protocol level 8 holds the record.
 //!
 //! Invariants, which continue those of [`super`]:
-//! - A3. Keys and revocations together number at most [`KEYS_MAX`]. A new key displaces the oldest revocation.
+//! - A3. A list records at most [`REVOCATIONS_MAX`] revocations. A further one displaces the oldest.
 //! - A4. No change admits a key whose revocation is recorded. Only a revocation or an empty list removes an added key.
 //! - A5. Adding or revoking a key never switches between a list with keys and one without.
-//! - A6. No change gives a key a name with these prefixes. A sealed list with any entry never unseals as an open list.
 
-use r2p2::signed::{ClientKey, KeyId};
+use r2p2::signed::KeyId;
 use thiserror::Error;
 
-use super::{AccessList, KEYS_MAX, KeyGrant, ListError, NAME_MAX, Right};
-use crate::keys::MacKey;
-
-/// The maximum length of an added key's name, in bytes. A revocation keeps as much of a longer name.
-const ADDED_NAME_MAX: usize = NAME_MAX - "revoked:0000:".len();
+use super::encrypted::Outline;
+use super::{AccessList, KeyGrant, ListError, NAME_MAX, REVOCATIONS_MAX, Right};
 
 /// The record of a revoked key. It has no secret.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Revocation {
-    /// The key's name, cut to the maximum length of an added key's name.
+    /// The key's name.
     pub name: String,
     /// Its ID, as displayed.
     pub id: String,
@@ -74,28 +64,15 @@ pub enum ListChangeError {
     KeyInUse(String, Right),
     /// The name of an added key is invalid.
     #[error(
-        "the name of an added key must have 1 to {ADDED_NAME_MAX} letters, digits, hyphens and underscores"
+        "the name of an added key must have 1 to {NAME_MAX} letters, digits, hyphens and underscores"
     )]
     Name,
-    /// The name of a key could be taken for a part of the record.
-    #[error(
-        "key {0} needs another name, because the prefixes `added:` and `revoked:` are reserved"
-    )]
-    Reserved(String),
     /// The key to add was revoked (A4).
     #[error("the key in this file was revoked. Choose another file with --output")]
     AddsRevoked,
     /// The new list contradicts the record (A4). The text names each key and its remedy.
     #[error("the file is outdated. {0}")]
     Outdated(String),
-}
-
-impl Revocation {
-    /// The part of a name that a revocation keeps.
-    #[must_use]
-    pub fn recorded_name(name: &str) -> &str {
-        &name[..name.floor_char_boundary(ADDED_NAME_MAX)]
-    }
 }
 
 /// Checks the name of a key to add.
@@ -105,24 +82,8 @@ impl Revocation {
 /// [`ListChangeError::Name`].
 pub fn check_added_name(name: &str) -> Result<(), ListChangeError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    let is_valid = (1..=ADDED_NAME_MAX).contains(&name.len()) && name.bytes().all(is_allowed);
+    let is_valid = (1..=NAME_MAX).contains(&name.len()) && name.bytes().all(is_allowed);
     is_valid.then_some(()).ok_or(ListChangeError::Name)
-}
-
-/// What the name of a sealed key says.
-pub(super) enum Entry<'a> {
-    Listed(&'a str),
-    Added(&'a str),
-    Revoked(Revocation),
-}
-
-impl<'a> Entry<'a> {
-    pub(super) fn of(name: &'a str) -> Self {
-        match name.strip_prefix("revoked:").and_then(|rest| rest.split_once(':')) {
-            Some((id, name)) => Self::Revoked(Revocation { name: name.into(), id: id.into() }),
-            None => name.strip_prefix("added:").map_or(Self::Listed(name), Self::Added),
-        }
-    }
 }
 
 #[doc(hidden)]
@@ -145,29 +106,16 @@ impl AccessList {
         &self.revoked
     }
 
-    /// Checks that no key's name has a prefix of the record.
-    ///
-    /// # Errors
-    ///
-    /// [`ListChangeError::Reserved`].
-    pub fn check_names(&self) -> Result<(), ListChangeError> {
-        let is_reserved =
-            |one: &&KeyGrant| one.name.starts_with("added:") || one.name.starts_with("revoked:");
-        let reserved = self.keys.iter().find(is_reserved);
-        reserved.map_or(Ok(()), |one| Err(ListChangeError::Reserved(one.name.clone())))
+    /// Whether it records an addition or a revocation.
+    #[must_use]
+    pub fn has_record(&self) -> bool {
+        !self.added.is_empty() || !self.revoked.is_empty()
     }
 
     /// A list with only the revocations of a sealed list. They need no key, and are not authenticated.
     #[must_use]
     pub fn sealed_revocations(sealed: &[u8]) -> Self {
-        let mut revoked = Vec::new();
-        if let Some((rest, _)) = sealed.split_last_chunk::<16>() {
-            Self::parse(rest, |_, _, key| {
-                if let Entry::Revoked(one) = Entry::of(&key.name) {
-                    revoked.push(one);
-                }
-            });
-        }
+        let revoked = Outline::of(sealed).map(|it| it.revoked).unwrap_or_default();
         Self { revoked, ..Self::default() }
     }
 
@@ -178,7 +126,7 @@ impl AccessList {
     /// [`ListChangeError`].
     pub fn changed(&self, change: &ListChange) -> Result<Self, ListChangeError> {
         match change {
-            ListChange::Replace(new) if new.is_open() => Ok(Self::default()),
+            ListChange::Replace(new) if new.is_open() => Ok(self.recorded_in(new.clone())),
             ListChange::Replace(new) => self.replaced(new),
             _ if self.keys.is_empty() => Err(ListChangeError::NoKeys),
             ListChange::Add(new) => self.with_key(new),
@@ -200,7 +148,7 @@ impl AccessList {
                 keys.push(added.clone());
             }
         }
-        self.recorded_in(Self::new(keys, file.addresses.clone())?)
+        Ok(self.recorded_in(Self::new(keys, file.addresses.clone())?))
     }
 
     fn added_keys(&self) -> impl Iterator<Item = &KeyGrant> {
@@ -211,18 +159,13 @@ impl AccessList {
         self.key(other.key.id()).is_some_and(|one| one.key == other.key)
     }
 
-    /// Gives `new` the record of this list (A3).
-    fn recorded_in(&self, mut new: Self) -> Result<Self, ListChangeError> {
-        let kept = Vec::from_iter(self.added_keys().filter(|one| new.has_secret_of(one)));
-        new.added = kept.iter().map(|one| one.key.id()).collect();
-        new.added_keys().try_for_each(|one| check_added_name(&one.name))?;
-        let displaced = (new.keys.len() + self.revoked.len()).saturating_sub(KEYS_MAX);
-        new.revoked = self.revoked[displaced..].to_vec();
-        Ok(new)
+    /// Gives `new` the record of this list.
+    fn recorded_in(&self, new: Self) -> Self {
+        let kept = self.added_keys().filter(|one| new.has_secret_of(one));
+        Self { added: kept.map(|one| one.key.id()).collect(), revoked: self.revoked.clone(), ..new }
     }
 
     fn replaced(&self, new: &Self) -> Result<Self, ListChangeError> {
-        new.check_names()?;
         let revoked = new.keys.iter().filter(|one| self.is_revoked(one.key.id()));
         let revoked = revoked.map(|KeyGrant { name, .. }| {
             format!("Key {name} was revoked: remove it from the file")
@@ -237,7 +180,7 @@ impl AccessList {
         if !conflicts.is_empty() {
             return Err(ListChangeError::Outdated(conflicts.join(". ")));
         }
-        self.recorded_in(new.clone())
+        Ok(self.recorded_in(new.clone()))
     }
 
     fn with_key(&self, new: &KeyGrant) -> Result<Self, ListChangeError> {
@@ -252,7 +195,7 @@ impl AccessList {
             None => {}
         }
         let keys = self.keys.iter().chain([new]).cloned().collect();
-        let mut list = self.recorded_in(Self::new(keys, self.addresses.clone())?)?;
+        let mut list = self.recorded_in(Self::new(keys, self.addresses.clone())?);
         list.added.push(new.key.id());
         list.added.sort();
         Ok(list)
@@ -269,58 +212,18 @@ impl AccessList {
             return Err(ListChangeError::LastKey(old.name));
         }
         list.added.retain(|&added| added != old.key.id());
-        let name = Revocation::recorded_name(&old.name).to_owned();
-        list.revoked.push(Revocation { name, id: id.to_owned() });
+        if list.revoked.len() >= REVOCATIONS_MAX {
+            list.revoked.remove(0);
+        }
+        list.revoked.push(Revocation { name: old.name, id: id.to_owned() });
         Ok(list)
-    }
-
-    /// The keys and the record, as the keys of a sealed list.
-    pub(super) fn entries(&self, under: &MacKey, nonce: &[u8; 16]) -> Vec<KeyGrant> {
-        let mut entries = self.keys.clone();
-        for one in entries.iter_mut().filter(|one| self.is_added(one.key.id())) {
-            one.name.insert_str(0, "added:");
-        }
-        let secret =
-            |count: u32| under.mac(&[b"revoked", &nonce[..], &count.to_be_bytes()].concat());
-        let mut unknown_keys = (0..).map(secret).map(ClientKey::new);
-        for Revocation { name, id } in &self.revoked {
-            // Earlier releases apply A1 to all entries.
-            let is_free = |key: &ClientKey| {
-                !self.is_revoked(key.id()) && entries.iter().all(|one| one.key.id() != key.id())
-            };
-            let Some(key) = unknown_keys.find(is_free) else { unreachable!("A3: IDs are free") };
-            entries.push(KeyGrant { name: format!("revoked:{id}:{name}"), key, may: Right::Read });
-        }
-        entries
-    }
-
-    /// The inverse of [`Self::entries`].
-    pub(super) fn of_entries(
-        entries: Vec<KeyGrant>,
-        addresses: Vec<super::AddressGrant>,
-    ) -> Option<Self> {
-        if entries.len() > KEYS_MAX || entries.iter().any(|one| one.name.len() > NAME_MAX) {
-            return None;
-        }
-        let (mut keys, mut added, mut revoked) = (Vec::new(), Vec::new(), Vec::new());
-        for one in entries {
-            match Entry::of(&one.name) {
-                Entry::Listed(_) => keys.push(one),
-                Entry::Added(name) => {
-                    added.push(one.key.id());
-                    keys.push(KeyGrant { name: name.to_owned(), ..one });
-                }
-                Entry::Revoked(revocation) => revoked.push(revocation),
-            }
-        }
-        added.sort();
-        let list = Self { added, revoked, ..Self::new(keys, addresses).ok()? };
-        (!list.is_open() || list.revoked.is_empty()).then_some(list) // A6
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use r2p2::signed::ClientKey;
+
     use super::ListChange::{Add, Replace, Revoke};
     use super::*;
 
@@ -366,44 +269,23 @@ mod tests {
     }
 
     #[test]
-    fn a6_a_reserved_name_is_refused_and_never_opens_a_list() {
-        let under = MacKey::derive(&[1; 32]);
-        for name in ["revoked:a:b", "added:a"] {
-            let sole = AccessList::new(vec![KeyGrant { name: name.into(), ..key(1) }], Vec::new())
-                .unwrap();
-            assert!(
-                AccessList::unseal(&sole.seal(&under, 1), &under).is_none_or(|it| !it.is_open())
-            );
-            assert_eq!(
-                list(&[2]).changed(&Replace(sole)),
-                Err(ListChangeError::Reserved(name.into()))
-            );
-        }
+    fn a4_revocations_outlast_an_open_list() {
+        let open = changed().changed(&Replace(list(&[]))).unwrap();
+        assert!(open.is_open());
+        assert!(matches!(open.changed(&Replace(list(&[2]))), Err(ListChangeError::Outdated(_))));
+        assert_eq!(open.changed(&Replace(list(&[1]))).unwrap().keys(), [key(1)]);
     }
 
     #[test]
-    fn a3_a_new_key_displaces_the_oldest_revocation() {
-        let full = list(&Vec::from_iter(1..=64));
+    fn a3_only_a_revocation_displaces_the_oldest_one() {
+        let mut full = list(&Vec::from_iter(1..=64));
         assert_eq!(full.changed(&Add(key(65))), Err(ListError::TooLarge.into()));
-        let changes = [revoke(9), revoke(5), Add(key(65))];
-        let now = changes.iter().fold(full, |list, change| list.changed(change).unwrap());
-        assert_eq!([9, 5].map(|byte| now.is_revoked(key(byte).key.id())), [false, true]);
-    }
-
-    #[test]
-    fn earlier_releases_keep_the_record_and_admit_no_revoked_key() {
-        let (now, under) = (changed(), MacKey::derive(&[1; 32]));
-        let sealed = now.seal(&under, 1);
-        assert_eq!(AccessList::unseal(&sealed, &under).as_ref(), Some(&now));
-        assert_eq!(AccessList::sealed_revocations(&sealed).revoked, now.revoked);
-        assert_eq!(AccessList::outline(&sealed).unwrap().0.len(), 2);
-
-        // They take each entry for a key.
-        let earlier = AccessList::new(now.entries(&under, &[0; 16]), Vec::new()).unwrap();
-        let mut names = Vec::from_iter(earlier.keys().iter().map(|one| one.name.as_str()));
-        names.sort_unstable();
-        assert_eq!(names, ["added:k3", "k1", &format!("revoked:{}:k2", key(2).key.id())]);
-        assert_eq!(earlier.key(key(2).key.id()), None);
-        assert_eq!(AccessList::unseal(&earlier.seal(&under, 2), &under), Some(now));
+        full.revoked =
+            vec![Revocation { name: "old".into(), id: "0000".into() }; REVOCATIONS_MAX - 1];
+        let now = full.changed(&revoke(9)).unwrap().changed(&Add(key(65))).unwrap();
+        assert_eq!((now.keys.len(), now.revoked.len()), (64, REVOCATIONS_MAX));
+        let now = now.changed(&revoke(5)).unwrap();
+        assert_eq!(now.revoked.len(), REVOCATIONS_MAX);
+        assert!([9, 5].iter().all(|&byte| now.is_revoked(key(byte).key.id())));
     }
 }

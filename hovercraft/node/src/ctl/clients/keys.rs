@@ -20,6 +20,7 @@ use hovercraft::access::{
 };
 use hovercraft::wire::{ClusterKeys, MacKey};
 use hovercraft_config::{Durability, KEY_VARIABLE, KeyFile};
+use hovercraft_engine::admin_client::auth::{self, command_of_key};
 use hovercraft_engine::admin_client::hex;
 use hovercraft_engine::admin_client::responses::KeyRecord;
 use rustix::fs::{Mode, OFlags};
@@ -95,24 +96,17 @@ pub(super) fn add(
     let list = AccessList::new(vec![KeyGrant { name: name.clone(), key, may }], Vec::new());
     let list = list.map_err(|why| (WRONG, why.to_string()))?;
     let patience = args.patience.or(PATIENCE);
-    let sent = command(cli, keys, at, patience, |_| Ok(()), |key| sealed("add", &list, key));
-    let after = record(cli, at).ok();
+    let sent = command(cli, keys, at, patience, |at, keys| {
+        command_of_key(at, cli.timeout, Some(keys), |key| sealed("add", &list, key, true))
+    });
     if let Err(failed) = sent {
         // Another command may have added the key of this file.
-        let is_unused = after.is_some_and(|it| it.keys.iter().all(|it| it.key != id));
+        let is_unused = record(cli, at).is_ok_and(|it| it.keys.iter().all(|it| it.key != id));
         let is_refused = saved.is_none() && !failed.is_uncertain && is_unused;
         if is_refused && fs::remove_file(&path).is_ok() && !cli.json {
             eprintln!("removed {file}");
         }
         return Err(failed.failure);
-    }
-    let is_forgotten = |it: &_| after.as_ref().is_some_and(|after| !after.revoked.contains(it));
-    for old in before.revoked.into_iter().filter(is_forgotten) {
-        eprintln!(
-            "warning: the list is full, and no longer records that key {} was revoked. Remove it from every \
-             cluster.ron",
-            old.who
-        );
     }
     warn_if_volatile(cli, &format!("list {name} in"));
     if cli.json {
@@ -133,16 +127,16 @@ pub(super) fn revoke(
     keys: &ClusterKeys,
     args: &RevokeArgs,
 ) -> Result<String, Failure> {
-    let (name, (at, record)) = (&args.name, leader_record(cli)?);
-    let in_force = record.keys.iter().find(|it| it.who == *name).map(|it| &it.key);
-    let revoked = record.revoked.iter().rfind(|it| it.is_named(name)).map(|it| &it.key);
+    let (name, (at, before)) = (&args.name, leader_record(cli)?);
+    let in_force = before.keys.iter().find(|it| it.who == *name).map(|it| &it.key);
+    let revoked = before.revoked.iter().rfind(|it| it.who == *name).map(|it| &it.key);
     // The ID keeps a retry from revoking a later key with this name.
     let id = in_force.or(revoked).ok_or_else(|| {
         (REFUSED, format!("the cluster has no key named {name}. Run `hovercraft-ctl clients list`"))
     })?;
-    let path = |_: Option<&MacKey>| format!("/clients/revoke?key={id}");
-    command(cli, keys, at, args.patience.or(PATIENCE), |_| Ok(()), path)
-        .map_err(|failed| failed.failure)?;
+    let path = format!("/clients/revoke?key={id}");
+    let send = |at, keys: &ClusterKeys| auth::command(at, cli.timeout, Some(keys), &path);
+    command(cli, keys, at, args.patience.or(PATIENCE), send).map_err(|failed| failed.failure)?;
     // The record came from a leader that may not have applied the last list yet.
     let has_name = |(_, now): (_, KeyRecord)| now.keys.iter().any(|it| it.who == *name);
     if in_force.is_none() && leader_record(cli).map(has_name)? {
@@ -150,6 +144,15 @@ pub(super) fn revoke(
             REFUSED,
             format!("a new key has the name {name}. To revoke it, repeat this command"),
         ));
+    }
+    let after = record(cli, at).ok();
+    let is_forgotten = |it: &&_| after.as_ref().is_some_and(|after| !after.revoked.contains(it));
+    for old in before.revoked.iter().filter(is_forgotten) {
+        eprintln!(
+            "warning: the record is full, and no longer has the revocation of key {}. Remove that key from every \
+             cluster.ron",
+            old.who
+        );
     }
     warn_if_volatile(cli, &format!("remove {name} from"));
     if cli.json {

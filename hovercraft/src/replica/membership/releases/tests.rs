@@ -225,8 +225,8 @@ fn hc14_the_faster_mac_and_lists_of_clients_wait_for_who_lacks_them() {
     }
     assert_eq!(replica.change_access(now, &list), Ok(false));
     let revoke = crate::access::ListChange::Revoke("0001".into());
-    let no_keys = crate::access::ListChangeError::NoKeys;
-    assert_eq!(replica.request_access(now, &revoke, None), Err(no_keys.into()));
+    let too_early = crate::replica::AccessError::NeedsLevel8;
+    assert_eq!(replica.request_access(now, &revoke, None), Err(too_early));
     let of_level_6 = Head { sender: member(20), state_hash: 6, ..Head::default() };
     replica.membership.senders.protocols.hear(&of_level_6);
     let too_old = NotNewer::Earlier(member(20).id);

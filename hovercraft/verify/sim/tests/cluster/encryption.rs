@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 use dataplane::sim::Weather;
 use evidence::history::OperationOutcome;
-use hovercraft::access::{AccessList, ClientKey, KeyGrant, Right};
+use hovercraft::access::{AccessList, ClientKey, KeyGrant, ListKey, Right};
 use hovercraft::replica::{AccessError, Mode, Role};
 use hovercraft::wire::keys::Encryption::{self, Off, Preferred, Required};
 use hovercraft::wire::{BodyHashKey, ClusterKeys, KeyCheck};
@@ -273,9 +273,14 @@ fn hc30e_an_old_cluster_key_opens_no_later_access_list() {
         let keys = ClusterKeys::new(key, None);
         let mut known: Vec<_> = keys.for_sealing(id).map(|(_, key)| key).collect();
         known.push(BodyHashKey::at_birth(&key, id).for_sealing());
-        let len = list.seal(&known[0], 0).len();
-        let mut parts = cluster.tapped.iter().flat_map(|packet| packet.windows(len));
-        parts.any(|part| known.iter().any(|key| AccessList::unseal(part, key).is_some()))
+        let (_, current) = ListKey::of_cluster(&keys, id).next().unwrap();
+        let parts = |len| cluster.tapped.iter().flat_map(move |packet| packet.windows(len));
+        let mut earlier = parts(list.seal(&known[0], 0).len());
+        assert!(
+            !earlier.any(|part| known.iter().any(|key| AccessList::unseal(part, key).is_some()))
+        );
+        parts(list.encrypt(&current, [0; 12], false).len())
+            .any(|part| AccessList::decrypt(part, &current).is_some())
     };
     let [before, after] = [2, 3].map(|keys| list_of(&vec![Right::Operate; keys]));
     cluster.tap_max = usize::MAX;
