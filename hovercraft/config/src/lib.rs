@@ -23,6 +23,7 @@ mod check;
 mod clients;
 mod cluster;
 mod compat;
+mod core_dumps;
 mod effective;
 mod encryption;
 mod error;
@@ -55,6 +56,8 @@ pub use cluster::{
     ReplierPolicy, Resources, Threads, Timing,
 };
 pub use compat::{DpdkSettings, GroupSettings, MemberSettings, Settings};
+#[doc(hidden)]
+pub use core_dumps::disable_core_dumps;
 pub use error::{Bound, ConfigError, Problem, Warning};
 pub use fabric::{Fabric, FabricSettings, Host, HostSettings};
 pub use family::{Family, share_prefix};

@@ -11,6 +11,7 @@ mod clients;
 mod cluster;
 mod compare;
 mod contacts;
+mod core_dumps;
 mod disasters;
 mod disk;
 mod doctor;

@@ -62,6 +62,7 @@ pub fn follow_with_version(
     services: &Services,
     words: impl IntoIterator<Item = OsString>,
 ) -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     let mut typed = words.into_iter().peekable();
     if typed.next_if(|word| word == "doctor").is_some() {
         return refuse(&*Box::<dyn Error>::from(format!(

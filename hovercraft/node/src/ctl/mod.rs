@@ -236,6 +236,7 @@ pub(crate) fn command() -> clap::Command {
 /// Runs `hovercraft-ctl`.
 #[must_use]
 pub fn main() -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     stdio::fail_in_json(stdio::is_json_typed());
     let args = command().try_get_matches().and_then(|matches| Args::from_arg_matches(&matches));
     stdio::run(args, WRONG, program)

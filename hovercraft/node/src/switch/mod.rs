@@ -43,6 +43,7 @@ pub(crate) use self::cli::command;
 /// Runs a switch until a signal arrives.
 #[must_use]
 pub fn main() -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     let operation = match cli::parse(std::env::args_os().skip(1)) {
         Ok(operation) => operation,
         Err(error) => return stdio::end(not_followed(&error)),
