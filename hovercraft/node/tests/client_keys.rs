@@ -174,19 +174,41 @@ fn a_refusal_changes_nothing() {
 }
 
 #[test]
-fn the_file_of_a_revoked_key_is_needed_until_its_entry_is_removed() {
+fn hc16i_only_a_node_with_an_access_list_starts_without_a_key_file() {
     let cluster = &secure(1);
     cluster.ctl("clients revoke write").succeeds().prints("remove that entry before you delete");
     health_says(cluster, "before you delete its file");
     cluster.ctl("snapshot save backup").succeeds();
     cluster.kill_all();
     fs::remove_file(cluster.path("write.key")).unwrap();
-    for options in ["", "--check-config", "--restore backup"] {
+    let refused = |options| {
         run(&mut cluster.node_command(1, options)).exits(2).warns("write.key: cannot be read");
-    }
+    };
+    ["--check-config", "--restore backup"].into_iter().for_each(refused);
+    cluster.start_all();
+    cluster.wait_for_log(1, "a client key file is missing");
+    assert_keys(cluster, &["operate", "read"]);
+    put(&mut client(cluster, "operate.key"), b"k", b"v");
+
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+    refused("");
+    assert!(!cluster.path("data").exists());
     cluster.edit(WRITE_ENTRY, "");
     cluster.start_all();
     assert_keys(cluster, &["operate", "read"]);
+}
+
+#[test]
+fn hc16i_a_node_that_has_not_joined_needs_all_key_files() {
+    let cluster = &secure(3);
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+    cluster.start_with(1, "");
+    wait_until("the data directory", || cluster.status(1).is_some());
+    cluster.kill(1);
+    fs::remove_file(cluster.path("write.key")).unwrap();
+    run(&mut cluster.node_command(1, "")).exits(2).warns("write.key: cannot be read");
 }
 
 #[test]

@@ -21,6 +21,10 @@ fn released(failure: StartFailure) -> StartError {
         StartFailure::Service { file, why } => {
             StartError::Storage { path: file, cause: StorageError::Unusable(why) }
         }
+        StartFailure::Config(error) => StartError::Storage {
+            path: error.file.clone(),
+            cause: StorageError::Unusable(error.to_string()),
+        },
         StartFailure::Node(error) => error,
     }
 }

@@ -206,5 +206,6 @@ fn beginning<S: Service + Send + 'static>(
     }
     let both = (&mut replica, &mut application);
     let port = disk.map(|disk| disk.start(plan, both, &**make, now, wake)).transpose()?;
+    crate::plan::missing_key::check(plan, &replica)?;
     Ok((replica, application, port))
 }

@@ -24,7 +24,7 @@ use crate::credentials::Credentials;
 use crate::http::Admin;
 use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
-use crate::plan::Plan;
+use crate::plan::{Plan, WithoutClientKeys};
 use crate::service::{Make, machine};
 use crate::shipping::Shipping;
 
@@ -79,9 +79,7 @@ pub(crate) fn plan(
         return Err("--retain-log needs a data directory. Give --data-dir".into());
     }
     let (name, id) = (group.name.clone(), group.members.first().map(|first| first.id.number()));
-    let mut plan = Plan::with_clients(cluster, Some(&name), id, |cluster| {
-        Ok(cluster.load_access().unwrap_or_else(|_| (closed_list(), Vec::new())))
-    })?;
+    let mut plan = Plan::create(cluster, Some(&name), id, WithoutClientKeys::Use(closed_list()))?;
     let certificate = plan.cluster.certificate_files("observer");
     plan.credentials =
         Credentials::new(plan.replica.keys.clone(), plan.access.clone(), certificate);

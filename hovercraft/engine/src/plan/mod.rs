@@ -4,6 +4,7 @@
 //! the lower layers that the file format does not know.
 
 pub(crate) mod features;
+pub(crate) mod missing_key;
 pub mod routing;
 pub mod settings;
 pub mod start_error;
@@ -28,7 +29,15 @@ use crate::service::execution::Execution;
 use crate::service::profile::Profile;
 use crate::service::trial::Trials;
 
-type LoadAccess = fn(&Cluster) -> Result<(AccessList, Vec<Warning>), ConfigError>;
+/// What a plan does if the clients' key files cannot be read.
+#[derive(Debug)]
+pub(crate) enum WithoutClientKeys {
+    Fail,
+    /// A member that has data leaves a missing file to [`missing_key::check`].
+    CheckData,
+    /// Start with this list.
+    Use(AccessList),
+}
 
 /// All settings that a node starts with.
 #[derive(Clone, Debug)]
@@ -46,6 +55,8 @@ pub struct Plan {
     pub(crate) udp: UdpConfig,
     /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
+    /// Why that list is empty, if a client key file is missing.
+    pub(crate) missing_key: Option<Arc<ConfigError>>,
     /// The keys in force, and the certificate of the admin port.
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) dpdk: Option<DpdkOptions>,
@@ -167,22 +178,31 @@ impl Plan {
     /// [`PlanError`] if no member or several members match, the key file is invalid, or a lower layer rejects a
     /// setting.
     pub fn new(cluster: Cluster, group: Option<&str>, id: Option<u8>) -> Result<Self, PlanError> {
-        Self::with_clients(cluster, group, id, Cluster::load_access)
+        Self::create(cluster, group, id, WithoutClientKeys::Fail)
     }
 
-    /// Like [`Self::new`], with another source of the first access list.
-    pub(crate) fn with_clients(
+    /// Like [`Self::new`], for a program that may start without the clients' key files.
+    pub(crate) fn create(
         cluster: Cluster,
         group: Option<&str>,
         id: Option<u8>,
-        load_access: LoadAccess,
+        without_keys: WithoutClientKeys,
     ) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
-        let warnings = check(&cluster, load_access)?;
+        let mut warnings = check_without_clients(&cluster)?;
+        let ((access, of_clients), missing_key) = match (cluster.load_access(), without_keys) {
+            (Err(error), WithoutClientKeys::CheckData)
+                if missing_key::may_be_harmless(&error, &cluster, (&group, member)) =>
+            {
+                (Default::default(), Some(Arc::new(error)))
+            }
+            (Err(_), WithoutClientKeys::Use(list)) => ((list, Vec::new()), None),
+            (loaded, _) => (loaded?, None),
+        };
+        warnings.extend(of_clients);
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
         let raft = raft(&cluster, &group)?;
-        let access = load_access(&cluster)?.0;
         let certificate = cluster.certificate_files(&member.id.number().to_string());
         Ok(Self {
             credentials: Credentials::new(keys.clone(), access.clone(), certificate),
@@ -190,6 +210,7 @@ impl Plan {
             application: settings::application(&group),
             udp: settings::udp(&group, member),
             access,
+            missing_key,
             dpdk: None,
             card: None,
             duplicates: Vec::new(),
@@ -294,7 +315,11 @@ impl Plan {
 }
 
 /// Checks the limits of the lower layers that apply to every member. Returns warnings for the operator.
-pub(crate) fn check(cluster: &Cluster, load_access: LoadAccess) -> Result<Vec<Warning>, PlanError> {
+pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
+    Ok([check_without_clients(cluster)?, cluster.load_access()?.1].concat())
+}
+
+fn check_without_clients(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     if cluster.name.len() > NAME_MAX {
         let file = cluster.file.display().to_string();
         return Err(PlanError::Name { file, name: cluster.name.clone() });
@@ -304,7 +329,6 @@ pub(crate) fn check(cluster: &Cluster, load_access: LoadAccess) -> Result<Vec<Wa
     }
     let mut warnings = cluster.warnings.clone();
     warnings.extend(cluster.load_keys()?.and_then(|(_, warning)| warning));
-    warnings.extend(load_access(cluster)?.1);
     Ok(warnings)
 }
 

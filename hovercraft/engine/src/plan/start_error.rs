@@ -14,6 +14,9 @@ pub(crate) enum StartFailure {
     /// The service refuses the settings in this file, or has an invalid metric.
     #[error("{}: {why}", file.display())]
     Service { file: PathBuf, why: String },
+    /// The configuration is invalid for this data directory.
+    #[error(transparent)]
+    Config(std::sync::Arc<hovercraft_config::ConfigError>),
     #[error(transparent)]
     Node(StartError),
 }

@@ -15,7 +15,7 @@ use crate::node::{Node, Wire, control, logs};
 use crate::os::ffi::Signals;
 use crate::os::threads::Started;
 use crate::os::{allocator, cgroups};
-use crate::plan::{DpdkOptions, Plan, features, words};
+use crate::plan::{DpdkOptions, Plan, WithoutClientKeys, features, words};
 
 /// The member to run, and how. Each field has the meaning of the command-line option with its name.
 #[derive(Clone, Debug)]
@@ -54,7 +54,12 @@ pub(super) fn plan(
     cluster: Cluster,
     options: Options,
 ) -> Result<(&Known, Plan), Box<dyn Error>> {
-    let plan = Plan::new(cluster, options.group.as_deref(), options.id)?;
+    let without_keys = if options.restore.is_some() {
+        WithoutClientKeys::Fail
+    } else {
+        WithoutClientKeys::CheckData
+    };
+    let plan = Plan::create(cluster, options.group.as_deref(), options.id, without_keys)?;
     plan.cluster.require_resolved(plan.member.data)?;
     plan.cluster.require_resolved(plan.member.admin)?;
     plan.credentials.load_certificate()?;

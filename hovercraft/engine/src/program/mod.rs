@@ -28,6 +28,7 @@ use crate::node::logs;
 use crate::observer;
 use crate::os::ffi::Signals;
 use crate::os::notify;
+use crate::plan::start_error::StartFailure;
 use crate::plan::{self, Plan, features};
 use crate::service::machine;
 use crate::service::steps::Steps;
@@ -171,7 +172,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
 /// Runs all of a node's configuration checks, and prints the effective configuration.
 fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
-    let mut warnings = plan::check(&cluster, Cluster::load_access)?;
+    let mut warnings = plan::check(&cluster)?;
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
@@ -243,6 +244,9 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
     };
     let mut node = match launch::start(known, plan, Some(&signals)) {
         Ok(node) => node,
+        Err(error) if matches!(error.downcast_ref(), Some(StartFailure::Config(_))) => {
+            return refuse(&*error);
+        }
         Err(error) => return fail(&*error),
     };
     notify::ready();
