@@ -6,6 +6,7 @@ mod disasters;
 mod encryption;
 mod hazards;
 mod hints;
+mod interrupted;
 mod keys;
 mod laggards;
 mod light;
