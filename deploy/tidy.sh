@@ -68,7 +68,7 @@ over '*.md' awk '
         print FILENAME ":" FNR ": use the standard term for \"" substr(text, RSTART, RLENGTH - 2) "\": see docs/guide/glossary.md"
     }'
 
-for file in LICENSE-MIT LICENSE-APACHE README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md deny.toml; do
+for file in LICENSE-MIT LICENSE-APACHE README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md deny.toml; do
     [ -s "$file" ] || complain "$file is missing"
 done
 while IFS= read -r manifest; do
