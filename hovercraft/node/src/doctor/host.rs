@@ -190,7 +190,7 @@ pub(super) fn key_files(machine: &Machine) -> Verdict {
         Some(Ok(())) => Verdict::ok("readable and valid"),
         Some(Err(why)) => Verdict::fail(
             why,
-            "Run doctor as the node's user. A node does not start without this file",
+            "Run doctor as the node's user. A new node does not start without this file",
         ),
     }
 }

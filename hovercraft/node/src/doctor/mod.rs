@@ -250,6 +250,7 @@ fn examine(machine: &Machine, only: Option<BackEnd>) -> Vec<Finding> {
 
 /// Runs `doctor` with the arguments that follow it.
 pub(crate) fn main(program: &'static str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     stdio::fail_in_json(stdio::is_json_typed());
     let Options { machine, only, json } = match args::read(program, args) {
         Ok(asked) => asked,

@@ -96,11 +96,17 @@ impl Differences {
 
 /// Applies the backup's additions and revocations to the plan's list. The error is the reason to refuse a bootstrap.
 pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
+    let sealed = origin.sealed_access().unwrap_or_default();
     if plan.access.is_open() {
+        if !AccessList::sealed_revocations(sealed).revocations().is_empty() {
+            tracing::warn!(
+                "the new cluster admits every client, and forgets which keys were revoked. Create new keys before you \
+                 turn client authentication on again"
+            );
+        }
         return Ok(());
     }
     let saved = plan.credentials.keys().and_then(|keys| origin.access(&keys));
-    let sealed = origin.sealed_access().unwrap_or_default();
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
     let list = saved.replayed_on(&plan.access, !plan.restore_changed_clients).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")

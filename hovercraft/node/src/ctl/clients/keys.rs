@@ -160,8 +160,8 @@ pub(super) fn revoke(
     }
     Ok(format!(
         "Key {name} ({id}) is revoked. Save a new backup, because earlier ones still admit it.\n\
-         If a cluster.ron lists the key, remove that entry before you delete the key's file. A restore and a new node \
-         need every listed file.\n"
+         If a cluster.ron lists the key, remove that entry before you delete the key's file. A restore, `recover` and \
+         a node without stored data need every listed file.\n"
     ))
 }
 
