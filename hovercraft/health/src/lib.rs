@@ -1,4 +1,4 @@
-//! The rules by which a node is ready, a cluster is healthy, a node may stop, and an observer follows (design HC27).
+//! The rules by which a node is ready, a cluster is healthy, a node may stop, a key is rotated, and an observer follows (design HC27).
 //!
 //! The crate has no I/O and no clock, so the engine, the tools and the simulator run the same rules. Only [`report`] is a
 //! stable API.
@@ -11,6 +11,7 @@
 //!                             └────► Drain
 //!
 //!   node:     a signal, and the replica's status ─► Shutdown
+//!   tool:     the nodes' keys ─► the next step of a rotation
 //!   observer: the positions of its sources ─► Feed
 //! ```
 //!
@@ -59,6 +60,8 @@ pub mod readiness;
 #[doc(hidden)]
 pub mod remedy;
 pub mod report;
+#[doc(hidden)]
+pub mod rotation;
 #[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]

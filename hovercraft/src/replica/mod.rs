@@ -70,6 +70,7 @@ mod planted_bugs;
 mod progress;
 mod reads;
 mod replication;
+mod rotation;
 mod scheduler;
 mod settings;
 mod status;
@@ -98,6 +99,8 @@ use progress::Monitor;
 pub use progress::{Progress, Stall};
 use reads::Reads;
 use replication::Replication;
+#[doc(hidden)]
+pub use rotation::RotationStatus;
 use scheduler::Scheduler;
 pub use settings::{Mode, Settings};
 pub use status::{Counters, Gauges, ProtocolState, Queue, Role, Standing, Status};
