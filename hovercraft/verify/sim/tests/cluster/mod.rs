@@ -19,6 +19,7 @@ mod repairs;
 mod replays;
 mod returns;
 mod rolling;
+mod rotation;
 mod slow;
 mod starvation;
 mod successors;
