@@ -15,6 +15,7 @@
 //! | `os` | core pinning, signals, standard error, the allocator and the service manager |
 //! | `access` | the client access list in force |
 //! | `credentials` | the keys and the certificate of the admin port |
+//! | `keyring` | the cluster keys that a node stores |
 //! | `http` | the HTTP server, with TLS, probes and the format of metrics |
 //! | `service` | the boxed service, its profile, version, settings and metrics |
 //! | `plan` | a node's settings, and why it cannot start |
@@ -64,6 +65,8 @@ pub mod data_path;
 mod gateway;
 #[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
+pub mod keyring;
 #[doc(hidden)]
 pub mod node;
 mod observer;

@@ -39,6 +39,7 @@
 //!   member runs an earlier release.
 //! - `POST /reload` reloads the key file and the certificate. It returns [`crate::report::KeysReloaded`], or 409 with
 //!   the problem.
+//! - `POST /keys/…` takes a step of a key rotation (`keys.rs`). It needs TLS and the cluster key itself.
 //! - `POST /limits/apply?limits=HEX` changes the limits.
 //! - `POST /service/apply?version=N[&settings=HEX&skip-trial]` configures a state machine. `POST /service/check` only
 //!   checks the change, and with `&trial` tries it on a copy of the state (`service.rs`).
@@ -83,6 +84,7 @@ mod gateway_host;
 pub(crate) mod hashes;
 mod histograms;
 mod joining;
+pub(crate) mod keys;
 pub(crate) mod log;
 mod log_source;
 mod members;

@@ -20,7 +20,7 @@ use super::noticed::Notices;
 use super::observers::RecordKeeper;
 use super::overview::{self, Overview};
 use super::snapshot::from_snapshot;
-use super::{log, members, metrics};
+use super::{keys, log, members, metrics};
 use crate::admin_client::hex;
 use crate::admin_client::responses::IssuedChallenge;
 use crate::admin_client::trace::{self, REQUESTS_MAX};
@@ -108,6 +108,7 @@ impl Respond for Routes {
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         let change = request.path.strip_prefix("/members/");
         let commands = COMMANDS.contains(&request.path)
+            || keys::PATHS.contains(&request.path)
             || change.is_some_and(|what| members::WHAT.contains(&what));
         let known = commands || QUERIES.contains(&request.path);
         let method = if commands { "POST" } else { "GET" };
@@ -167,6 +168,10 @@ impl Respond for Routes {
             }
             "/rdma" => self.accept_rdma(request).unwrap_or_else(|refused| refused),
             "/transfer" => self.transfer(request).unwrap_or_else(|refused| refused),
+            path if keys::PATHS.contains(&path) => {
+                keys::answer((self.guard(), self.handle.plan(), &self.handle), request)
+                    .unwrap_or_else(|refused| refused)
+            }
             _ => self.change(request).unwrap_or_else(|refused| refused),
         };
         write(out, &answer)

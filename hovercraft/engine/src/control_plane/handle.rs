@@ -48,8 +48,6 @@ struct Inner {
     shared: Arc<Shared>,
     boards: Boards,
     plan: Plan,
-    /// Held while the keys are reloaded (`keys.rs`).
-    keys: Mutex<()>,
     /// Held while a snapshot is being saved (`snapshots.rs`).
     saving: Mutex<()>,
     started: Instant,
@@ -122,9 +120,8 @@ impl Handle {
     ) -> Self {
         let started = Instant::now();
         plan.credentials.follow(&boards.access);
-        let keys = Mutex::new(());
         let saving = Mutex::new(());
-        Self(Arc::new(Inner { network, application, shared, boards, plan, keys, saving, started }))
+        Self(Arc::new(Inner { network, application, shared, boards, plan, saving, started }))
     }
 
     /// The published values. Reading them needs no reply from a thread.
@@ -135,11 +132,6 @@ impl Handle {
     /// Whether a clone of this handle exists.
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
-    }
-
-    /// The lock that is held while the keys are reloaded.
-    pub(crate) fn reloading(&self) -> &Mutex<()> {
-        &self.0.keys
     }
 
     /// The lock that is held while a snapshot is being saved.

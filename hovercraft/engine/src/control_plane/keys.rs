@@ -7,9 +7,9 @@
 //!   because a durable node cannot restart without it.
 //! - K3. A new first key is rejected if a member reports that it accepts the current one and not the new one. A member
 //!   that does not respond blocks nothing, so a key can be rotated while a node is down.
+//! - K4. A file that `keys rotate` has outdated is ignored.
 
 use core::time::Duration;
-use std::sync::PoisonError;
 
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{ConfigError, Problem, StepError};
@@ -20,6 +20,7 @@ use super::handle::{AskError, Handle};
 use crate::admin_client::keys::KeyedNode;
 use crate::admin_client::{ask_each, get_json, names};
 use crate::data_path::questions::NetworkQuestion;
+use crate::keyring;
 use crate::report::{self, KeysReloaded, NodeStatus};
 
 /// Half of the time that `hovercraft-ctl` waits for a reload by default.
@@ -69,22 +70,31 @@ impl Handle {
     }
 
     fn try_reload(&self) -> Result<KeysReloaded, ReloadError> {
-        // Serialize reloads, because each must be a valid step from the previous one.
-        let _only = self.reloading().lock().unwrap_or_else(PoisonError::into_inner);
-        let now = &self.plan().credentials.loaded_keys().ok_or(ReloadError::NoKey)?;
-        let loaded = self.plan().cluster.reload_keys(now)?;
-        let (file, warning) = loaded.ok_or(ReloadError::NoKey)?;
-        if let Some(warning) = warning {
-            warn!("{warning}");
+        let (plan, cluster) = (self.plan(), &self.plan().cluster);
+        let store = plan.key_store.as_ref().ok_or(ReloadError::NoKey)?;
+        let mut keyring = store.lock();
+        if let Some(warning) = keyring::outdated(cluster, &keyring)? {
+            warn!("{warning}"); // K4
+        } else {
+            let now = &keyring.keys().clone();
+            let (file, warning) = cluster.reload_keys(now)?.ok_or(ReloadError::NoKey)?;
+            if let Some(warning) = warning {
+                warn!("{warning}");
+            }
+            let keys = file.keys();
+            self.check_hash_key(now, &keys)?;
+            self.check_peers(now, &keys)?;
+            store.take(&mut keyring, &keys).map_err(|error| {
+                let found = format!("a key that the node cannot store ({error})");
+                let remedy = "check the data directory and its free space";
+                self.key_file_error(Problem::NotServed { found, remedy })
+            })?;
         }
-        let keys = file.keys();
-        self.check_hash_key(now, &keys)?;
-        self.check_peers(now, &keys)?;
+        let keys = keyring.keys();
+        plan.credentials.set_keys(keys.clone());
         self.ask_network(|answer| NetworkQuestion::Keys(keys.clone(), answer))?;
         let sends = KeyCheck::of(keys.first()).to_string();
-        let accepts = keys.second().map(|key| KeyCheck::of(key).to_string());
-        self.plan().credentials.set_keys(keys);
-        Ok(KeysReloaded { sends, accepts })
+        Ok(KeysReloaded { sends, accepts: keys.second().map(|key| KeyCheck::of(key).to_string()) })
     }
 
     /// K2.
@@ -133,13 +143,7 @@ impl Handle {
     }
 
     fn key_file_error(&self, problem: Problem) -> ReloadError {
-        ReloadError::File(ConfigError {
-            file: self.plan().cluster.file.clone(),
-            position: None,
-            field: "key_file".to_owned(),
-            problem: Box::new(problem),
-            more: Vec::new(),
-        })
+        ReloadError::File(keyring::key_file_error(&self.plan().cluster, problem))
     }
 
     /// The current keys, with the setting `encryption` that is in force.

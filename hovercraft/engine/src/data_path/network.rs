@@ -380,6 +380,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             replica.set_keys(now, keys);
             let _ = to.try_send(());
         }
+        NetworkQuestion::Rotation(to) => _ = to.try_send(replica.rotation_status()),
         NetworkQuestion::Listeners(has_listeners, to) => {
             replica.set_has_listeners(has_listeners);
             answer(replica, queue, now, NetworkQuestion::Members(to));

@@ -12,7 +12,7 @@ use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
     AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, RepairStatus,
-    Replica, Rules, Status, StepFate, StepWish, Suspicions,
+    Replica, RotationStatus, Rules, Status, StepFate, StepWish, Suspicions,
 };
 use hovercraft::snapshot::Taken;
 use hovercraft::verdict::{Position, Verdicts};
@@ -64,6 +64,8 @@ pub(crate) enum NetworkQuestion {
     Leave(Sender<Leaving>),
     /// Replace the cluster keys.
     Keys(ClusterKeys, Sender<()>),
+    /// The progress of a key rotation.
+    Rotation(Sender<Option<RotationStatus>>),
     /// The membership.
     Members(Sender<MembersView>),
     /// A member in the configuration file has a new address.

@@ -64,6 +64,8 @@ pub struct Request<'a> {
     /// The target after the question mark.
     query: &'a str,
     headers: Vec<httparse::Header<'a>>,
+    /// Whether it came through TLS.
+    pub(crate) is_encrypted: bool,
 }
 
 /// A response whose body is in memory.
@@ -157,7 +159,8 @@ impl<'a> Request<'a> {
             return Err(Answer::text(Status::BadRequest, text));
         };
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let request = Self { method, target, path, query, headers: parsed.headers.to_vec() };
+        let headers = parsed.headers.to_vec();
+        let request = Self { method, target, path, query, headers, is_encrypted: false };
         let body = request.header("content-length").is_some_and(|length| length != "0");
         if body || request.header("transfer-encoding").is_some() {
             return Err(Answer::text(Status::ContentTooLarge, "requests must not have a body"));
@@ -230,6 +233,7 @@ fn exchange(stream: &mut Stream, head: &[u8], routes: &impl Respond) -> io::Resu
             if request.path == "/log" {
                 tune(stream.socket())?;
             }
+            let request = Request { is_encrypted: stream.is_encrypted(), ..request };
             let guarded = Guarded::new(stream, routes.credentials(), request.path);
             let mut out = BufWriter::with_capacity(64 << 10, guarded);
             routes.answer(&request, &mut out)?;

@@ -330,6 +330,7 @@ impl<S: Service + Send + 'static> Executor<S> {
             }
             Query::Tap(tap, to) => _ = to.try_send(self.tap.replace(&mut self.replica, *tap).1),
             Query::Gateway(it) => self.gateway.answer(&self.application, self.reply_max, it),
+            Query::Rotation(to) => _ = to.try_send(self.replica.rotation_status()),
             Query::Keys(keys, to) => {
                 self.replica.set_keys(self.began.elapsed(), keys);
                 self.access.follow(&self.replica);

@@ -38,6 +38,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use crossbeam::channel::{self, Sender};
+use hovercraft::replica::RotationStatus;
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::MemberFinder;
@@ -49,6 +50,7 @@ use tracing::error;
 use self::retention::RetentionStatus;
 pub(crate) use self::start::{Options, plan, run};
 use crate::access::{Access, InForce};
+use crate::admin::keys::KeyUser;
 use crate::data_path::questions;
 use crate::gateway::{Host, HostStatus, Question};
 use crate::http::probes::Check;
@@ -108,6 +110,7 @@ enum Query {
     /// Replace the tap. Replies with the applied index.
     Tap(Box<Tap>, Sender<u64>),
     Keys(ClusterKeys, Sender<()>),
+    Rotation(Sender<Option<RotationStatus>>),
     Gateway(Question),
 }
 
@@ -298,6 +301,19 @@ impl Source for Arc<Observer> {
 
     fn cluster_keys(&self) -> Option<ClusterKeys> {
         self.keys()
+    }
+}
+
+impl KeyUser for Observer {
+    fn rotation_status(&self) -> Result<Option<RotationStatus>, String> {
+        let mut status = self.query(Query::Rotation)?;
+        // Without a state, it has nothing that needs the old key.
+        status.iter_mut().for_each(|it| it.is_rewrapped |= it.keys.wraps.is_none());
+        Ok(status)
+    }
+
+    fn use_keys(&self, keys: ClusterKeys) -> Result<(), String> {
+        self.query(|to| Query::Keys(keys, to))
     }
 }
 

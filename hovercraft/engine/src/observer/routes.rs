@@ -11,7 +11,7 @@ use prometheus_client::metrics::MetricType;
 
 use crate::admin::auth::Guard;
 use crate::admin::challenges::Challenges;
-use crate::admin::{log, snapshot};
+use crate::admin::{keys, log, snapshot};
 use crate::admin_client::responses::IssuedChallenge;
 use crate::credentials::Credentials;
 use crate::gateway::{Gateway, Statistics};
@@ -74,7 +74,8 @@ impl Respond for ObserverRoutes {
     }
 
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
-        let (observer, is_command) = (&self.observer, COMMANDS.contains(&request.path));
+        let (observer, is_of_keys) = (&self.observer, keys::PATHS.contains(&request.path));
+        let is_command = is_of_keys || COMMANDS.contains(&request.path);
         let method = if is_command { "POST" } else { "GET" };
         let answer = match request.path {
             path if !is_command && !QUERIES.contains(&path) => {
@@ -84,6 +85,8 @@ impl Respond for ObserverRoutes {
                 Status::MethodNotAllowed,
                 &format!("{path} requires the method {method}"),
             ),
+            _ if is_of_keys => keys::answer((self.guard(), &observer.plan, &**observer), request)
+                .unwrap_or_else(|refused| refused),
             "/snapshot" => return self.snapshot(request, out),
             "/log" => {
                 let node = (self.guard(), &self.shipping, observer.plan.group.name.as_str());

@@ -22,9 +22,10 @@ use super::{Observer, Query, sources};
 use crate::access::Publishing;
 use crate::credentials::Credentials;
 use crate::http::Admin;
+use crate::keyring;
 use crate::os::ffi::{Signal, Signals};
 use crate::os::notify;
-use crate::plan::{Plan, WithoutClientKeys};
+use crate::plan::{KeysIn, Plan, WithoutClientKeys};
 use crate::service::{Make, machine};
 use crate::shipping::Shipping;
 
@@ -79,7 +80,9 @@ pub(crate) fn plan(
         return Err("--retain-log needs a data directory. Give --data-dir".into());
     }
     let (name, id) = (group.name.clone(), group.members.first().map(|first| first.id.number()));
-    let mut plan = Plan::create(cluster, Some(&name), id, WithoutClientKeys::Use(closed_list()))?;
+    let (clients, keys) =
+        (WithoutClientKeys::Use(closed_list()), KeysIn::Other(data_dir.as_deref()));
+    let mut plan = Plan::create(cluster, Some(&name), id, clients, keys)?;
     let certificate = plan.cluster.certificate_files("observer");
     plan.credentials =
         Credentials::new(plan.replica.keys.clone(), plan.access.clone(), certificate);
@@ -107,6 +110,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
     // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = Signals::block().map_err(|error| error.to_string())?;
     plan.warnings.iter().for_each(|warning| warn!("{warning}"));
+    plan.outdated_key_file().inspect(|warning| warn!("{warning}"));
     let (service, address) = (make(), options.address);
     machine::check(&service, &plan.group)?;
     let lock = |path| Directory::lock(path, &plan, options.retain_log);
@@ -189,9 +193,16 @@ fn reload(observer: &Observer) {
 
 /// Unlike a member, an observer accepts any new keys. It may have missed the steps of a rotation.
 fn reload_keys(observer: &Observer) -> Result<(), String> {
-    let loaded = observer.plan.cluster.load_keys().map_err(|error| error.to_string())?;
-    let (file, _) = loaded.ok_or("cluster.ron has no key_file")?;
+    let (plan, no_file) = (&observer.plan, "cluster.ron has no key_file");
+    let store = plan.key_store.as_ref().ok_or(no_file)?;
+    let mut keyring = store.lock();
+    if let Some(why) = keyring::outdated(&plan.cluster, &keyring).map_err(|it| it.to_string())? {
+        return Err(why);
+    }
+    let (file, _) = plan.cluster.load_keys().map_err(|error| error.to_string())?.ok_or(no_file)?;
     observer.query(|to| Query::Keys(file.keys(), to))?;
-    observer.plan.credentials.set_keys(file.keys());
-    Ok(())
+    plan.credentials.set_keys(file.keys());
+    store
+        .take(&mut keyring, &file.keys())
+        .map_err(|error| format!("cannot store the keys: {error}"))
 }

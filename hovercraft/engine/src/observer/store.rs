@@ -87,6 +87,7 @@ impl Directory {
         let is_own = |name: &str| {
             Name::parse(name).is_some()
                 || migration::is_old_file(name)
+                || name.starts_with(crate::keyring::FILE)
                 || [retained::DIRECTORY, "lost+found"].contains(&name)
                 || plan.profile.directory == Some(name)
         };

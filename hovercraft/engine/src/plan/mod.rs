@@ -11,7 +11,7 @@ pub mod start_error;
 pub mod words;
 
 use core::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dataplane::udp::{UdpConfig, interface_of};
@@ -25,6 +25,7 @@ use thiserror::Error;
 
 use self::start_error::ADMIN_ON_DPDK;
 use crate::credentials::Credentials;
+use crate::keyring::{self, KeyStore};
 use crate::service::execution::Execution;
 use crate::service::profile::Profile;
 use crate::service::trial::Trials;
@@ -37,6 +38,13 @@ pub(crate) enum WithoutClientKeys {
     CheckData,
     /// Start with this list.
     Use(AccessList),
+}
+
+/// The data directory that has a program's stored cluster keys.
+#[derive(Clone, Copy)]
+pub(crate) enum KeysIn<'a> {
+    Member,
+    Other(Option<&'a Path>),
 }
 
 /// All settings that a node starts with.
@@ -59,6 +67,8 @@ pub struct Plan {
     pub(crate) missing_key: Option<Arc<ConfigError>>,
     /// The keys in force, and the certificate of the admin port.
     pub(crate) credentials: Arc<Credentials>,
+    /// `None` without a key file.
+    pub(crate) key_store: Option<Arc<KeyStore>>,
     pub(crate) dpdk: Option<DpdkOptions>,
     /// On DPDK, once the port is open: the node's addresses, and other hosts that claim them.
     pub(crate) duplicates: Vec<(IpAddr, dataplane::net::Duplicate)>,
@@ -178,15 +188,16 @@ impl Plan {
     /// [`PlanError`] if no member or several members match, the key file is invalid, or a lower layer rejects a
     /// setting.
     pub fn new(cluster: Cluster, group: Option<&str>, id: Option<u8>) -> Result<Self, PlanError> {
-        Self::create(cluster, group, id, WithoutClientKeys::Fail)
+        Self::create(cluster, group, id, WithoutClientKeys::Fail, KeysIn::Member)
     }
 
-    /// Like [`Self::new`], for a program that may start without the clients' key files.
+    /// Like [`Self::new`], for a program that may start without the clients' key files, or on another directory.
     pub(crate) fn create(
         cluster: Cluster,
         group: Option<&str>,
         id: Option<u8>,
         without_keys: WithoutClientKeys,
+        keys_in: KeysIn<'_>,
     ) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
@@ -201,7 +212,12 @@ impl Plan {
             (loaded, _) => (loaded?, None),
         };
         warnings.extend(of_clients);
-        let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
+        let data_dir = match keys_in {
+            KeysIn::Member => cluster.data_dir(&group, member.id),
+            KeysIn::Other(directory) => directory.map(Path::to_owned),
+        };
+        let key_store = KeyStore::open(&cluster, data_dir.as_deref())?.map(Arc::new);
+        let keys = key_store.as_ref().map(|store| store.lock().keys().clone());
         let raft = raft(&cluster, &group)?;
         let certificate = cluster.certificate_files(&member.id.number().to_string());
         Ok(Self {
@@ -211,6 +227,7 @@ impl Plan {
             udp: settings::udp(&group, member),
             access,
             missing_key,
+            key_store,
             dpdk: None,
             card: None,
             duplicates: Vec::new(),
@@ -228,6 +245,12 @@ impl Plan {
             member,
             warnings,
         })
+    }
+
+    /// A warning if `keys rotate` has outdated the key file.
+    pub(crate) fn outdated_key_file(&self) -> Option<String> {
+        let outdated = keyring::outdated(&self.cluster, &self.key_store.as_ref()?.lock());
+        outdated.unwrap_or_else(|error| Some(error.to_string()))
     }
 
     /// Sets the properties of the node's service.

@@ -15,7 +15,7 @@ use crate::node::{Node, Wire, control, logs};
 use crate::os::ffi::Signals;
 use crate::os::threads::Started;
 use crate::os::{allocator, cgroups};
-use crate::plan::{DpdkOptions, Plan, WithoutClientKeys, features, words};
+use crate::plan::{DpdkOptions, KeysIn, Plan, WithoutClientKeys, features, words};
 
 /// The member to run, and how. Each field has the meaning of the command-line option with its name.
 #[derive(Clone, Debug)]
@@ -59,7 +59,8 @@ pub(super) fn plan(
     } else {
         WithoutClientKeys::CheckData
     };
-    let plan = Plan::create(cluster, options.group.as_deref(), options.id, without_keys)?;
+    let plan =
+        Plan::create(cluster, options.group.as_deref(), options.id, without_keys, KeysIn::Member)?;
     plan.cluster.require_resolved(plan.member.data)?;
     plan.cluster.require_resolved(plan.member.admin)?;
     plan.credentials.load_certificate()?;
@@ -90,6 +91,7 @@ pub(super) fn start(
     for warning in &plan.warnings {
         warn!("{warning}");
     }
+    plan.outdated_key_file().inspect(|warning| warn!("{warning}"));
     if plan.dpdk.is_some() && !plan.group.node.cores.is_empty() {
         warn!(
             "`cores` in cluster.ron is ignored with --dpdk. Choose the cores with the EAL option -l or --lcores"

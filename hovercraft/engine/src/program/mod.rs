@@ -192,6 +192,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
                 return Ok(ExitCode::from(FAILED));
             }
         }
+        plan.outdated_key_file().inspect(|warning| eprintln!("warning: {warning}"));
         warnings = plan.warnings;
     }
     for warning in warnings {

@@ -19,7 +19,7 @@ use stdio::eprintln;
 use self::target::{History, Target, Until};
 use super::starting;
 use crate::observer::retained::{self, Retained};
-use crate::plan::Plan;
+use crate::plan::{KeysIn, Plan, WithoutClientKeys};
 use crate::service::execution::{self, AnyService, Execution, Watched};
 use crate::service::machine::ServiceView;
 use crate::service::steps;
@@ -269,8 +269,9 @@ impl Recovery {
             )
         })?;
         let id = any_member.id.number();
-        let mut plan =
-            Plan::new(cluster, Some(&owner.group), Some(id)).map_err(|error| error.to_string())?;
+        let (clients, keys) = (WithoutClientKeys::Fail, KeysIn::Other(Some(&self.chosen().path)));
+        let plan = Plan::create(cluster, Some(&owner.group), Some(id), clients, keys);
+        let mut plan = plan.map_err(|error| error.to_string())?;
         (plan.replica.me, plan.replica.incarnation) = (owner.member, identity.incarnation);
         Ok(plan)
     }
