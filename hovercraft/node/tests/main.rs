@@ -34,6 +34,7 @@ mod published;
 mod reports;
 mod returns;
 mod rolling;
+mod rotate;
 mod rotation;
 #[cfg(target_arch = "x86_64")]
 mod server_try;

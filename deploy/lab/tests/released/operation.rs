@@ -202,6 +202,14 @@ fn access() {
     }
     cluster.variant("other.ron", &[("cluster.key", "unknown.key")]);
     cases.poll("the members refuse the program", &["hovercraft-ctl status --config other.ron"]);
+    cases.once(
+        "the members refuse the program",
+        &["hovercraft-ctl --json keys rotate --config other.ron"],
+    );
+    cases.once(
+        "cluster key",
+        &["hovercraft-ctl --json keys rotate", "hovercraft-ctl --json keys rotate --abort"],
+    );
     cases.finish();
 }
 

@@ -22,6 +22,7 @@ mod limits;
 mod members;
 mod observers;
 mod report;
+mod rotate;
 #[cfg(feature = "tools")]
 mod server;
 mod service;
@@ -62,7 +63,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Setup", &["init", "switch"]),
     ("Monitoring", &["status", "health", "top", "trace", "compare", "report"]),
     ("Maintenance", &["members", "observers", "transfer", "drain", "upgrade"]),
-    ("Configuration", &["config", "limits", "settings", "clients", "reload"]),
+    ("Configuration", &["config", "limits", "settings", "clients", "keys", "reload"]),
     ("Backups and storage", &["snapshot", "storage"]),
     ("Unmodified servers", &["server"]),
 ];
@@ -139,6 +140,9 @@ enum Command {
     /// Manage client authentication and permissions
     #[command(subcommand)]
     Clients(clients::ClientsCommand),
+    /// Replace the cluster key
+    #[command(subcommand)]
+    Keys(rotate::KeysCommand),
     /// Show or change the cluster's limits
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
@@ -195,7 +199,8 @@ enum Command {
 /// Timeouts of a command that waits for the cluster. `--timeout` after the command limits the whole command.
 #[derive(clap::Args, Clone, Copy, Debug)]
 struct Timeouts {
-    /// The timeout of the whole command. Default: 30s for a change, 1min for `compare`, 1h for `snapshot save`
+    /// The timeout of the whole command. Default: 30s for a change, 1min for `compare` and `keys rotate`,
+    /// 1h for `snapshot save`
     #[arg(id = "patience", long = "timeout", value_name = "TIME", value_parser = span)]
     all: Option<Duration>,
     /// The timeout of each request to a member. The same as --timeout before the command
@@ -283,6 +288,10 @@ fn program(args: Args) -> ExitCode {
         // A switch serves all groups.
         return ExitCode::from(switch::run(&cluster, command));
     }
+    if let Command::Keys(command) = &args.command {
+        let settings = (args.timeout, args.json);
+        return ExitCode::from(rotate::run(&cluster, args.group.as_deref(), command, settings));
+    }
     let group = match (&args.group, cluster.groups.as_slice()) {
         (Some(name), _) => cluster.group_named(name),
         (None, [group]) => Some(group),
@@ -328,7 +337,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
         // These commands ran before a group was chosen.
-        Command::Init(_) | Command::Storage(_) => WRONG,
+        Command::Init(_) | Command::Keys(_) | Command::Storage(_) => WRONG,
         #[cfg(feature = "tools")]
         Command::Switch(_) => WRONG,
         #[cfg(not(feature = "tools"))]
