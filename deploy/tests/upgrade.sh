@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Upgrades a `kv` cluster node by node, while clients of both releases write: upgrade.sh EARLIER [NEW [memory|disk]]
+# Upgrades a `kv` cluster node by node and rotates its key, while clients of both releases write:
+# upgrade.sh EARLIER [NEW [memory|disk]]
 # EARLIER and NEW are directories of programs. NEW is the release build by default. With `disk` it needs root and FUSE.
 set -euo pipefail
 earlier=$(realpath -e "${1:?the directory of the earlier programs is missing}")

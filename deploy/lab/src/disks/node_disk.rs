@@ -5,6 +5,12 @@ use hovercraft_storage::{Files as _, Name, SimulatedDisk, StorageError};
 /// The name of the only subdirectory.
 pub(super) const SUBDIRECTORY: &str = "server";
 
+/// The start of the names under which a node stores its cluster keys.
+const KEYS: &str = "cluster-keys";
+
+/// No log has so many files.
+const FIRST_NAMED: u64 = 1 << 62;
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Directory {
     Data,
@@ -23,7 +29,8 @@ pub(super) struct NodeDisk {
     data: SimulatedDisk,
     server: SimulatedDisk,
     entry: Entry,
-    /// The file names of the subdirectory. A [`SimulatedDisk`] has no free-form names, so name N is stored as log file N.
+    /// The file names of the subdirectory and of the stored keys. A [`SimulatedDisk`] has no free-form names, so name N
+    /// is stored as log file [`FIRST_NAMED`] + N.
     names: Vec<String>,
 }
 
@@ -46,21 +53,21 @@ impl NodeDisk {
 
     /// The name under which a file is stored, or `None` if the directory cannot hold such a file.
     pub(super) fn name(&mut self, directory: Directory, text: &str) -> Option<Name> {
-        if directory == Directory::Data {
+        if directory == Directory::Data && !text.starts_with(KEYS) {
             return Name::parse(text);
         }
         let number = self.names.iter().position(|known| known == text).unwrap_or_else(|| {
             self.names.push(text.to_owned());
             self.names.len() - 1
         });
-        Some(Name::Log(number as u64))
+        Some(Name::Log(FIRST_NAMED + number as u64))
     }
 
     pub(super) fn entries(&mut self, directory: Directory) -> Vec<String> {
         let files = self.files(directory).list().unwrap_or_default().into_iter();
-        let texts = files.filter_map(|(name, _)| match (directory, name) {
-            (Directory::Server, Name::Log(number)) => {
-                self.names.get(usize::try_from(number).ok()?).cloned()
+        let texts = files.filter_map(|(name, _)| match name {
+            Name::Log(number @ FIRST_NAMED..) => {
+                self.names.get(usize::try_from(number - FIRST_NAMED).ok()?).cloned()
             }
             _ => Some(name.to_string()),
         });

@@ -1,4 +1,5 @@
-//! Upgrades a cluster node by node as docs/operations/operating.md says, while clients of both releases write.
+//! Upgrades a cluster node by node as docs/operations/operating.md says, and rotates its key, while clients of both
+//! releases write.
 
 use std::fs;
 use std::path::Path;
@@ -45,17 +46,21 @@ fn roll(cluster: &TestCluster, earlier: &Path, new: &Path) {
     }
     replace(cluster, 2, new);
     let health = replace(cluster, 1, earlier);
+    cluster.ctl("keys rotate").exits(1).warns("earlier release").warns("Nothing was changed");
     let statuses = cluster.ctl("status --json").json();
     let protocol = |at: usize| statuses[at]["protocol"].as_u64().unwrap();
     if protocol(0) != protocol(1) {
         health.prints("nodes 1, 3 to go");
     }
+    // A leader of the earlier release knows no newer rules, and has nothing to refuse.
+    cluster.ctl("transfer --to 2").succeeds();
     // A release may add messages without adding rules.
     let has_new_rules = are_rules_pending(cluster);
     assert!(!has_new_rules || !cluster.ctl("upgrade").is_success(), "earlier nodes take part");
     replace(cluster, 1, new);
     let health = replace(cluster, 3, new);
     if has_new_rules {
+        cluster.ctl("keys rotate").exits(1).warns("Run `hovercraft-ctl upgrade` first");
         health.prints("hovercraft-ctl upgrade");
         activate_rules(cluster, earlier, new);
     }
@@ -88,11 +93,19 @@ fn activate_rules(cluster: &TestCluster, earlier: &Path, new: &Path) {
     start(cluster, 3, new);
 }
 
+/// Replaces the key that the earlier release has bootstrapped the cluster with.
+fn rotate_key(cluster: &TestCluster) {
+    cluster.ctl("upgrade").succeeds();
+    cluster.ctl("--timeout 20s keys rotate").succeeds().prints("starting a new rotation");
+    healthy(cluster);
+}
+
 #[test]
 #[ignore = "deploy/tests/upgrade.sh runs it"]
 fn under_load() {
     let (earlier, new) = (&earlier(), &programs());
     let cluster = &create(earlier);
+    let old_key = fs::read(cluster.path("cluster.key")).unwrap();
     cluster.start_all();
     cluster.leader();
     kvctl(cluster, earlier, "put saved yes").succeeds();
@@ -106,14 +119,27 @@ fn under_load() {
     meanwhile(
         || by_earlier += add(earlier, "earlier"),
         || {
-            meanwhile(|| by_new += add(new, "new"), || roll(cluster, earlier, new));
+            meanwhile(
+                || by_new += add(new, "new"),
+                || {
+                    roll(cluster, earlier, new);
+                    rotate_key(cluster);
+                },
+            );
         },
     );
+    assert_ne!(fs::read(cluster.path("cluster.key")).unwrap(), old_key);
     cluster.ctl("compare").succeeds();
     if is_on_disk() {
         // With no other node to get the state from, each has to read what both releases wrote.
+        cluster.leader();
         cluster.cut_power(&[1, 2, 3]).unwrap();
+        // Only the data directories have the new key.
+        let new_key = fs::read(cluster.path("cluster.key")).unwrap();
+        fs::write(cluster.path("cluster.key"), old_key).unwrap();
         cluster.start_all();
+        cluster.leader();
+        fs::write(cluster.path("cluster.key"), new_key).unwrap();
         healthy(cluster);
     }
     for (key, acknowledged) in [("earlier", by_earlier), ("new", by_new)] {
