@@ -68,6 +68,11 @@ pub(crate) struct Parked<C> {
 }
 
 impl<C: Clone> Parked<C> {
+    /// The configurations that the parked appends carry.
+    pub(crate) fn configurations(&self) -> impl Iterator<Item = &Configuration<C>> {
+        self.appends.iter().filter_map(|parked| parked.configuration.as_ref())
+    }
+
     /// At most `max` appends of `entries_max` entries.
     #[must_use]
     pub(crate) fn new(max: u32, entries_max: usize) -> Self {

@@ -214,6 +214,11 @@ impl Recovery {
         self.find(key).is_some()
     }
 
+    /// The index of the entry for which this body is missed.
+    pub(crate) fn index_of(&self, key: &BodyKey) -> Option<LogIndex> {
+        self.find(key).map(|at| self.wants[at].index)
+    }
+
     /// Whether this body is the first one that is missed, which the log waits for.
     pub(crate) fn is_wanted_first(&self, key: &BodyKey) -> bool {
         self.wants.front().is_some_and(|want| want.assembly.key() == *key)

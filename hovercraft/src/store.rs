@@ -36,6 +36,7 @@ mod entries;
 mod origin;
 mod places;
 mod protocol_state;
+mod rehash;
 mod retries;
 mod slot;
 mod waiting;

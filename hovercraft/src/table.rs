@@ -219,6 +219,19 @@ impl Table {
         Some(self.slots.index(last.slot))
     }
 
+    /// Whether a plain ID from an entry before `index` is stored. It may have expired.
+    #[inline]
+    pub(crate) fn has_plain_id_before(&self, index: LogIndex) -> bool {
+        index > LogIndex::ZERO
+            && self.plain.iter().next().is_some_and(|id| self.slots.index(id.slot) < index)
+    }
+
+    /// The entry of the oldest plain ID that is in the window at `stamp_us`.
+    pub(crate) fn oldest_plain_index(&self, stamp_us: u64, limits: &Limits) -> Option<LogIndex> {
+        let from_us = self.log_time_us.max(stamp_us).saturating_sub(micros(limits.plain_window));
+        self.plain.first_from(from_us).map(|id| self.slots.index(id.slot))
+    }
+
     /// Whether `session` is open at `stamp_us`, as far as was applied.
     #[must_use]
     pub fn is_open(&self, session: u64, stamp_us: u64, limits: &Limits) -> bool {

@@ -1,7 +1,8 @@
 //! Cluster keys and their rotation (design HC6b, HC13, HC30).
 //!
-//! A node accepts packets under two keys and sends under the first. The key of body hashes never changes. Each
-//! configuration carries it, wrapped under a cluster key.
+//! A node accepts packets under two keys and sends under the first. Each configuration names the key of body
+//! hashes, and the cluster key that it depends on. Below protocol level 8, that cluster key wraps a hash key that never
+//! changes. From level 8 on the hash key is derived from it, so a rewrap replaces the hash key (`hash_keys.rs`).
 //!
 //! Invariants:
 //! - K1. A packet is verified under the first key, and under the second only if that fails.
@@ -23,6 +24,7 @@ use raft_core::entry::Configuration;
 use raft_core::ids::LogIndex;
 use raft_core::message::Message;
 
+use super::hash_keys::HashKeys;
 use super::{Replica, Settings, is_leader};
 use crate::access::AccessList;
 use crate::wire::{
@@ -58,8 +60,9 @@ pub(super) struct Keys {
     rewrap_at: Instant,
     /// The missing cluster key, if this node cannot unwrap the hash key.
     sealed_under: Option<KeyCheck>,
-    /// The key of body hashes (HC6b).
+    /// The wrapped key of body hashes (HC6b).
     hasher: BodyHasher,
+    pub(super) hashes: HashKeys,
 }
 
 impl Keys {
@@ -72,10 +75,11 @@ impl Keys {
             rewrap_at: Instant::MAX,
             sealed_under: None,
             hasher: BodyHasher::new(initial_hash_key(settings, 0)),
+            hashes: HashKeys::default(),
         }
     }
 
-    /// The key of body hashes (HC6b).
+    /// The wrapped key of body hashes (HC6b).
     #[inline]
     pub(super) fn hash_key(&self) -> &BodyHashKey {
         self.hasher.key()
@@ -136,9 +140,12 @@ pub(super) const ONLY_PREFERS: u64 = 1 << 33;
 /// The number of maximum election timeouts for which all answers must use the new key (K3).
 const QUIET: u32 = 3;
 
+/// The interval at which a leader tries to replace the wrapped hash key after the upgrade to level 8.
+const DERIVE_EVERY: Duration = Duration::from_millis(10);
+
 impl Replica {
-    /// Replaces the cluster keys. Packets in flight under other keys may be lost. The cluster's hash key does not
-    /// change.
+    /// Replaces the cluster keys. Packets in flight under other keys may be lost. From protocol level 8 on, a
+    /// new first key also replaces the hash key, once all members use it.
     ///
     /// # Panics
     ///
@@ -240,7 +247,10 @@ impl Replica {
     pub(super) fn take_hash_key(&mut self, wrapped: &WrappedHashKey) {
         match BodyHashKey::unwrap(wrapped, self.cluster_keys(), self.membership.cluster_id()) {
             Some(key) => {
-                self.keys.set_hash_key(key);
+                if wrapped.derived_since().is_none() {
+                    self.keys.set_hash_key(key);
+                    self.keys.hashes.has_wrapped_key = true;
+                }
                 self.keys.sealed_under = None;
                 self.follow_access();
             }
@@ -267,11 +277,13 @@ impl Replica {
         if newest.epoch > LogIndex::ZERO {
             let wrapped = newest.data.wrapped_hash_key;
             self.take_hash_key(&wrapped);
+            self.follow_hash_key();
         }
         self.consider_rewrap(now);
     }
 
-    /// Starts the wait of K3, if this node is the leader and the hash key is not wrapped under its first key.
+    /// Starts the wait of K3, if this node is the leader and the hash key is not wrapped under its first key. A
+    /// derived key under the same cluster key needs no such wait.
     pub(super) fn consider_rewrap(&mut self, now: Instant) {
         let newest = self.core.configuration();
         let under = newest.data.wrapped_hash_key.under;
@@ -279,22 +291,31 @@ impl Replica {
         let keys = self.settings.keys.as_ref().filter(|_| led);
         let lacks = keys.is_some_and(|keys| under != KeyCheck::of(keys.first()));
         let quiet: Duration = self.settings.election_timeout_max * QUIET;
-        self.keys.rewrap_at = if lacks { now + quiet } else { Instant::MAX };
+        self.keys.rewrap_at = if lacks {
+            now + quiet
+        } else if led && self.awaits_derived_hash_key() {
+            let pending = Some(self.keys.rewrap_at).filter(|&at| at > now);
+            pending.unwrap_or(Instant::MAX).min(now + DERIVE_EVERY)
+        } else {
+            Instant::MAX
+        };
     }
 
     /// Proposes a configuration with the rewrapped hash key (K3). If another change or a leadership transfer prevents
     /// that, it is retried after the next wait.
     pub(super) fn rewrap(&mut self, now: Instant) {
         self.consider_rewrap(now);
-        let wrapped_hash_key = self.wrapped_hash_key();
-        if self.keys.rewrap_at == Instant::MAX {
+        let wrapped_hash_key =
+            self.next_derived_hash_key().unwrap_or_else(|| self.wrapped_hash_key());
+        let newest = self.core.configuration();
+        if self.keys.rewrap_at == Instant::MAX || wrapped_hash_key == newest.data.wrapped_hash_key {
             return;
         }
-        let newest = self.core.configuration();
+        let is_rotation = wrapped_hash_key.under != newest.data.wrapped_hash_key.under;
         let data = GroupConfig { wrapped_hash_key, ..newest.data.clone() };
         let configuration = Configuration { data, ..newest.clone() };
         if self.core.propose_configuration(now, configuration).is_ok() {
-            self.counters.hash_keys_rewrapped += 1;
+            self.counters.hash_keys_rewrapped += u64::from(is_rotation);
             self.keys.rewrap_at = Instant::MAX;
         }
     }

@@ -58,6 +58,7 @@ mod catch_up;
 mod dispatch;
 #[cfg(test)]
 mod fixtures;
+mod hash_keys;
 mod intake;
 mod keys;
 mod log;

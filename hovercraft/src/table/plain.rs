@@ -85,6 +85,16 @@ impl PlainWindow {
         self.draining.first().unwrap_or(&self.current).oldest_us()
     }
 
+    /// The oldest id whose timestamp is at least `from_us`.
+    pub(super) fn first_from(&self, from_us: u64) -> Option<&PlainId> {
+        let (mut low, mut high) = (0, self.len);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.nth(middle).stamp_us < from_us { low = middle + 1 } else { high = middle }
+        }
+        (low < self.len).then(|| self.nth(low))
+    }
+
     /// Forgets the ids whose window is over.
     pub(super) fn expire(&mut self, now_us: u64, window_us: u64, slots: &mut Slots) {
         loop {

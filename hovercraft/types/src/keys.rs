@@ -1,8 +1,7 @@
 //! The keys for message authentication (HC13) and for the hashes that identify request bodies (HC6b).
 //!
-//! Both are derived from the 32-byte cluster key with SipHash-2-4-128, each with its own label. The MAC key changes
-//! with the cluster key. The hash key is derived once, at bootstrap. The replicated configuration stores it
-//! permanently, wrapped with the current cluster key.
+//! From protocol level 8 on, HKDF derives both from the 32-byte cluster key. Before that, SipHash-2-4-128 does. The hash
+//! key is then derived once, at bootstrap, and the replicated configuration stores it wrapped with the cluster key.
 //!
 //! A node can hold two cluster keys, which allows rotation without downtime. It sends with the first and accepts both.
 //! A key is identified by its check value, which reveals nothing else about it.
@@ -25,6 +24,11 @@ use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
 use crate::{FAST_VERSION, MAC_LEN};
+
+mod hash_key;
+
+#[doc(hidden)]
+pub use hash_key::DerivedHasher;
 
 /// The length of a cluster key, in bytes.
 pub const CLUSTER_KEY_LEN: usize = 32;

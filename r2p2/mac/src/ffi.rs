@@ -78,6 +78,13 @@ pub(crate) struct Powers {
     width: Width,
 }
 
+/// The last block of the hash: the length of the message in bits.
+#[target_feature(enable = "avx")]
+#[inline]
+fn length_block(bytes: &[u8]) -> __m128i {
+    _mm_set_epi64x(0, (bytes.len() as u64).wrapping_mul(8).cast_signed())
+}
+
 /// A sum of products, whose value is `high + low · x⁻⁶⁴`.
 #[derive(Clone, Copy)]
 struct Sum {
@@ -107,7 +114,14 @@ impl Powers {
     #[inline]
     pub(crate) fn tag(&self, bytes: &[u8]) -> u128 {
         // SAFETY: `new` has checked the CPU.
-        unsafe { self.hash_and_encrypt(bytes) }
+        unsafe { self.hash_and_encrypt::<false>(bytes, 0) }
+    }
+
+    /// The same, with `mask` XORed into the hash before its encryption.
+    #[inline]
+    pub(crate) fn masked_tag(&self, mask: u128, bytes: &[u8]) -> u128 {
+        // SAFETY: `new` has checked the CPU.
+        unsafe { self.hash_and_encrypt::<true>(bytes, mask) }
     }
 
     /// The hash of `bytes`, padded with zeros to whole blocks, and of the block `last`.
@@ -131,13 +145,25 @@ impl Powers {
 
     /// A vector as an argument or a result would pass through memory, and its load would wait for all earlier stores.
     #[target_feature(enable = "aes,avx,pclmulqdq")]
-    fn hash_and_encrypt(&self, bytes: &[u8]) -> u128 {
-        let bits = (bytes.len() as u64).wrapping_mul(8).cast_signed();
-        let hash = if (16..16 * WIDE_FROM).contains(&bytes.len()) {
-            self.hash_short(bytes, _mm_set_epi64x(0, bits))
-        } else {
-            self.hash_long(bytes, _mm_set_epi64x(0, bits))
-        };
+    fn hash_and_encrypt<const MASKS: bool>(&self, bytes: &[u8], mask: u128) -> u128 {
+        if !(16..16 * WIDE_FROM).contains(&bytes.len()) {
+            return self.long_tag(bytes, if MASKS { mask } else { 0 });
+        }
+        let hash = self.hash_short::<MASKS>(bytes, length_block(bytes));
+        self.encrypt(if MASKS { _mm_xor_si128(hash, load(&mask.to_le_bytes())) } else { hash })
+    }
+
+    /// A separate function, so that a short message needs no stack frame.
+    #[target_feature(enable = "aes,avx,pclmulqdq")]
+    #[inline(never)]
+    fn long_tag(&self, bytes: &[u8], mask: u128) -> u128 {
+        let hash = self.hash_long(bytes, length_block(bytes));
+        self.encrypt(_mm_xor_si128(hash, load(&mask.to_le_bytes())))
+    }
+
+    #[target_feature(enable = "aes,avx")]
+    #[inline]
+    fn encrypt(&self, hash: __m128i) -> u128 {
         let [first, middle @ .., last] = &self.rounds;
         let mut block =
             _mm_xor_si128(_mm_and_si128(hash, _mm_set_epi64x(i64::MAX, -1)), load(first));
@@ -147,10 +173,10 @@ impl Powers {
         u128::from_le_bytes(store(_mm_aesenclast_si128(block, load(last))))
     }
 
-    /// For 16 bytes or more, in at most [`WIDE_FROM`] blocks.
+    /// For 16 bytes or more, in at most [`WIDE_FROM`] blocks. `MASKS` gives each caller a copy, which it inlines.
     #[target_feature(enable = "avx,pclmulqdq")]
     #[inline]
-    fn hash_short(&self, bytes: &[u8], last: __m128i) -> __m128i {
+    fn hash_short<const MASKS: bool>(&self, bytes: &[u8], last: __m128i) -> __m128i {
         // From the end, so that the powers have constant places and the compiler unrolls the loop.
         let (blocks, _) = bytes[..bytes.len() - 1].as_chunks();
         let end = padded_end(bytes, bytes.len() - 16 * blocks.len());
@@ -164,7 +190,7 @@ impl Powers {
 
     /// For any length.
     #[target_feature(enable = "avx,pclmulqdq")]
-    #[inline(never)]
+    #[inline]
     fn hash_long(&self, bytes: &[u8], last: __m128i) -> __m128i {
         let (groups, rest) = bytes.as_chunks::<{ 16 * GROUP }>();
         let mut hash = _mm_setzero_si128();

@@ -75,9 +75,21 @@ impl FastMac {
         let tag = match &self.0 {
             #[cfg(target_arch = "x86_64")]
             Keys::Vector(powers) => powers.tag(bytes),
-            Keys::Portable(keys) => portable_tag(keys, bytes),
+            Keys::Portable(keys) => portable_tag(keys, 0, bytes),
         };
         tag.to_le_bytes()
+    }
+
+    /// The tag of `bytes` as a little-endian number, with `mask` XORed into the polynomial's value. The RFC does that
+    /// with the nonce. The highest bit of `mask` has no effect.
+    #[inline(always)]
+    #[must_use]
+    pub fn masked_mac(&self, mask: u128, bytes: &[u8]) -> u128 {
+        match &self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Keys::Vector(powers) => powers.masked_tag(mask, bytes),
+            Keys::Portable(keys) => portable_tag(keys, mask, bytes),
+        }
     }
 }
 
@@ -99,12 +111,12 @@ fn portable_keys([hash, cipher]: [[u8; 16]; 2]) -> (polyval::Polyval, Aes128Enc)
 }
 
 #[inline(never)]
-fn portable_tag((key, cipher): &(polyval::Polyval, Aes128Enc), bytes: &[u8]) -> u128 {
+fn portable_tag((key, cipher): &(polyval::Polyval, Aes128Enc), mask: u128, bytes: &[u8]) -> u128 {
     let mut hash = key.clone();
     hash.update_padded(bytes);
     hash.update(&[(8 * bytes.len() as u128).to_le_bytes().into()]);
-    let mut tag = hash.finalize();
-    tag[15] &= 0x7f;
+    let hash = u128::from_le_bytes(hash.finalize().into()) ^ mask;
+    let mut tag = (hash & (u128::MAX >> 1)).to_le_bytes().into();
     cipher.encrypt_block(&mut tag);
     u128::from_le_bytes(tag.into())
 }

@@ -41,6 +41,8 @@ fn m2_every_width_agrees_with_the_crates_polyval_and_aes_at_every_length() {
         for len in (0..1_600).chain([6_000, 6_144]) {
             let bytes = &bytes[len % 7..][..len];
             assert_eq!(vector.mac(bytes), portable.mac(bytes), "{len} bytes");
+            let mask = u128::from_le_bytes(portable.mac(bytes));
+            assert_eq!(vector.masked_mac(mask, bytes), portable.masked_mac(mask, bytes));
         }
     }
 }

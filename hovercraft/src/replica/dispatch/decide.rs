@@ -258,7 +258,7 @@ impl Replica {
             }
             Decision::Closed => Told::Closed,
             // HC7f: two clients share this session. The refusal makes this one open its own.
-            Decision::Repetition(kept) if self.is_of_other_body(kept.slot, request) => {
+            Decision::Repetition(kept) if self.is_of_other_body(kept, request) => {
                 self.dispatch.shared_sessions += 1;
                 Told::Refused(Reason::UnknownSession)
             }

@@ -89,6 +89,11 @@ impl super::Intake {
         self.access.sealed_under
     }
 
+    /// Whether the wrapped hash key seals the list in force.
+    pub(in crate::replica) fn is_access_sealed_by_hash_key(&self) -> bool {
+        self.access.logged.is_some() && self.access.sealed_under.is_none()
+    }
+
     /// The counters of refused and unencrypted packets.
     pub(in crate::replica) fn access_counters(&mut self) -> &mut AccessCounters {
         &mut self.access.counters

@@ -29,7 +29,7 @@ use crate::entry::{EntryKind, Request};
 use crate::replica::{Mode, NotNewer, Replica};
 use crate::replier::Work;
 use crate::store::BodyKey;
-use crate::wire::{FAST_HASHES, HKDF_KEYS, KeyCheck, body_hash};
+use crate::wire::{FAST_HASHES, HKDF_KEYS, KeyCheck};
 
 /// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
 pub(in crate::replica) const LISTS: u16 = 3;
@@ -356,7 +356,7 @@ impl Replica {
         }
         let (term, index) = (self.core.term(), self.core.last_index().next());
         let id = RequestId::new(CLUSTER, 0, number);
-        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), body) };
+        let key = BodyKey { id, hash: self.hash_body(&id, body) };
         if self.store.find(&key).is_none() {
             let body = self.pool.copy(body).ok_or(NotNewer::Busy)?;
             self.take_body(now, key, body);
@@ -378,6 +378,9 @@ impl Replica {
         self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
         self.bind_own(index, &request, at, term, now);
         self.ordering.appended(Work::Write);
+        if level == HKDF_KEYS {
+            self.consider_rewrap(now);
+        }
         Ok(index)
     }
 }

@@ -128,8 +128,8 @@ impl Replica {
     #[inline(always)]
     fn store_if_new(&mut self, arrival: &Arrival<'_>, request: &UsualRequest<'_>) -> bool {
         let Self { dispatch, keys, heard, store, pool, trace, counters, .. } = self;
-        let (table, hasher) = (dispatch.table(), keys.hasher());
-        let stage = BodyWriter { table, hasher, heard, store, pool, trace, counters };
+        let table = dispatch.table();
+        let stage = BodyWriter { table, keys, heard, store, pool, trace, counters };
         let Some(at) = stage.store(arrival, request) else { return false };
         if self.replication.recovery().len() > 0 || self.intake.detours.active > 0 {
             self.note_stored(at);

@@ -2,7 +2,6 @@
 //!
 //! It advances the end of the waiting list. `admission.rs` decides which requests it gets.
 
-use hovercraft_types::keys::BodyHasher;
 use planted::Plant;
 use r2p2::buffer::Pool;
 use r2p2::request_id::{ClientAddress, RequestId};
@@ -13,6 +12,7 @@ use crate::entry::EntryKind;
 use crate::log_time::Heard;
 use crate::replica::Counters;
 use crate::replica::body_hashes::hash_body;
+use crate::replica::keys::Keys;
 use crate::store::{BodyRef, Origin, Store};
 use crate::table::Table;
 use crate::trace::Trace;
@@ -20,7 +20,7 @@ use crate::trace::Trace;
 /// The state that the stage reads and writes.
 pub(super) struct BodyWriter<'a> {
     pub(super) table: &'a Table,
-    pub(super) hasher: &'a BodyHasher,
+    pub(super) keys: &'a Keys,
     pub(super) heard: &'a Heard,
     pub(super) store: &'a mut Store,
     pub(super) pool: &'a mut Pool,
@@ -37,16 +37,17 @@ impl BodyWriter<'_> {
         arrival: &Arrival<'_>,
         request: &UsualRequest<'_>,
     ) -> Option<BodyRef> {
-        let Self { table, hasher, heard, store, pool, trace, counters } = self;
+        let Self { table, keys, heard, store, pool, trace, counters } = self;
         let UsualRequest { session, number, above_floor, reads, body, .. } = *request;
         let is_new = reads || table.is_new(session, number);
         if !(is_new || planted::is(Plant::Hc7dShort)) {
             return None;
         }
+        let id = RequestId { session, number, client: ClientAddress::default() };
         let at = store.insert_new(
-            RequestId { session, number, client: ClientAddress::default() },
+            id,
             #[inline(always)]
-            || hash_body(table, hasher, session, body),
+            || hash_body(table, keys, &id, body),
             #[inline(always)]
             || Origin {
                 client: arrival.from.into(),

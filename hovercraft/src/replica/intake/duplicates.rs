@@ -58,7 +58,7 @@ impl Replica {
             self.counters.bad_packets += 1;
             return self.pool.give_back(request.body);
         };
-        let hash = self.hash_body(request.id.session, &request.body);
+        let hash = self.hash_body(&request.id, &request.body);
         let key = BodyKey { id: request.id, hash };
         let origin = Origin {
             client: request.client,
@@ -300,7 +300,16 @@ impl Replica {
             number: key.id.number,
             asked: origin.age_from,
         };
-        match self.judge(now, &key, &origin) {
+        let judged = match self.known_under_earlier_keys(now, at) {
+            Some(Known::Applied(kept)) if !self.is_reply_queued(now, kept.index) => {
+                Judged::Applied(kept)
+            }
+            Some(Known::Copy) => Judged::Copy,
+            // Without the earlier key, the request may have been executed. A refusal would deny that.
+            Some(Known::Applied(_)) | None => Judged::NeedsNoReply,
+            Some(_) => self.judge(now, &key, &origin),
+        };
+        match judged {
             Judged::Orderable => return true,
             Judged::Applied(kept) => self.answer_from_kept(kept, asker),
             Judged::NeedsNoReply => {}

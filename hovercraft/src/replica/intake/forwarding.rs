@@ -126,7 +126,7 @@ impl Replica {
         self.counters.request_packets += 1;
         self.counters.body_bytes_copied += forward.body.bytes.len() as u64;
         let key = BodyKey { id: forward.body.id, hash: forward.body.hash };
-        let is_it = |body: &[u8]| body_hashes::names(&key, self.keys.hasher(), body);
+        let is_it = |body: &[u8]| body_hashes::names_forward(&self.keys, &key, body);
         // HC8: the age is the wait at the follower by its clock, plus the wait here by ours. The hop between them
         // counts as `copies_within` (HC7c).
         let waited = Duration::from_micros(forward.age_us.into());

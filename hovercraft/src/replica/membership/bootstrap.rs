@@ -258,7 +258,7 @@ impl Replica {
 
     /// Appends the first configuration, from this leader's file (HC7a).
     pub(in crate::replica) fn propose_configuration(&mut self, now: Instant) {
-        let (wrapped_hash_key, limits) = (self.wrapped_hash_key(), self.first_limits());
+        let (wrapped_hash_key, limits) = (self.first_hash_key(), self.first_limits());
         let core = &mut self.core;
         let birth = core.configuration();
         let configuration = Configuration {

@@ -18,7 +18,10 @@ use crate::replica::intake::LISTS;
 use crate::replica::keys::ONLY_PREFERS;
 use crate::replica::machine::HAS_LISTENERS;
 use crate::replica::{Core, Replica, Stage, is_leader};
-use crate::wire::{Head, NEWEST_RULES, ORDERED_SESSIONS, PROTOCOL, configuration};
+use crate::wire::{
+    FAST_HASHES, HKDF_KEYS, Head, NEWEST_RULES, ORDERED_SESSIONS, PROTOCOL, WrappedHashKey,
+    configuration,
+};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
@@ -185,12 +188,34 @@ impl Replica {
     /// nodes support. While the log cannot take it, the next burst tries again.
     #[cold]
     pub(in crate::replica) fn append_first_upgrade(&mut self, now: Instant) {
-        let level = self.membership.senders.protocols.least().min(NEWEST_RULES);
-        let is_due = self.membership.first_upgrade == FirstUpgrade::Due(self.core.term())
-            && level >= ORDERED_SESSIONS
-            && self.all_understand(level).is_ok();
-        if !is_due || self.append_own(now, &[], level).is_ok() {
+        let is_due = self.membership.first_upgrade == FirstUpgrade::Due(self.core.term());
+        let level = if self.has_derived_hash_key() { Some(HKDF_KEYS) } else { self.first_level() };
+        if level.filter(|_| is_due).is_none_or(|level| self.append_own(now, &[], level).is_ok()) {
             self.membership.first_upgrade = FirstUpgrade::Enabled;
+        }
+    }
+
+    /// The highest level of an upgrade entry that all nodes support. Level 7 has no such entry.
+    fn first_level(&self) -> Option<u16> {
+        let least = self.membership.senders.protocols.least();
+        let level = [HKDF_KEYS, FAST_HASHES, ORDERED_SESSIONS].into_iter().find(|&it| it <= least);
+        level.filter(|&level| self.all_understand(level).is_ok())
+    }
+
+    /// The hash key of a new cluster's first configuration. It is a derived one if the upgrade to level 8 will follow.
+    pub(super) fn first_hash_key(&self) -> WrappedHashKey {
+        let derives = self.membership.first_upgrade != FirstUpgrade::Off
+            && self.first_level() >= Some(HKDF_KEYS);
+        match self.first_key_check().filter(|_| derives) {
+            Some(under) => WrappedHashKey::derived(under, 0),
+            None => self.wrapped_hash_key(),
+        }
+    }
+
+    /// Makes a new leader append the first upgrade entry, if its log has only the configuration that relies on it.
+    pub(in crate::replica) fn resume_first_upgrade(&mut self) {
+        if self.has_derived_hash_key() && self.level_in_log() < HKDF_KEYS {
+            self.membership.first_upgrade = FirstUpgrade::Due(self.core.term());
         }
     }
 
@@ -251,6 +276,7 @@ impl Replica {
     pub(super) fn understands_rules(&self, member: Member) -> bool {
         let needed = configuration::protocol_of(&self.core.configuration().data.limits);
         let needed = if self.has_lists() { needed.max(LISTS) } else { needed };
+        let needed = if self.has_derived_hash_key() { needed.max(HKDF_KEYS) } else { needed };
         let needed = needed.max(self.level_in_log());
         let protocols = &self.membership.senders.protocols;
         protocols.of(member).is_none_or(|said| said >= needed)

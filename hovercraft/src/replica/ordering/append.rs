@@ -67,6 +67,9 @@ impl Replica {
         if !self.is_access_in_force(now) || !self.is_service_ready(now) {
             return;
         }
+        if self.dispatch.dispatched() < self.keys.hashes.orders_from {
+            return; // J3
+        }
         let eligible = self.eligible();
         self.report_own();
         self.ordering.repliers.set_slack(self.replication.aggregator_slack());

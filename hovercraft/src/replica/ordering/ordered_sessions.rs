@@ -69,6 +69,8 @@ impl Replica {
             self.ordering.sequencer.pop_released(|len| self.store.has_room(len))
         {
             any = true;
+            // The hash key may have changed while the request was held.
+            let key = BodyKey { hash: self.hash_body(&key.id, &body), ..key };
             if let Some(at) = self.store.find(&key) {
                 self.store.client_copy(at, origin, self.store.logged_at(at).is_none());
                 self.pool.give_back(body);

@@ -160,7 +160,7 @@ impl Replica {
         asker: AnswerTo,
         group: bool,
     ) {
-        let hash = self.hash_body(request.id.session, &request.body);
+        let hash = self.hash_body(&request.id, &request.body);
         let key = BodyKey { id: request.id, hash };
         let found = self.store.find(&key);
         let is_waiting = found.is_some_and(|at| self.store.is_orderable(at));

@@ -89,8 +89,9 @@ impl Replica {
             None
         };
         self.mark_inline(entries);
-        if !bodies.is_empty() {
-            self.take_inline(now, entries, *bodies);
+        // J2: a deposed leader may still use an earlier hash key.
+        if !bodies.is_empty() && append.term >= self.core.term() {
+            self.take_inline(now, append.previous_index, entries, *bodies);
         }
         if head.way != Way::Direct {
             self.replication.aggregation.came = Came::of(arrival.from, head.way, append);
@@ -133,7 +134,14 @@ impl Replica {
         let Received { from, append: &append, entries, .. } = *arrived;
         self.park(arrived, append, entries);
         self.answer_with_verified(now, arrived);
-        self.want_missing(now, from, append.previous_index, entries);
+        // Bodies under a later hash key cannot be checked yet, and would take the places of those that can.
+        let replaces_key = |it: &Configuration<GroupConfig>| {
+            it.epoch <= append.previous_index
+                && self.keys.hashes.is_replaced_by(&it.data.wrapped_hash_key)
+        };
+        if !self.replication.parked.configurations().any(replaces_key) {
+            self.want_missing(now, from, append.previous_index, entries);
+        }
     }
 
     /// Appends the `present` entries before the first missing body, and parks the rest.
@@ -146,7 +154,8 @@ impl Replica {
         {
             // No client sent the body of an upgrade entry or a tick, but it is empty and needs no recovery. For a
             // rejected append it would only take the place of a request until it expires (HC12).
-            self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, &[]);
+            let key = BodyKey { id: request.id, hash: request.hash };
+            self.take_inline_body(now, append.previous_index.plus(present as u64 + 1), key, &[]);
             let before =
                 core::mem::replace(&mut present, self.present(append.previous_index, entries));
             if present <= before {
@@ -300,19 +309,29 @@ impl Replica {
         }
     }
 
-    /// Stores the bodies that an append carries.
+    /// Stores the bodies that an append carries. Its entries follow the index `previous`.
     #[inline(never)]
-    fn take_inline(&mut self, now: Instant, entries: &[Entry<Request>], bodies: Bodies<'_>) {
+    fn take_inline(
+        &mut self,
+        now: Instant,
+        previous: LogIndex,
+        entries: &[Entry<Request>],
+        bodies: Bodies<'_>,
+    ) {
+        let mut index = previous;
         for (entry, body) in entries.iter().zip(bodies.iter()) {
+            index = index.next();
             let (Some(key), Some(body)) = (key_of(entry), body) else { continue };
-            self.take_inline_body(now, key, body);
+            self.take_inline_body(now, index, key, body);
         }
     }
 
     /// Stores one inline body, if it is new and matches its hash.
     #[inline(always)]
-    fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
-        if self.store.find(&key).is_some() || !body_hashes::names(&key, self.keys.hasher(), body) {
+    fn take_inline_body(&mut self, now: Instant, index: LogIndex, key: BodyKey, body: &[u8]) {
+        if self.store.find(&key).is_some()
+            || !(body_hashes::names(&self.keys, index, &key, body) || self.lacks_hash_key_at(index))
+        {
             return;
         }
         self.counters.body_bytes_copied += body.len() as u64;

@@ -6,7 +6,7 @@ use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::Body;
 use raft_core::entry::{Entry, Payload};
-use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
+use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
 
 use crate::entry::{EntryKind, Request};
 use crate::recovery::{Ask, LostBody};
@@ -106,17 +106,21 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_chunk(&mut self, now: Instant, chunk: &Chunk<'_>) {
+    pub(super) fn on_chunk(&mut self, now: Instant, from: NodeId, chunk: &Chunk<'_>) {
         // A chunk that comes too late still shows that long packets arrive.
         self.multicast_watch.get(Some(chunk.bytes.len()));
         let key = BodyKey { id: chunk.id, hash: chunk.hash };
-        if !self.replication.recovery.is_wanted(&key) {
+        let Some(index) = self.replication.recovery.index_of(&key) else {
             return self.counters.stale_bodies += 1;
+        };
+        let lacks_key = self.lacks_hash_key_at(index);
+        if lacks_key && self.core.leader() != Some(from) {
+            return self.counters.stale_bodies += 1; // B2
         }
         if self.replication.recovery.is_wanted_first(&key) {
             self.monitor.note_chunk();
         }
-        let is_it = |body: &[u8]| body_hashes::names(&key, self.keys.hasher(), body);
+        let is_it = |body: &[u8]| lacks_key || body_hashes::names(&self.keys, index, &key, body);
         let (number, bytes) = (chunk.chunk, chunk.bytes);
         let body = self.replication.recovery.chunk(now, &key, number, bytes, &mut self.pool, is_it);
         self.counters.body_bytes_copied += bytes.len() as u64;

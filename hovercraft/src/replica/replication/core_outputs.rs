@@ -249,7 +249,7 @@ impl Replica {
             BodyBinder { core, found, meta, unapplied, store }.bind(now, arrived);
         replication.found.clear();
         let phase = if is_leader(core) { Phase::Ordered } else { Phase::Appended };
-        if are_all_requests {
+        if are_all_requests && !self.keys.hashes.is_stale {
             self.trace_entries(phase, before);
         } else {
             self.on_mixed_entries(phase, before, arrived);
@@ -271,7 +271,7 @@ impl Replica {
                 Payload::NoOp => {}
             }
         }
-        if is_configured {
+        if is_configured || self.keys.hashes.is_stale {
             self.follow_configuration(arrived);
         }
     }
@@ -280,6 +280,7 @@ impl Replica {
     #[cold]
     fn on_truncated(&mut self, from: LogIndex) {
         self.replication.found.clear();
+        self.keys.hashes.truncate(from);
         while let Some(meta) = self.meta.pop_from(from) {
             self.unapplied.subtract(meta.adds);
             if let Some(body) = meta.body {
@@ -308,6 +309,7 @@ impl Replica {
         self.replication.parked.clear();
         self.report_applied(self.me(), self.dispatch.applied());
         self.replication.wants_configuration = self.core.configuration().epoch == LogIndex::ZERO;
+        self.resume_first_upgrade();
         self.consider_rewrap(now);
         self.replication.tail_probe.reset();
         self.announce_leadership();

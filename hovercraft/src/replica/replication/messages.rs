@@ -137,7 +137,7 @@ impl Replica {
             NodeMessage::NoBody { question, wanted } => {
                 self.on_no_body(now, head, &question, &wanted)
             }
-            NodeMessage::BodyChunk(chunk) => self.on_chunk(now, &chunk),
+            NodeMessage::BodyChunk(chunk) => self.on_chunk(now, head.sender.id, &chunk),
             NodeMessage::Forward(forward) => {
                 self.on_forward(now, not_before, head.sender.id, &forward)
             }

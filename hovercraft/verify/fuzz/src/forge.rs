@@ -3,6 +3,7 @@
 
 use hovercraft::entry::{EntryKind, Request};
 use hovercraft::limits::Limits;
+use hovercraft::wire::keys::DerivedHasher;
 use hovercraft::wire::{
     Aggregate, AppliedList, BodyHashKey, BodyQuestion, CHUNK_LEN, Chunk, ENTRIES_MAX, Encoder,
     Forward, Head, OrderNumber, PACKET_MAX, Packet, ReportHead, SLOTS_MAX, Ticket, Wanted, Way,
@@ -25,6 +26,8 @@ use crate::host::{LIMIT_MAX, group, limits};
 pub(crate) struct Forger<'a> {
     pub(crate) encoder: &'a Encoder,
     pub(crate) hash_key: BodyHashKey,
+    /// It replaces that key after the upgrade.
+    pub(crate) derived_key: Option<DerivedHasher>,
     pub(crate) cluster_id: u64,
     /// The members in their lives.
     pub(crate) lives: &'a [Member],
@@ -65,6 +68,13 @@ fn body(which: usize) -> Vec<u8> {
 }
 
 impl Forger<'_> {
+    fn hash(&self, id: &RequestId, body: &[u8]) -> u64 {
+        match &self.derived_key {
+            Some(key) => key.hash(id.session, id.number, body),
+            None => body_hash(&self.hash_key, body),
+        }
+    }
+
     fn index(&self, draw: &mut Draw<'_>) -> LogIndex {
         LogIndex::from_wire(draw.wire_number(self.indexes))
     }
@@ -149,8 +159,7 @@ impl Forger<'_> {
         } else {
             named.body.len() as u64
         };
-        let hash =
-            if draw.one_in(32) { draw.u64() } else { body_hash(&self.hash_key, &named.body) };
+        let hash = if draw.one_in(32) { draw.u64() } else { self.hash(&named.id, &named.body) };
         let request = Request {
             id: named.id,
             client: named.client,
@@ -238,8 +247,7 @@ impl Forger<'_> {
     fn chunk<'a>(&self, draw: &mut Draw<'_>, named: &'a Named) -> Option<Chunk<'a>> {
         let last = chunks_of(u32::try_from(named.body.len()).unwrap_or_default());
         let number = u16::try_from(draw.below(usize::from(last))).unwrap_or_default();
-        let hash =
-            if draw.one_in(16) { draw.u64() } else { body_hash(&self.hash_key, &named.body) };
+        let hash = if draw.one_in(16) { draw.u64() } else { self.hash(&named.id, &named.body) };
         Chunk::of(named.id, named.client, named.plain, hash, &named.body, number)
     }
 
@@ -254,7 +262,7 @@ impl Forger<'_> {
         let first = u16::try_from(draw.below(usize::from(chunks_of(len)))).unwrap_or_default();
         let left = u32::from(chunks_of(len) - first).min(64);
         let chunks = (draw.u64() | 1) & (u64::MAX >> (64 - left));
-        Wanted { id: named.id, hash: body_hash(&self.hash_key, &named.body), len, first, chunks }
+        Wanted { id: named.id, hash: self.hash(&named.id, &named.body), len, first, chunks }
     }
 
     /// A message of any kind between nodes; returns its length.

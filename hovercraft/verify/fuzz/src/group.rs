@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 
 use hovercraft::replica::{Mode, Role};
 use hovercraft::wire::BodyHashKey;
+use hovercraft::wire::keys::DerivedHasher;
 use r2p2::extension::Flags;
 use r2p2::fragment::Form;
 use r2p2::header::{MessageKind, Policy};
@@ -60,9 +61,12 @@ impl Group {
         let (host, status) = (&self.hosts[place], self.hosts[place].replica.status());
         let indexes = [status.commit, status.applied, status.last].map(|index| index.to_wire());
         let cluster_key = if self.shape.key { CLUSTER_KEY } else { [0; 32] };
+        let core = host.replica.core();
+        let since = core.and_then(|it| it.configuration().data.wrapped_hash_key.derived_since());
         work(&Forger {
             encoder: host.encoder(),
             hash_key: BodyHashKey::at_birth(&cluster_key, status.cluster_id),
+            derived_key: since.map(|it| DerivedHasher::new(&cluster_key, status.cluster_id, it)),
             cluster_id: status.cluster_id,
             lives: &first_incarnations(self.shape.nodes),
             term: status.term.to_wire(),

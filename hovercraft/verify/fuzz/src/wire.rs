@@ -76,6 +76,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let forger = Forger {
             encoder: &encoder,
             hash_key: BodyHashKey::at_birth(&CLUSTER_KEY, 9),
+            derived_key: None,
             cluster_id: 9,
             lives: &lives,
             term: 4,
