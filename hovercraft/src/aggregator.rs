@@ -32,6 +32,7 @@ use crate::totals::totals;
 use crate::wire::{
     Aggregate, AppliedList, ClusterKeys, Configure, Configured, Encoder, Head, PACKET_MAX, Packet,
     Passing, Rejected, SLOTS_MAX, SwitchMessage, Ticket, Verifier, WireError, at_switch,
+    hkdf_log_time,
 };
 
 /// How long a cluster has to be silent before another one may take its place.
@@ -111,6 +112,11 @@ const NOT_DUE: u32 = u32::MAX;
 pub struct Aggregator {
     encoder: Encoder,
     verifier: Verifier,
+    /// The log time of the message that is being answered, if it is under the keys of protocol level 8. It selects the
+    /// answer's key period and nonce.
+    log_time_us: u64,
+    /// The highest such time in the order in force and its appends. A replay therefore cannot displace its subkeys.
+    newest_us: u64,
     round: Option<Round>,
     packet: Box<Packet>,
     counters: Counters,
@@ -124,6 +130,8 @@ impl Aggregator {
         Self {
             encoder: Encoder::new(keys.and_then(ClusterKeys::sending_key)),
             verifier: Verifier::new(keys),
+            log_time_us: 0,
+            newest_us: 0,
             round: None,
             packet: Box::new([0; PACKET_MAX]),
             counters: Counters::default(),
@@ -134,6 +142,16 @@ impl Aggregator {
     pub fn set_keys(&mut self, keys: &ClusterKeys) {
         self.encoder = Encoder::new(keys.sending_key());
         self.verifier = Verifier::new(Some(keys));
+        self.keep_keys();
+    }
+
+    /// Keeps the keys for the cluster and the log time of the order in force.
+    fn keep_keys(&mut self) {
+        let (Some(round), Some(key)) = (&self.round, self.encoder.key_mut()) else { return };
+        key.set_cluster(round.cluster_id);
+        key.set_log_time(self.newest_us);
+        self.verifier.set_cluster(round.cluster_id);
+        self.verifier.set_log_time(self.newest_us);
     }
 
     /// Totals.
@@ -218,6 +236,10 @@ impl Aggregator {
         message: &SwitchMessage<'_>,
         send: &mut impl FnMut(&[SocketAddr], &[u8]),
     ) {
+        // The answer has the sender's kind of keys.
+        let log_time_us = hkdf_log_time(bytes);
+        self.encoder.use_hkdf_keys(log_time_us.is_some());
+        self.log_time_us = log_time_us.unwrap_or(0);
         match message {
             SwitchMessage::Configure(head, order) => {
                 let in_force = self.on_order(now, head, order);
@@ -280,6 +302,8 @@ impl Aggregator {
             due: NOT_DUE,
             heard: now,
         });
+        self.newest_us = self.log_time_us;
+        self.keep_keys();
         true
     }
 
@@ -306,6 +330,10 @@ impl Aggregator {
         round.due = said.ticket.index;
         round.raise(said);
         send(&round.others, bytes);
+        if self.log_time_us > self.newest_us {
+            self.newest_us = self.log_time_us;
+            self.keep_keys();
+        }
     }
 
     fn on_ack(&mut self, said: &Passing, send: &mut impl FnMut(&[SocketAddr], &[u8])) {
@@ -330,7 +358,8 @@ impl Aggregator {
         }
         let Passing { epoch, term, index, .. } = *said;
         let applied = AppliedList::new(index, applied);
-        let nobody = Head { cluster_id: said.cluster_id, ..Head::default() };
+        let nobody =
+            Head { cluster_id: said.cluster_id, log_time_us: self.log_time_us, ..Head::default() };
         let said = Aggregate { epoch, term, index, voters: set, applied };
         let len = self.encoder.aggregate(&mut self.packet, &nobody, &said);
         send(&round.all, &self.packet[..len]);
@@ -344,7 +373,7 @@ impl Aggregator {
         order: &Configured,
         send: &mut impl FnMut(&[SocketAddr], &[u8]),
     ) {
-        let nobody = Head { cluster_id, ..Head::default() };
+        let nobody = Head { cluster_id, log_time_us: self.log_time_us, ..Head::default() };
         let len = self.encoder.configured(&mut self.packet, &nobody, order);
         send(&[to], &self.packet[..len]);
     }

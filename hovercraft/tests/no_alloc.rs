@@ -42,6 +42,27 @@ fn warm_allocations(mut work: impl FnMut()) -> u64 {
 }
 
 #[test]
+fn a_new_key_period_or_another_cluster_allocates_nothing() {
+    let mut encoder = Encoder::new(Some(MacKey::derive(&[1; 32])));
+    encoder.use_hkdf_keys(true);
+    let mut key = MacKey::derive(&[1; 32]);
+    key.set_cluster(1);
+    let sender = Member { id: NodeId::default(), incarnation: Incarnation::from_wire(3) };
+    let (mut packet, mut log_time_us) = ([0; PACKET_MAX], 0);
+    let allocations = warm_allocations(|| {
+        for cluster_id in [1, 2] {
+            log_time_us += 1 << 22;
+            let head = Head { sender, cluster_id, log_time_us, ..Head::default() };
+            let len = encoder.raft(&mut packet, &head, &Message::TimeoutNow { term: Term::ZERO });
+            assert!(parse(&packet[..len], Some(&key)).is_ok());
+            key.set_log_time(log_time_us);
+            assert!(parse(&packet[..len], Some(&key)).is_ok());
+        }
+    });
+    assert_eq!(allocations, 0);
+}
+
+#[test]
 fn messages_are_written_and_read_in_the_callers_buffer() {
     let encoder = Encoder::new(Some(MacKey::derive(&[1; 32])));
     let incarnation = Incarnation::from_wire(3);

@@ -15,6 +15,7 @@
 //! - K4. If the replicated state records that encryption is required, every node encrypts, and refuses clients that do
 //!   not. A node with another setting still accepts clear text from nodes, which may bring the entry that ends this.
 //! - K5. Once the state has an access list, the key `none` is ignored.
+//! - K6. A node sends under the keys from HKDF once it has decided the upgrade to level 8. It always accepts both kinds.
 
 use core::time::Duration;
 
@@ -28,8 +29,8 @@ use super::hash_keys::HashKeys;
 use super::{Replica, Settings, is_leader};
 use crate::access::AccessList;
 use crate::wire::{
-    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, Verifier,
-    WrappedHashKey,
+    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, HKDF_KEYS, Head, KeyCheck, MacKey,
+    Verifier, WrappedHashKey,
 };
 
 /// A node's cluster keys, identified by their check values.
@@ -172,7 +173,7 @@ impl Replica {
         self.settings.keys.as_ref().is_some_and(|keys| !keys.accepts_none())
     }
 
-    /// Chooses the keys in use, after a change of the key file or of the access list (K4, K5).
+    /// Chooses the keys in use, after a change of the key file, the access list or the level (K4, K5, K6).
     pub(super) fn follow_encryption(&mut self) {
         let Some(own) = &mut self.settings.keys else { return };
         let sealed = self.dispatch.table().access.as_ref();
@@ -188,6 +189,20 @@ impl Replica {
         self.keys.encryption = keys.encryption();
         self.encoder.replace_key(keys.sending_key());
         self.keys.fast = Encoder::fast(keys.sending_key());
+        let cluster_id = self.membership.cluster_id();
+        self.keys.verifier.set_cluster(cluster_id);
+        for encoder in [&mut self.encoder, &mut self.keys.fast] {
+            encoder.use_hkdf_keys(self.dispatch.table().level() >= HKDF_KEYS); // K6
+            encoder.key_mut().into_iter().for_each(|key| key.set_cluster(cluster_id));
+        }
+        self.follow_key_period(self.heard.in_term_us());
+    }
+
+    /// Prepares the MAC's subkeys for this log time. Messages of another key period only take longer.
+    pub(super) fn follow_key_period(&mut self, log_time_us: u64) {
+        self.keys.verifier.set_log_time(log_time_us);
+        let keys = [self.encoder.key_mut(), self.keys.fast.key_mut()];
+        keys.into_iter().flatten().for_each(|key| key.set_log_time(log_time_us));
     }
 
     /// The key that seals access lists under this cluster key, or under the hash key. `None` if this node lacks that

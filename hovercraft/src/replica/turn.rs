@@ -68,6 +68,7 @@ impl Replica {
         let mut next = Instant::MAX;
         if self.membership.stage() == Stage::Member {
             self.watch_progress(now);
+            self.follow_key_period(self.heard.in_term_us());
             next = self.monitor.sample_at();
         }
         next = next.min(self.watch_queue(now));

@@ -1,6 +1,8 @@
 //! Encodes messages into the caller's buffer, without allocation.
 
-use hovercraft_types::ENCRYPTED_VERSION;
+use hovercraft_types::{
+    ENCRYPTED_VERSION, HKDF_ENCRYPTED_VERSION, HKDF_VERSION, is_encrypted_version,
+};
 use raft_core::ids::{LogIndex, Member, Term};
 use raft_core::message::Message;
 use zerocopy::IntoBytes;
@@ -27,6 +29,8 @@ pub struct Encoder {
     /// Its node keeps its log on disk.
     disk: bool,
     version: u8,
+    /// The version below protocol level 8. Discovery keeps it, so that a node of any release learns of the cluster.
+    earlier_version: u8,
 }
 
 impl Default for Encoder {
@@ -49,14 +53,17 @@ impl Encoder {
     #[must_use]
     pub fn new(key: Option<MacKey>) -> Self {
         let encrypts = key.as_ref().is_some_and(MacKey::encrypts);
-        Self { key, disk: false, version: if encrypts { ENCRYPTED_VERSION } else { VERSION } }
+        let version = if encrypts { ENCRYPTED_VERSION } else { VERSION };
+        Self { key, disk: false, version, earlier_version: version }
     }
 
     /// One that writes [`FAST_VERSION`], if there is a key that does not encrypt.
     #[must_use]
     pub fn fast(key: Option<MacKey>) -> Self {
         match key {
-            Some(ref it) if !it.encrypts() => Self { version: FAST_VERSION, ..Self::new(key) },
+            Some(ref it) if !it.encrypts() => {
+                Self { version: FAST_VERSION, earlier_version: FAST_VERSION, ..Self::new(key) }
+            }
             _ => Self::new(key),
         }
     }
@@ -67,8 +74,26 @@ impl Encoder {
     }
 
     pub(crate) fn replace_key(&mut self, key: Option<MacKey>) {
-        let new = if self.version == FAST_VERSION { Self::fast(key) } else { Self::new(key) };
+        let new =
+            if self.earlier_version == FAST_VERSION { Self::fast(key) } else { Self::new(key) };
         *self = Self { disk: self.disk, ..new };
+    }
+
+    /// Chooses between the keys of protocol level 8 and the earlier ones, until the key is replaced.
+    #[doc(hidden)]
+    #[inline]
+    pub fn use_hkdf_keys(&mut self, is_on: bool) {
+        self.version = match &self.key {
+            Some(key) if is_on && key.encrypts() => HKDF_ENCRYPTED_VERSION,
+            Some(_) if is_on => HKDF_VERSION,
+            _ => self.earlier_version,
+        };
+    }
+
+    /// The key, to tell it the cluster and the log time.
+    #[inline]
+    pub(crate) fn key_mut(&mut self) -> Option<&mut MacKey> {
+        self.key.as_mut()
     }
 
     /// From now on, reports state that the node keeps its log on disk.
@@ -204,7 +229,7 @@ impl Encoder {
     /// A discovery query with a fresh nonce.
     pub fn question(&self, packet: &mut Packet, head: &Head, nonce: u64) -> usize {
         let raw = RawHead { round: U64::new(nonce), ..RawHead::default() };
-        self.begin(packet).finish(Kind::Question, head, raw)
+        self.begin_discovery(packet).finish(Kind::Question, head, raw)
     }
 
     /// The reply to a discovery query. `lives` must be sorted by ID.
@@ -217,7 +242,7 @@ impl Encoder {
         configuration: Option<&[u8]>,
     ) -> usize {
         assert!(lives.is_sorted_by(|a, b| a.id < b.id), "incarnations are sorted by id");
-        let mut writer = self.begin(packet);
+        let mut writer = self.begin_discovery(packet);
         let mut count = 0;
         for &member in lives {
             writer.put(&write_incarnation(member));
@@ -328,6 +353,10 @@ impl Encoder {
     pub(super) fn begin<'a>(&'a self, packet: &'a mut Packet) -> Writer<'a> {
         Writer { packet, version: self.version, len: HEAD_LEN, key: self.key.as_ref() }
     }
+
+    fn begin_discovery<'a>(&'a self, packet: &'a mut Packet) -> Writer<'a> {
+        Writer { version: self.earlier_version, ..self.begin(packet) }
+    }
 }
 
 impl Writer<'_> {
@@ -391,8 +420,8 @@ impl Writer<'_> {
     fn seal(self) -> usize {
         let Some(key) = self.key else { return self.len };
         let (message, rest) = self.packet.split_at_mut(self.len);
-        let mac = if self.version == ENCRYPTED_VERSION {
-            encrypt(key, message)
+        let mac = if is_encrypted_version(self.version) {
+            encrypt(key, self.version, message)
         } else {
             key.of_version(self.version, message)
         };
@@ -403,9 +432,9 @@ impl Writer<'_> {
 
 /// Encrypts the payload in place, and returns the tag.
 #[inline(never)]
-fn encrypt(key: &MacKey, message: &mut [u8]) -> [u8; MAC_LEN] {
+fn encrypt(key: &MacKey, version: u8, message: &mut [u8]) -> [u8; MAC_LEN] {
     let (header, payload) = message.split_at_mut(HEAD_LEN);
-    key.cipher().encrypt(&nonce(header), header, payload)
+    key.with_cipher(version, header, |cipher| cipher.encrypt(&nonce(header), header, payload))
 }
 
 pub(super) fn flag(set: bool, bit: u16) -> u16 {

@@ -73,7 +73,7 @@ pub use slots::{
 pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
 #[doc(hidden)]
 pub use verifier::decrypt;
-pub(crate) use verifier::{Rejected, Verifier};
+pub(crate) use verifier::{Rejected, Verifier, hkdf_log_time};
 
 /// Version of this layout.
 pub const VERSION: u8 = 1;

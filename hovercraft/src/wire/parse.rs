@@ -2,6 +2,7 @@
 
 use core::mem::offset_of;
 
+use hovercraft_types::HKDF_VERSION;
 use raft_core::entry::Entry;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round, Term};
 use raft_core::message::{Append, Message};
@@ -166,7 +167,9 @@ fn authenticate<'a>(
     if r2p2 | type_bits != u64::from_le_bytes(Kind::Aggregate.r2p2()) || r2p2 & type_bits == 0 {
         return Err(WireError::Header);
     }
-    if raw.version != VERSION && (raw.version != FAST_VERSION || key.is_none()) {
+    if raw.version != VERSION
+        && (!matches!(raw.version, FAST_VERSION | HKDF_VERSION) || key.is_none())
+    {
         return Err(WireError::Version(raw.version));
     }
     Ok((raw, &authentic(packet, raw.version, key)?[HEAD_LEN..]))

@@ -10,15 +10,16 @@
 
 use core::mem::offset_of;
 
-use hovercraft_types::ENCRYPTED_VERSION;
-use hovercraft_types::keys::{Encryption, are_equal};
+use hovercraft_types::keys::{CLUSTER_ID_AT, Encryption, LOG_TIME_AT, are_equal};
+use hovercraft_types::{HKDF_ENCRYPTED_VERSION, HKDF_VERSION, is_encrypted_version};
 
 use super::layout::RawHead;
-use super::{
-    ClusterKeys, FAST_VERSION, HEAD_LEN, MAC_LEN, MacKey, PACKET_MAX, Packet, VERSION, WireError,
-};
+use super::{ClusterKeys, HEAD_LEN, MAC_LEN, MacKey, PACKET_MAX, Packet, VERSION, WireError};
 
 const VERSION_AT: usize = offset_of!(RawHead, version);
+
+const _: () = assert!(CLUSTER_ID_AT == offset_of!(RawHead, cluster_id));
+const _: () = assert!(LOG_TIME_AT == offset_of!(RawHead, log_time));
 
 /// The keys under which messages are accepted.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +53,18 @@ pub(super) fn nonce(header: &[u8]) -> [u8; 12] {
     core::array::from_fn(|at| header[if at < 8 { time + at } else { incarnation + at - 4 }])
 }
 
+/// The log time of a message under the keys of protocol level 8. `None` for any other message.
+#[inline]
+pub(crate) fn hkdf_log_time(message: &[u8]) -> Option<u64> {
+    let time = message.get(LOG_TIME_AT..)?.first_chunk()?;
+    (message[VERSION_AT] >= HKDF_VERSION).then(|| u64::from_be_bytes(*time))
+}
+
+#[inline(always)]
+fn is_encrypted(packet: &[u8]) -> bool {
+    packet.get(VERSION_AT).is_some_and(|&version| is_encrypted_version(version))
+}
+
 impl Verifier {
     pub(crate) fn new(keys: Option<&ClusterKeys>) -> Self {
         let Some(keys) = keys else { return Self { parser_checks: true, ..Self::default() } };
@@ -60,10 +73,21 @@ impl Verifier {
         Self { keys: keys.accepted().collect(), encryption, parser_checks }
     }
 
+    /// Keeps the keys of this cluster, so that its messages need no derivation.
+    pub(crate) fn set_cluster(&mut self, cluster_id: u64) {
+        self.keys.iter_mut().flatten().for_each(|key| key.set_cluster(cluster_id));
+    }
+
+    /// Keeps the MAC's subkeys for this log time.
+    #[inline]
+    pub(crate) fn set_log_time(&mut self, log_time_us: u64) {
+        self.keys.iter_mut().flatten().for_each(|key| key.set_log_time(log_time_us));
+    }
+
     /// Whether to try the parser first. If that reports [`WireError::Mac`], the message may still [open](Self::open).
     #[inline(always)]
     pub(crate) fn leaves_to_parser(&self, packet: &[u8]) -> bool {
-        self.parser_checks && packet.get(VERSION_AT) != Some(&ENCRYPTED_VERSION)
+        self.parser_checks && !is_encrypted(packet)
     }
 
     /// Whether this node's setting asks for encryption.
@@ -81,10 +105,10 @@ impl Verifier {
             return Err(Rejected::Invalid(WireError::Length(packet.len())));
         }
         let version = packet[VERSION_AT];
-        if self.keys.is_empty() || ![VERSION, FAST_VERSION, ENCRYPTED_VERSION].contains(&version) {
+        if self.keys.is_empty() || !(VERSION..=HKDF_ENCRYPTED_VERSION).contains(&version) {
             return Err(Rejected::Invalid(WireError::Version(version)));
         }
-        let was_encrypted = version == ENCRYPTED_VERSION;
+        let was_encrypted = is_encrypted_version(version);
         if !was_encrypted && self.encryption == Encryption::Required {
             return Err(Rejected::NotEncrypted);
         }
@@ -106,14 +130,15 @@ impl Verifier {
 /// An encrypted message as a cluster without a key would send it. `None` for any other packet.
 #[doc(hidden)]
 pub fn decrypt<'a>(packet: &[u8], key: &MacKey, out: &'a mut Packet) -> Option<&'a [u8]> {
-    let is_encrypted = packet.get(VERSION_AT) == Some(&ENCRYPTED_VERSION);
-    (is_encrypted && packet.len() <= PACKET_MAX && is_authentic(key, packet, &mut out[HEAD_LEN..]))
-        .then(|| complete(&packet[..packet.len() - MAC_LEN], out))
+    (is_encrypted(packet)
+        && packet.len() <= PACKET_MAX
+        && is_authentic(key, packet, &mut out[HEAD_LEN..]))
+    .then(|| complete(&packet[..packet.len() - MAC_LEN], out))
 }
 
 /// Copies what [`is_authentic`] has not written.
 fn complete<'a>(message: &[u8], out: &'a mut Packet) -> &'a [u8] {
-    let copied = if message[VERSION_AT] == ENCRYPTED_VERSION { HEAD_LEN } else { message.len() };
+    let copied = if is_encrypted(message) { HEAD_LEN } else { message.len() };
     out[..copied].copy_from_slice(&message[..copied]);
     out[VERSION_AT] = VERSION;
     &out[..message.len()]
@@ -124,9 +149,9 @@ fn is_authentic(key: &MacKey, packet: &[u8], payload: &mut [u8]) -> bool {
     let Some((message, tag)) = packet.split_last_chunk::<MAC_LEN>() else { return false };
     let Some((header, rest)) = message.split_at_checked(HEAD_LEN) else { return false };
     match header[VERSION_AT] {
-        ENCRYPTED_VERSION => {
-            key.cipher().decrypt(&nonce(header), (header, rest, tag), &mut payload[..rest.len()])
-        }
+        version if is_encrypted_version(version) => key.with_cipher(version, header, |cipher| {
+            cipher.decrypt(&nonce(header), (header, rest, tag), &mut payload[..rest.len()])
+        }),
         version => are_equal(&key.of_version(version, message), tag),
     }
 }
@@ -146,11 +171,14 @@ mod tests {
     }
 
     fn message(keys: Option<&ClusterKeys>) -> Vec<u8> {
+        encoded(&Encoder::new(keys.and_then(ClusterKeys::sending_key)))
+    }
+
+    fn encoded(encoder: &Encoder) -> Vec<u8> {
         let sender = Member { id: NodeId::new(2).unwrap(), incarnation: Incarnation::from_wire(9) };
         let head = Head { sender, log_time_us: 5, ..Head::default() };
         let chunk = SnapshotChunk { stream: 3, number: 1, last: true, bytes: BYTES };
         let mut packet = [0; PACKET_MAX];
-        let encoder = Encoder::new(keys.and_then(ClusterKeys::sending_key));
         let len = encoder.snapshot_chunk(&mut packet, &head, &chunk);
         packet[..len].to_vec()
     }
@@ -184,6 +212,31 @@ mod tests {
         assert_eq!(open(&keys(2, Some(1), Encryption::Required), &packet), Ok(true));
         let wrong = Err(Rejected::Invalid(WireError::Mac));
         assert_eq!(open(&keys(2, None, Encryption::Required), &packet), wrong);
+    }
+
+    #[test]
+    fn a_message_under_hkdf_keys_opens_in_any_cluster_and_period_and_fails_after_any_change() {
+        for (encryption, version) in [(Encryption::Off, 4), (Encryption::Required, 5)] {
+            let mut encoder = Encoder::new(keys(1, None, encryption).sending_key());
+            encoder.use_hkdf_keys(true);
+            let packet = encoded(&encoder);
+            assert_eq!(packet[8], version);
+            assert_eq!(open(&keys(2, Some(1), encryption), &packet), Ok(true));
+            let (mut verifier, out) =
+                (Verifier::new(Some(&keys(1, None, encryption))), &mut [0; PACKET_MAX]);
+            for (cluster_id, log_time_us) in [(1, 5), (0, 1 << 40), (0, 5)] {
+                verifier.set_cluster(cluster_id);
+                verifier.set_log_time(log_time_us);
+                assert_eq!(verifier.open(&packet, out).unwrap().bytes, message(None));
+            }
+            for bit in 0..8 * packet.len() {
+                let mut damaged = packet.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                assert!(verifier.open(&damaged, out).is_err(), "bit {bit}");
+            }
+            encoder.question(out, &crate::wire::head_of(&packet).unwrap(), 7);
+            assert!(out[8] < 4, "every release reads a question");
+        }
     }
 
     #[test]

@@ -23,12 +23,16 @@ use r2p2_mac::cipher::Cipher;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
-use crate::{FAST_VERSION, MAC_LEN};
+use crate::{FAST_VERSION, HKDF_VERSION, MAC_LEN};
 
 mod hash_key;
+mod traffic;
 
 #[doc(hidden)]
 pub use hash_key::DerivedHasher;
+use traffic::TrafficKeys;
+#[doc(hidden)]
+pub use traffic::{CLUSTER_ID_AT, LOG_TIME_AT};
 
 /// The length of a cluster key, in bytes.
 pub const CLUSTER_KEY_LEN: usize = 32;
@@ -74,6 +78,8 @@ pub struct WrappedHashKey {
 pub struct MacKey {
     key: zeroize::Zeroizing<[u8; 16]>,
     expanded: Arc<(FastMac, Cipher)>,
+    /// `None` unless it is from a cluster key.
+    traffic: Option<TrafficKeys>,
     encrypts: bool,
 }
 
@@ -243,13 +249,14 @@ impl MacKey {
     /// Derives the MAC key from a cluster key.
     #[must_use]
     pub fn derive(cluster_key: &[u8; CLUSTER_KEY_LEN]) -> Self {
-        Self::new(derive(cluster_key, b"mac", 0))
+        let traffic = Some(TrafficKeys::new(cluster_key));
+        Self { traffic, ..Self::new(derive(cluster_key, b"mac", 0)) }
     }
 
     fn new(key: [u8; 16]) -> Self {
         let fast = FastMac::new(wide_hash(&key, [b"hovercraft fast"]));
         let cipher = Cipher::new(wide_hash(&key, [b"hovercraft cipher"]));
-        Self { key: key.into(), expanded: Arc::new((fast, cipher)), encrypts: false }
+        Self { key: key.into(), expanded: Arc::new((fast, cipher)), traffic: None, encrypts: false }
     }
 
     /// Whether what is sent under this key must be encrypted.
@@ -260,7 +267,7 @@ impl MacKey {
         self.encrypts
     }
 
-    /// The cipher of messages between nodes.
+    /// The cipher of messages between nodes, below protocol level 8.
     #[doc(hidden)]
     #[must_use]
     #[inline]
@@ -273,7 +280,11 @@ impl MacKey {
     #[must_use]
     #[inline(always)]
     pub fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
-        if version == FAST_VERSION { self.expanded.0.mac(bytes) } else { self.mac(bytes) }
+        match &self.traffic {
+            Some(traffic) if version == HKDF_VERSION => traffic.mac(bytes),
+            _ if version == FAST_VERSION => self.expanded.0.mac(bytes),
+            _ => self.mac(bytes),
+        }
     }
 
     /// The MAC of `bytes`.

@@ -31,3 +31,19 @@ pub const FAST_VERSION: u8 = 2;
 /// The message version with the layout of version 1 and an encrypted payload.
 #[doc(hidden)]
 pub const ENCRYPTED_VERSION: u8 = 3;
+
+/// The message version with the layout of version 1 and a MAC under the keys of protocol level 8.
+#[doc(hidden)]
+pub const HKDF_VERSION: u8 = 4;
+
+/// The message version with the layout of version 1 and a payload that is encrypted under the keys of protocol level 8.
+#[doc(hidden)]
+pub const HKDF_ENCRYPTED_VERSION: u8 = 5;
+
+/// Whether the messages of this version have an encrypted payload.
+#[doc(hidden)]
+#[inline(always)]
+#[must_use]
+pub const fn is_encrypted_version(version: u8) -> bool {
+    matches!(version, ENCRYPTED_VERSION | HKDF_ENCRYPTED_VERSION)
+}

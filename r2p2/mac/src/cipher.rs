@@ -3,7 +3,6 @@
 //! A repeated nonce reveals only whether two messages, with their headers, are equal. A caller can therefore take the
 //! nonce from a packet's header, and needs no state that a fork, a cloned machine or a restored backup could repeat.
 
-use alloc::boxed::Box;
 use core::fmt;
 
 use aes::Aes128Enc;
@@ -23,25 +22,26 @@ pub type Nonce = [u8; 12];
 pub struct Cipher(Key);
 
 /// The key in the form that this CPU's code needs.
+#[allow(clippy::large_enum_variant, reason = "a key for one packet must not allocate")]
 enum Key {
     #[cfg(target_arch = "x86_64")]
-    Native(Box<ffi::Native>),
-    Portable(Box<AesGcmSiv<Aes128Enc>>),
+    Native(ffi::Native),
+    Portable(AesGcmSiv<Aes128Enc>),
 }
 
 impl Cipher {
-    /// Expands the key.
+    /// Expands the key. It does not allocate.
     #[must_use]
     pub fn new(key: [u8; 16]) -> Self {
         #[cfg(target_arch = "x86_64")]
         if let Some(native) = ffi::Native::new(key) {
-            return Self(Key::Native(Box::new(native)));
+            return Self(Key::Native(native));
         }
         Self::portable(key)
     }
 
     fn portable(key: [u8; 16]) -> Self {
-        Self(Key::Portable(Box::new(AesGcmSiv::new(&key.into()))))
+        Self(Key::Portable(AesGcmSiv::new(&key.into())))
     }
 
     fn wipe(&mut self) {
@@ -49,10 +49,10 @@ impl Cipher {
             #[cfg(target_arch = "x86_64")]
             Key::Native(key) => {
                 if let Some(blank) = ffi::Native::new([0; 16]) {
-                    overwrite(&mut **key, blank);
+                    overwrite(key, blank);
                 }
             }
-            Key::Portable(key) => overwrite(&mut **key, AesGcmSiv::new(&[0; 16].into())),
+            Key::Portable(key) => overwrite(key, AesGcmSiv::new(&[0; 16].into())),
         }
     }
 

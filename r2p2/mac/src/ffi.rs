@@ -100,8 +100,17 @@ impl Powers {
             Width::Bits256 => has_256(),
             Width::Bits128 => has_128::get(),
         };
-        // SAFETY: every width includes AES, AVX and PCLMULQDQ.
-        is_supported.then(|| unsafe { Self::expand(keys, width) })
+        let empty = [[0; 16]; END + 1];
+        let mut powers = is_supported
+            .then(|| Box::new(Self { h: empty, d: empty, rounds: [[0; 16]; 11], width }))?;
+        powers.set_keys(keys);
+        Some(powers)
+    }
+
+    /// Replaces both keys.
+    pub(crate) fn set_keys(&mut self, keys: [Block; 2]) {
+        // SAFETY: `new` has checked the CPU. Every width includes AES, AVX and PCLMULQDQ.
+        unsafe { self.expand(keys) }
     }
 
     pub(crate) fn wipe(&mut self) {
@@ -132,15 +141,13 @@ impl Powers {
     }
 
     #[target_feature(enable = "aes,avx,pclmulqdq")]
-    fn expand([key, cipher_key]: [Block; 2], width: Width) -> Box<Self> {
+    fn expand(&mut self, [key, cipher_key]: [Block; 2]) {
         let shifted = |power| store(shift(load(&power)));
-        let (h, d) = ([key; END + 1], [shifted(key); END + 1]);
-        let mut powers = Box::new(Self { h, d, rounds: round_keys(cipher_key), width });
+        (self.h[END], self.d[END], self.rounds) = (key, shifted(key), round_keys(cipher_key));
         for at in (0..END).rev() {
-            let power = store(powers.add(Sum::new(), load(&powers.h[at + 1]), END).reduce());
-            (powers.h[at], powers.d[at]) = (power, shifted(power));
+            let power = store(self.add(Sum::new(), load(&self.h[at + 1]), END).reduce());
+            (self.h[at], self.d[at]) = (power, shifted(power));
         }
-        powers
     }
 
     /// A vector as an argument or a result would pass through memory, and its load would wait for all earlier stores.

@@ -14,7 +14,7 @@
 //!
 //! The key must be secret. Anyone who has it can compute messages with equal tags.
 //!
-//! [`cipher`] encrypts.
+//! [`nonce`] has the same MAC with a nonce that changes, which keeps `q` small. [`cipher`] encrypts.
 #![no_std]
 #![deny(unsafe_code)]
 
@@ -31,6 +31,7 @@ pub mod cipher;
 #[cfg(target_arch = "x86_64")]
 #[allow(unsafe_code, reason = "vector instructions: see the header of the module")]
 mod ffi;
+pub mod nonce;
 
 /// An expanded key. `Debug` does not show it, and a drop wipes it.
 pub struct FastMac(Keys);
@@ -46,9 +47,7 @@ impl FastMac {
     /// Derives the subkeys as in section 4 of the RFC, and selects the code for this CPU.
     #[must_use]
     pub fn new(key: [u8; 16]) -> Self {
-        let mut blocks = [0_u128, 1, 2, 3].map(|counter| counter.to_le_bytes().into());
-        Aes128Enc::new(&key.into()).encrypt_blocks(&mut blocks);
-        let keys = [0, 2].map(|first| core::array::from_fn(|at| blocks[first + at / 8][at % 8]));
+        let keys = subkeys(key, 0);
         #[cfg(target_arch = "x86_64")]
         if let Some(powers) = ffi::WIDTHS.into_iter().find_map(|it| ffi::Powers::new(keys, it)) {
             return Self(Keys::Vector(powers));
@@ -65,6 +64,15 @@ impl FastMac {
             #[cfg(target_arch = "x86_64")]
             Keys::Vector(powers) => powers.wipe(),
             Keys::Portable(keys) => overwrite(&mut **keys, portable_keys([[0; 16]; 2])),
+        }
+    }
+
+    /// Replaces the subkeys without an allocation.
+    fn set_subkeys(&mut self, subkeys: [[u8; 16]; 2]) {
+        match &mut self.0 {
+            #[cfg(target_arch = "x86_64")]
+            Keys::Vector(powers) => powers.set_keys(subkeys),
+            Keys::Portable(keys) => **keys = portable_keys(subkeys),
         }
     }
 
@@ -104,6 +112,13 @@ impl Drop for FastMac {
 fn overwrite<T>(key: &mut T, blank: T) {
     *key = blank;
     zeroize::optimization_barrier(key);
+}
+
+/// The keys of the polynomial and of the cipher for a nonce, which is given as a little-endian number.
+fn subkeys(key: [u8; 16], nonce: u128) -> [[u8; 16]; 2] {
+    let mut blocks = [0, 1, 2, 3].map(|counter| (nonce << 32 | counter).to_le_bytes().into());
+    Aes128Enc::new(&key.into()).encrypt_blocks(&mut blocks);
+    [0, 2].map(|first| core::array::from_fn(|at| blocks[first + at / 8][at % 8]))
 }
 
 fn portable_keys([hash, cipher]: [[u8; 16]; 2]) -> (polyval::Polyval, Aes128Enc) {

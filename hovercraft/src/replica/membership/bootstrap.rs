@@ -232,6 +232,7 @@ impl Replica {
         self.membership.cluster_id = cluster_id;
         self.membership.is_founder = birth.is_voter(me);
         self.keys.derive_hash_key(&self.settings, cluster_id);
+        self.follow_encryption();
         self.core = Core::new(me, config, birth, start, seed, now);
         self.core.set_volatile(!self.storage.is_on_disk());
         self.core.omit_commit_outputs();

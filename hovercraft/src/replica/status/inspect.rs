@@ -14,6 +14,13 @@ impl Replica {
         (self.membership.stage() == Stage::Member).then_some(&self.core)
     }
 
+    /// The ID of this node's cluster, or 0 while it has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster_id(&self) -> u64 {
+        self.membership.cluster_id()
+    }
+
     /// The body of the entry at `index`. `None` if the entry has no body, or is already applied here.
     #[must_use]
     pub fn body_at(&self, index: LogIndex) -> Option<&[u8]> {

@@ -215,8 +215,10 @@ fn check_own(packet: &[u8], encoder: &Encoder) {
     match parse(packet, encoder.key()) {
         Ok((head, message)) => {
             let mut again = [0; PACKET_MAX];
-            let fast = Encoder::fast(encoder.key().cloned());
-            let encoder = if packet[8] == hovercraft::wire::FAST_VERSION { &fast } else { encoder };
+            let is_fast = packet[8] == hovercraft::wire::FAST_VERSION;
+            let mut encoder =
+                if is_fast { Encoder::fast(encoder.key().cloned()) } else { encoder.clone() };
+            encoder.use_hkdf_keys(packet[8] > hovercraft::wire::FAST_VERSION);
             let len = encoder.message(&mut again, &head, &message);
             assert_eq!(&again[..len], packet, "{message:?}");
         }

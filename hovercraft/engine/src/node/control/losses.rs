@@ -106,7 +106,7 @@ fn hint(counter: &str, stood_outside: bool) -> &'static str {
 
 /// The warning about a peer whose messages have this protocol version.
 pub(super) fn other_version(version: u8) -> &'static str {
-    if version == hovercraft_types::ENCRYPTED_VERSION {
+    if hovercraft_types::is_encrypted_version(version) {
         "a peer encrypts, but this node has no cluster key. Its messages are rejected. While a cluster gets its first \
          key, the first line of the key file must be `none`"
     } else {

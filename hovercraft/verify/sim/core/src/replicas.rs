@@ -57,6 +57,9 @@ impl<W: Workload> Cluster<W> {
             self.checks.coverage.add("disk_snapshots", snapshot.is_some().into());
             disk.begin(self.now, &mut node.replica, snapshot);
         }
+        if let Some(key) = &mut node.mac {
+            key.set_cluster(node.replica.cluster_id());
+        }
         while let Some(output) = node.replica.poll_output() {
             if let (Some(disk), Output::ToNodes { packet, .. } | Output::ToClient { packet, .. }) =
                 (&node.disk, &output)
