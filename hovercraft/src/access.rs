@@ -14,7 +14,7 @@ pub use hovercraft_types::access::{
 };
 use r2p2::header::DATAGRAM_MAX;
 use r2p2::request_id::ClientAddress;
-use r2p2::signed::{Buffer, Sender};
+use r2p2::signed::{Buffer, MacCaches, Sender};
 pub use r2p2::signed::{ClientKey, KeyId};
 
 /// The client address of an entry whose body is a sealed access list. No packet can have this source.
@@ -29,6 +29,7 @@ pub struct Signer {
     /// The current list and the previous one. Requests that were ordered under the previous list still get replies.
     lists: [Option<Arc<AccessList>>; 2],
     packet: Option<Box<Buffer>>,
+    caches: MacCaches,
     pub(crate) own_ipv6: Option<Ipv6Addr>,
 }
 
@@ -62,7 +63,9 @@ impl Signer {
         let grant = self.lists.iter().flatten().find_map(|list| list.key(id))?;
         let out = self.packet.as_mut()?;
         let signed = if client.encrypts() {
-            grant.key.encrypt(Sender::Server, parts, out)
+            grant.key.encrypt_under(client.has_hkdf_keys(), Sender::Server, parts, out)
+        } else if client.has_hkdf_keys() {
+            grant.key.sign_hkdf((Sender::Server, &mut self.caches), parts, out)
         } else {
             grant.key.sign(Sender::Server, parts, out)
         }?;

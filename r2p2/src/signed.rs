@@ -11,6 +11,7 @@
 //! - S3. No packet can come from an address that carries a key, because such addresses are in the IPv6 multicast range.
 //! - S4. A client's packet may have either of two MACs. A client uses the faster one only in a session that was granted
 //!   it, and never for a retry. A cluster of an earlier release that has replaced this one can so refuse the session.
+//!   A session of protocol level 8 has other keys, which `signed/hkdf.rs` describes.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -23,15 +24,18 @@ use siphasher::sip128::SipHasher24;
 use zeroize::Zeroizing;
 
 use crate::buffer::copy_short;
-use crate::extension::{EXTENDED_LEN, Extension, Flags};
+use crate::extension::{EXTENDED_LEN, Extension, Flags, VERSION, VERSION_AT};
 use crate::fragment::{EXTENDED_RESPONSE_PAYLOAD, Head, low_16};
 use crate::header::{DATAGRAM_MAX, Header, MessageKind, PACKETS_MAX, Policy};
 use crate::request_id::ClientAddress;
 
 mod encrypted;
+mod hkdf;
 
 #[doc(hidden)]
 pub use encrypted::is_encrypted;
+#[doc(hidden)]
+pub use hkdf::{HKDF_GRANTED, HKDF_OPTION, MacCaches, has_hkdf_keys};
 
 /// Length of the MAC in bytes. It reduces the payload of a signed packet.
 pub const MAC_LEN: usize = 16;
@@ -56,8 +60,9 @@ const ID: core::ops::Range<usize> = EXTENDED_LEN - 2..EXTENDED_LEN;
 /// First byte of an address with a key (S3).
 const KEYED: u8 = 0xFF;
 
-/// Bits of its second byte: the address has lost an IPv6 prefix, and its client encrypts.
+/// Bits of its second byte: the address has lost an IPv6 prefix, its client has keys from HKDF, and it encrypts.
 const HAS_PREFIX: u8 = 1;
+const HKDF: u8 = 0x20;
 const ENCRYPTS: u8 = 0x80;
 /// One more bit of that byte, which only log entries have: the key may operate.
 const OPERATES: u8 = 0x40;
@@ -91,6 +96,7 @@ struct Expanded {
     fast: FastMac,
     /// By [`Sender`] (S2).
     ciphers: [Cipher; 2],
+    hkdf: hkdf::Keys,
 }
 
 impl KeyId {
@@ -124,8 +130,8 @@ impl ClientKey {
         let keys = [mac(&secret, b"client"), mac(&secret, b"server")];
         let fast = FastMac::new(mac(&secret, b"client fast"));
         let ciphers = [b"client cipher", b"server cipher"].map(|it| Cipher::new(mac(&secret, it)));
-        let (secret, keys) = (secret.into(), keys.into());
-        Self { secret, id, keys, expanded: Arc::new(Expanded { fast, ciphers }), encrypts: false }
+        let expanded = Arc::new(Expanded { fast, ciphers, hkdf: hkdf::Keys::new(&secret) });
+        Self { secret: secret.into(), id, keys: keys.into(), expanded, encrypts: false }
     }
 
     /// The secret from which the key was derived.
@@ -142,17 +148,18 @@ impl ClientKey {
 
     /// Joins the two parts and signs the packet. `None` if it has no extension or no space for the MAC.
     pub fn sign<'a>(&self, by: Sender, parts: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a [u8]> {
-        self.sign_with(|packet| mac(&self.keys[by as usize], packet), parts, out)
+        self.sign_with(VERSION, |packet| mac(&self.keys[by as usize], packet), parts, out)
     }
 
     /// Like [`Self::sign`] by a client, with the faster MAC (S4).
     pub(crate) fn sign_fast<'a>(&self, parts: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a [u8]> {
-        self.sign_with(|packet| self.expanded.fast.mac(packet), parts, out)
+        self.sign_with(VERSION, |packet| self.expanded.fast.mac(packet), parts, out)
     }
 
     fn sign_with<'a>(
         &self,
-        mac: impl Fn(&[u8]) -> [u8; MAC_LEN],
+        version: u8,
+        mac: impl FnOnce(&[u8]) -> [u8; MAC_LEN],
         parts: [&[u8]; 2],
         out: &'a mut Buffer,
     ) -> Option<&'a [u8]> {
@@ -160,28 +167,43 @@ impl ClientKey {
         let (packet, trailer) = out.split_last_chunk_mut()?;
         packet.get_mut(ID)?.copy_from_slice(&self.id.0.get().to_be_bytes());
         KeyId::of_packet(packet)?;
+        if version != VERSION {
+            packet[VERSION_AT] = version;
+        }
         *trailer = mac(packet);
         Some(out)
     }
 
     /// Verifies a packet and returns its unsigned form. `None` unless the given side signed it with this key.
     pub fn check<'a>(&self, by: Sender, datagram: &[u8], out: &'a mut Buffer) -> Option<&'a [u8]> {
+        let is_valid = |packet: &[u8], sent: &_| {
+            if packet[VERSION_AT] == hkdf::SIGNED {
+                return are_equal(self.expanded.hkdf.mac(by, packet), sent);
+            }
+            (by == Sender::Client && are_equal(self.expanded.fast.mac(packet), sent))
+                || are_equal(mac(&self.keys[by as usize], packet), sent)
+        };
+        self.check_with(is_valid, datagram, out)
+    }
+
+    #[inline(always)]
+    fn check_with<'a>(
+        &self,
+        is_valid: impl FnOnce(&[u8], &[u8; MAC_LEN]) -> bool,
+        datagram: &[u8],
+        out: &'a mut Buffer,
+    ) -> Option<&'a [u8]> {
         let (packet, trailer) = datagram.split_last_chunk::<MAC_LEN>()?;
         let named = KeyId::of_packet(packet) == Some(self.id) && datagram.len() <= DATAGRAM_MAX;
-        if !named {
-            return None;
-        }
-        // Compare in constant time.
-        let is_sent = |mac| {
-            core::hint::black_box(u128::from_le_bytes(mac) ^ u128::from_le_bytes(*trailer)) == 0
-        };
-        let is_fast = by == Sender::Client && is_sent(self.expanded.fast.mac(packet));
-        if !is_fast && !is_sent(mac(&self.keys[by as usize], packet)) {
+        if !named || !is_valid(packet, trailer) {
             return None;
         }
         let out = &mut out[..packet.len()];
         out.copy_from_slice(packet);
         out[ID].fill(0);
+        if packet[VERSION_AT] == hkdf::SIGNED {
+            out[VERSION_AT] = VERSION;
+        }
         Some(out)
     }
 }
@@ -224,7 +246,7 @@ impl ClientAddress {
     pub fn key(&self) -> Option<KeyId> {
         match self.ip {
             // No multicast group in use has one of these two scopes.
-            [KEYED, bits, high, low, ..] if bits & !(HAS_PREFIX | ENCRYPTS) == 0 => {
+            [KEYED, bits, high, low, ..] if bits & !(HAS_PREFIX | HKDF | ENCRYPTS) == 0 => {
                 KeyId::from_wire([high, low])
             }
             _ => None,
@@ -236,7 +258,7 @@ impl ClientAddress {
     #[must_use]
     pub fn without_key_near(self, server: Option<Ipv6Addr>) -> Self {
         if let (Some(server), [KEYED, bits, ..]) = (server, self.ip)
-            && bits & !ENCRYPTS == HAS_PREFIX
+            && bits & !(HKDF | ENCRYPTS) == HAS_PREFIX
         {
             return self.with_prefix(Self { ip: server.octets(), port: 0 }.prefix());
         }
@@ -314,6 +336,12 @@ fn join<'a>([head, tail]: [&[u8]; 2], out: &'a mut Buffer) -> Option<&'a mut [u8
     copy_short(&mut out[..head.len()], head);
     out[head.len()..len].copy_from_slice(tail);
     Some(out)
+}
+
+/// Compares two MACs in constant time.
+#[inline(always)]
+fn are_equal(mac: [u8; MAC_LEN], sent: &[u8; MAC_LEN]) -> bool {
+    core::hint::black_box(u128::from_le_bytes(mac) ^ u128::from_le_bytes(*sent)) == 0
 }
 
 /// SipHash-2-4-128.

@@ -6,8 +6,6 @@
 
 pub mod access;
 pub mod fast_mac;
-#[doc(hidden)]
-pub mod kdf;
 pub mod keys;
 pub mod limits;
 pub mod middlebox;
@@ -15,6 +13,8 @@ pub mod middlebox;
 pub mod steps;
 
 pub use r2p2::service::events::SETTINGS_MAX;
+#[doc(hidden)]
+pub use r2p2_mac::kdf;
 
 /// The maximum number of voters in a cluster.
 pub const VOTERS_MAX: u8 = 9;

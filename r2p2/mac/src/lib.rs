@@ -14,7 +14,8 @@
 //!
 //! The key must be secret. Anyone who has it can compute messages with equal tags.
 //!
-//! [`nonce`] has the same MAC with a nonce that changes, which keeps `q` small. [`cipher`] encrypts.
+//! [`nonce`] has the same MAC with a nonce that changes, which keeps `q` small. [`cipher`] encrypts, and [`kdf`]
+//! derives keys.
 #![no_std]
 #![deny(unsafe_code)]
 
@@ -31,6 +32,7 @@ pub mod cipher;
 #[cfg(target_arch = "x86_64")]
 #[allow(unsafe_code, reason = "vector instructions: see the header of the module")]
 mod ffi;
+pub mod kdf;
 pub mod nonce;
 
 /// An expanded key. `Debug` does not show it, and a drop wipes it.

@@ -138,7 +138,7 @@ impl Client {
             self.continue_without_session();
             return Ok(());
         }
-        let (has_fast_mac, reply) = self.split_signing_grant(OpeningReply::parse(payload)?);
+        let (signing_grants, reply) = self.split_signing_grant(OpeningReply::parse(payload)?);
         let granted = ordered::granted(reply).filter(|_| self.order.is_some());
         let reply = granted.unwrap_or(reply);
         if extension.session == 0 || reply.window == 0 {
@@ -175,7 +175,7 @@ impl Client {
             window: reply.window,
             expiry: session.expiry,
         });
-        self.link = Link::Open(Session { has_fast_mac, ..session });
+        self.link = Link::Open(Session { signing_grants, ..session });
         self.begin_reads_at(from);
         if self.is_session_optional {
             self.resend_moved_requests();

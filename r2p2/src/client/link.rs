@@ -50,8 +50,8 @@ pub(super) struct Session {
     pub(super) expiry: Duration,
     /// When a request was last answered.
     pub(super) used_at: Instant,
-    /// The nodes accept the faster MAC.
-    pub(super) has_fast_mac: bool,
+    /// The bits by which the nodes have granted the faster MAC and the keys from HKDF.
+    pub(super) signing_grants: u32,
 }
 
 impl Opening {
@@ -80,7 +80,7 @@ impl Opening {
 impl Session {
     pub(super) fn new(session: u64, cluster: u64, reply: OpeningReply, now: Instant) -> Self {
         let (window, expiry) = (reply.window.into(), reply.expiry());
-        Self { session, cluster, window, expiry, used_at: now, has_fast_mac: false }
+        Self { session, cluster, window, expiry, used_at: now, signing_grants: 0 }
     }
 
     /// Whether the session may be about to expire. Log time can differ from local time, so half of the expiry is a

@@ -3,24 +3,37 @@
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use super::link::Link;
 use super::{Client, Mode, Transmit};
+use crate::Instant;
 use crate::drops::DropReason;
 use crate::header::{DATAGRAM_MAX, HEADER_LEN, MessageKind};
 use crate::opening::OpeningReply;
 use crate::packet::Packet;
 use crate::refusal::Refusal;
-use crate::signed::{Buffer, ClientKey, FAST_GRANTED, FAST_OPTION, MAC_LEN, Sender};
+use crate::signed::{
+    Buffer, ClientKey, FAST_GRANTED, FAST_OPTION, HKDF_GRANTED, HKDF_OPTION, MAC_LEN, MacCaches,
+    Sender,
+};
 
 /// The extension begins with the session.
 const SESSION_AT: usize = HEADER_LEN;
+
+/// After retries have gone unanswered for so long, they use the keys that every release knows. A cluster of an earlier
+/// release that has replaced this one can then refuse the session.
+const HKDF_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The key, and a buffer for the current packet.
 #[derive(Clone, Debug)]
 pub(super) struct Signing {
     key: ClientKey,
     packet: Buffer,
+    sent: MacCaches,
+    received: MacCaches,
+    /// The first retry since a node last sent anything for a session.
+    retries_since: Option<Instant>,
 }
 
 impl Signing {
@@ -28,16 +41,25 @@ impl Signing {
     #[inline(never)]
     pub(super) fn sign<'a>(
         &'a mut self,
+        now: Instant,
         unsigned: &Transmit<'a>,
         link: &Link,
     ) -> Option<Transmit<'a>> {
         // S4 in `signed`.
         let session = unsigned.head.get(SESSION_AT..).and_then(<[u8]>::first_chunk);
-        let is_granted = matches!(link, Link::Open(it) if it.has_fast_mac && session == Some(&it.session.to_be_bytes()));
+        let grants = match link {
+            Link::Open(it) if session == Some(&it.session.to_be_bytes()) => it.signing_grants,
+            _ => 0,
+        };
+        let is_hkdf = grants & HKDF_GRANTED != 0
+            && (!unsigned.repeats()
+                || now < *self.retries_since.get_or_insert(now) + HKDF_PATIENCE);
         let parts = [unsigned.head, unsigned.tail];
         let head = if self.key.encrypts() {
-            self.key.encrypt(Sender::Client, parts, &mut self.packet)?
-        } else if is_granted && !unsigned.repeats() {
+            self.key.encrypt_under(is_hkdf, Sender::Client, parts, &mut self.packet)?
+        } else if is_hkdf {
+            self.key.sign_hkdf((Sender::Client, &mut self.sent), parts, &mut self.packet)?
+        } else if grants & FAST_GRANTED != 0 && !unsigned.repeats() {
             self.key.sign_fast(parts, &mut self.packet)?
         } else {
             self.key.sign(Sender::Client, parts, &mut self.packet)?
@@ -58,7 +80,9 @@ impl Client {
         self.reassembly.signed = true;
         self.asked.truncate(self.asked.len() - MAC_LEN);
         self.key = Some(key.id());
-        self.signing = Some(Box::new(Signing { key, packet: [0; DATAGRAM_MAX] }));
+        let (packet, sent, received) =
+            ([0; DATAGRAM_MAX], MacCaches::single(), MacCaches::single());
+        self.signing = Some(Box::new(Signing { key, packet, sent, received, retries_since: None }));
     }
 
     /// Whether the cluster has refused to open a session because this client does not encrypt.
@@ -70,13 +94,14 @@ impl Client {
 
     /// The options of an open request that concern the key.
     pub(super) fn signing_options(&self) -> u16 {
-        if self.key.is_some() { FAST_OPTION } else { 0 }
+        if self.key.is_some() { FAST_OPTION | HKDF_OPTION } else { 0 }
     }
 
-    /// Whether the reply to an opening grants the faster MAC, and the reply without that grant.
-    pub(super) fn split_signing_grant(&self, reply: OpeningReply) -> (bool, OpeningReply) {
-        let grant = if self.key.is_some() { reply.window & FAST_GRANTED } else { 0 };
-        (grant != 0, OpeningReply { window: reply.window & !grant, ..reply })
+    /// Those of [`Self::signing_options`] that the reply to an opening grants, and the reply without them.
+    pub(super) fn split_signing_grant(&self, reply: OpeningReply) -> (u32, OpeningReply) {
+        let grant =
+            if self.key.is_some() { reply.window & (FAST_GRANTED | HKDF_GRANTED) } else { 0 };
+        (grant, OpeningReply { window: reply.window & !grant, ..reply })
     }
 
     /// Bytes that each packet leaves free.
@@ -92,9 +117,19 @@ impl Client {
         let is_hint = |packet: Packet<'_>| {
             packet.header.kind == MessageKind::Drop && packet.extension.is_none()
         };
-        let open = if signing.key.encrypts() { ClientKey::decrypt } else { ClientKey::check };
-        match open(&signing.key, Sender::Server, datagram, &mut signing.packet) {
-            Some(packet) => self.take(from, packet),
+        let Signing { key, packet, received, retries_since, .. } = &mut *signing;
+        let opened = if key.encrypts() {
+            key.decrypt(Sender::Server, datagram, packet)
+        } else {
+            key.check_cached((Sender::Server, received), datagram, packet)
+        };
+        match opened {
+            Some(packet) => {
+                if retries_since.is_some() && packet[SESSION_AT..][..8] != [0; 8] {
+                    *retries_since = None;
+                }
+                self.take(from, packet);
+            }
             None if Packet::parse(datagram).is_ok_and(is_hint) => self.take(from, datagram),
             None => self.drops.count(DropReason::Stranger),
         }

@@ -78,7 +78,7 @@ impl Client {
             || Transmit { to, copies: copies(&self.config.servers, to), head: &self.head, tail };
         match &mut self.signing {
             None => Some(packet()),
-            Some(signing) => signing.sign(&packet(), &self.link),
+            Some(signing) => signing.sign(self.now, &packet(), &self.link),
         }
     }
 

@@ -89,7 +89,7 @@ impl Caller {
     /// A client with this session, or with none if `session` is 0. It may not operate.
     #[must_use]
     pub fn new(session: u64, client: ClientAddress) -> Self {
-        Self { session, client, may_operate: false }
+        Self { session, client: client.without_hkdf_keys(), may_operate: false }
     }
 
     /// The same client, with or without the permission `operate`.

@@ -7,9 +7,9 @@
 //! - E2. The nonce is part of the header. Two processes with one session may repeat it, which the cipher tolerates.
 //! - E3. Whether a client encrypts is part of its address, so every node answers an encrypted request encrypted.
 
-use r2p2_mac::cipher::Nonce;
+use r2p2_mac::cipher::{Cipher, Nonce};
 
-use super::{Buffer, ClientKey, ENCRYPTS, ID, MAC_LEN, Sender, join};
+use super::{Buffer, ClientKey, ENCRYPTS, ID, MAC_LEN, Sender, hkdf, join};
 use crate::buffer::copy_short;
 use crate::extension::{EXTENDED_LEN, VERSION, VERSION_AT};
 use crate::header::{DATAGRAM_MAX, HEADER_LEN};
@@ -23,7 +23,7 @@ const ENCRYPTED: u8 = 2;
 #[inline]
 #[must_use]
 pub fn is_encrypted(datagram: &[u8]) -> bool {
-    datagram.get(VERSION_AT) == Some(&ENCRYPTED)
+    matches!(datagram.get(VERSION_AT), Some(&(ENCRYPTED | hkdf::ENCRYPTED)))
 }
 
 /// The header's length and the nonce, which is the lower half of the session and the request's number (E2).
@@ -60,15 +60,33 @@ impl ClientKey {
         parts: [&[u8]; 2],
         out: &'a mut Buffer,
     ) -> Option<&'a [u8]> {
+        self.encrypt_under(false, by, parts, out)
+    }
+
+    /// Like [`Self::encrypt`], with a choice between the keys from HKDF and the earlier ones.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn encrypt_under<'a>(
+        &self,
+        is_hkdf: bool,
+        by: Sender,
+        parts: [&[u8]; 2],
+        out: &'a mut Buffer,
+    ) -> Option<&'a [u8]> {
         let out = join(parts, out)?;
         let (packet, trailer) = out.split_last_chunk_mut()?;
         let (header_len, nonce) = layout(packet)?;
         let (header, payload) = packet.split_at_mut(header_len);
         header[ID].copy_from_slice(&self.id.0.get().to_be_bytes());
-        header[VERSION_AT] = ENCRYPTED;
-        let cipher = &self.expanded.ciphers[by as usize];
-        *trailer = cipher.encrypt(&nonce, header, payload);
+        header[VERSION_AT] = if is_hkdf { hkdf::ENCRYPTED } else { ENCRYPTED };
+        *trailer = self.cipher(is_hkdf, by).encrypt(&nonce, header, payload);
         Some(out)
+    }
+
+    #[inline(always)]
+    fn cipher(&self, is_hkdf: bool, by: Sender) -> &Cipher {
+        let ciphers = if is_hkdf { &self.expanded.hkdf.ciphers } else { &self.expanded.ciphers };
+        &ciphers[by as usize]
     }
 
     /// Like [`Self::check`], for an encrypted packet.
@@ -93,7 +111,7 @@ impl ClientKey {
         copy_short(clear_header, header);
         clear_header[ID].fill(0);
         clear_header[VERSION_AT] = VERSION;
-        let cipher = &self.expanded.ciphers[by as usize];
+        let cipher = self.cipher(packet[VERSION_AT] == hkdf::ENCRYPTED, by);
         cipher.decrypt(&nonce, (header, payload, tag), clear_payload).then_some(out)
     }
 }

@@ -251,7 +251,7 @@ impl Replica {
                 let window = if is_ordered { r2p2::ordered::grant(window) } else { window };
                 Told::Opened {
                     session,
-                    window: self.grant_fast_mac(request, window),
+                    window: self.grant_signing(request, window),
                     expiry_ms: u32::try_from(expiry).unwrap_or(u32::MAX),
                     keep: slot,
                 }

@@ -16,7 +16,7 @@ use r2p2::header::{MessageKind, Place};
 use r2p2::packet::Packet;
 use r2p2::refusal::Refusal;
 use r2p2::request_id::ClientAddress;
-use r2p2::signed::{self, Buffer, KeyId, Sender};
+use r2p2::signed::{self, Buffer, KeyId, MacCaches, Sender};
 use raft_core::ids::LogIndex;
 
 use super::packets::{Arrival, form_of};
@@ -26,7 +26,7 @@ use crate::log_time::micros;
 use crate::replica::{Replica, Settings};
 use crate::store::{BodyRef, Stored};
 use crate::totals::totals;
-use crate::wire::{ClusterKeys, FAST_HASHES, KeyCheck};
+use crate::wire::{ClusterKeys, FAST_HASHES, HKDF_KEYS, KeyCheck};
 
 totals! {
     /// Counters of denied access.
@@ -72,6 +72,7 @@ pub(super) struct AccessControl {
     /// Whether this node would append the list again as leader, or an upgrade entry before it (G5).
     pub(super) is_outdated: bool,
     pub(super) packet: Option<Box<Buffer>>,
+    pub(super) mac_caches: MacCaches,
     pub(super) counters: AccessCounters,
 }
 
@@ -134,6 +135,10 @@ impl Replica {
         let Some(client) = self.address_with_key(&arrival.from, id) else {
             return self.count_unauthentic(arrival, is_encrypted);
         };
+        // Earlier releases cannot read this mark in an entry. The client also accepts replies under its other keys.
+        let is_hkdf =
+            signed::has_hkdf_keys(arrival.bytes) && self.dispatch.table().level() >= HKDF_KEYS;
+        let client = if is_hkdf { client.with_hkdf_keys() } else { client };
         // An address with a key always has the form of IPv6.
         let ClientAddress { ip, port } = if is_encrypted { client.encrypting() } else { client };
         let from = SocketAddr::from((ip, port));
@@ -145,7 +150,11 @@ impl Replica {
                 let opened = if is_encrypted {
                     grant.key.decrypt(Sender::Client, arrival.bytes, out)
                 } else {
-                    grant.key.check(Sender::Client, arrival.bytes, out)
+                    grant.key.check_cached(
+                        (Sender::Client, &mut access.mac_caches),
+                        arrival.bytes,
+                        out,
+                    )
                 };
                 if opened.is_some() {
                     access.used_at[place] = Some(now);
@@ -230,12 +239,16 @@ impl Replica {
         }
     }
 
-    /// The window field of the reply to an opening. It grants the faster MAC if the client asks for it, and every member
-    /// can verify it (wire.md 9).
-    pub(in crate::replica) fn grant_fast_mac(&self, opening: &Request, window: u32) -> u32 {
-        let asks = opening.above_floor & signed::FAST_OPTION != 0;
-        let is_granted = asks && self.dispatch.table().level() >= FAST_HASHES;
-        if is_granted { window | signed::FAST_GRANTED } else { window }
+    /// The window field of the reply to an opening. It grants the faster MAC and the keys from HKDF if the client asks
+    /// for them, and every member supports them (wire.md 9).
+    pub(in crate::replica) fn grant_signing(&self, opening: &Request, window: u32) -> u32 {
+        let grant = |option, level, granted| {
+            let asks = opening.above_floor & option != 0;
+            if asks && self.dispatch.table().level() >= level { granted } else { 0 }
+        };
+        window
+            | grant(signed::FAST_OPTION, FAST_HASHES, signed::FAST_GRANTED)
+            | grant(signed::HKDF_OPTION, HKDF_KEYS, signed::HKDF_GRANTED)
     }
 
     /// Whether a signed packet would be harmless as a replay (HC16c).

@@ -141,7 +141,7 @@ fn request_key(id: &RequestId) -> u64 {
 
 /// Identifies a client's host. It is part of the wire format, so it does not use [`key_of`].
 fn host_of(client: ClientAddress) -> u64 {
-    client.ip.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
+    client.without_hkdf_keys().ip.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     })
 }
