@@ -154,3 +154,26 @@ fn s4_a_store_that_is_full_of_retained_bodies_takes_a_copy() {
     }
     assert_eq!((store.bodies(), store.counters.kept_evicted), (4, 5));
 }
+
+#[test]
+fn j2_no_waiting_body_keeps_its_earlier_hash() {
+    let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 10 };
+    let (mut store, mut pool) = (Store::new(settings), Pool::new(1 << 16));
+    let (origin, key) = (store.slots[0].origin, |hash| BodyKey { id: RequestId::default(), hash });
+    let [retained, logged, waiting, _twin] =
+        [(1, 1), (2, 2), (3, 3), (4, 3)].map(|(hash, byte)| {
+            let body = pool.copy(&[byte]).unwrap();
+            store.insert(key(hash), origin, body, true, &mut pool).unwrap()
+        });
+    let [first, second] = [1, 2].map(LogIndex::from_wire);
+    store.pin(retained, first);
+    store.pin(logged, second);
+    store.applied(retained, first);
+    store.client_copy(retained, origin, true);
+    store.client_copy(logged, origin, true);
+    store.rehash(&mut pool, |_, body| 10 + u64::from(body[0]));
+    store.applied(logged, second);
+    let found = [1, 2, 3, 4, 13].map(|hash| store.find(&key(hash)));
+    assert_eq!(found, [Some(retained), Some(logged), None, None, Some(waiting)]);
+    assert_eq!((store.unordered(), store.next_waiting(None)), (1, Some(waiting)));
+}

@@ -128,7 +128,7 @@ fn hc16c_a_key_is_of_no_use_in_the_session_of_another() {
 
 /// A cluster of an earlier release knows only SipHash.
 #[test]
-fn the_faster_mac_is_for_first_attempts_in_a_session_from_after_the_upgrade() {
+fn the_keys_from_hkdf_are_for_sessions_from_after_the_upgrade() {
     let mut cluster = closed(64, Mode::Hovercraft);
     cluster.upgrade().unwrap();
     cluster.network.set_weather(Weather { loss_ppm: 20_000, ..Weather::CALM });
@@ -147,7 +147,7 @@ fn the_faster_mac_is_for_first_attempts_in_a_session_from_after_the_upgrade() {
         };
         let is_fast = key.sign(Sender::Client, [&packet, &[]], out) != Some(&bytes);
         let (is_new, repeats) = (!earlier.iter().any(|it| *it == bytes[8..16]), bytes[29] & 8 != 0);
-        assert_eq!(is_fast, is_new && !repeats);
+        assert_eq!((is_fast, bytes[28]), (is_new, if is_new { 3 } else { 1 }));
         (fast, retries) = (fast + u32::from(is_fast), retries + u32::from(is_new && repeats));
     }
     assert!(fast > 100 && retries > 0, "{fast}, {retries}");

@@ -193,6 +193,11 @@ fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
         }
         assert_eq!(change(&mut cluster, &with_keys), Err(AccessError::NeedsUpgrade));
         upgrade(&mut cluster);
+        for node in 1..=3 {
+            let configuration = cluster.node(node).replica.core().unwrap().configuration();
+            let hash_key = configuration.data.wrapped_hash_key;
+            assert!(hash_key.derived_since().is_some(), "the hash key is still the public one");
+        }
         apply(&mut cluster, &with_keys);
         (cluster.knobs.key, cluster.knobs.closed) = (true, true);
         cluster.add_client(habits);
@@ -363,5 +368,56 @@ fn hc30c_encryption_stays_required_until_every_member_only_prefers_it() {
         pass(&mut cluster, 500);
         let in_force = if node == 3 { Preferred } else { Required };
         assert!((1..=3).all(|it| cluster.node(it).replica.encryption() == in_force), "{node}");
+    }
+}
+
+/// The key period changes after 4.2 s.
+#[test]
+fn k6_after_the_upgrade_nodes_switches_and_new_sessions_use_only_keys_from_hkdf() {
+    for (seed, of_nodes, of_clients) in [(CLEAR, 4, 3), (ENCRYPTED, 5, 4)] {
+        let mut cluster = started(Knobs { switch: true, ..closed(seed, Mode::Hovercraft) });
+        upgrade(&mut cluster);
+        cluster.add_client(Habits { pause: ms(20), long_value: 3_000, ..Habits::USUAL });
+        pass(&mut cluster, 500);
+        cluster.tap_max = usize::MAX;
+        pass(&mut cluster, 5_000);
+        let (messages, others): (Vec<_>, Vec<_>) =
+            cluster.tapped.iter().partition(|it| (5..=7).contains(&(it[2] >> 4)));
+        assert!(messages.iter().all(|it| it[8] == of_nodes));
+        let period = |it: &[u8]| u64::from_be_bytes(it[80..88].try_into().unwrap()) >> 22;
+        let mut of_switch: Vec<_> =
+            messages.iter().filter(|it| it[9] == 7).map(|it| period(it)).collect();
+        of_switch.dedup();
+        assert_eq!(of_switch, [0, 1]);
+        let is_in_session = |it: &&&Vec<u8>| KeyId::of_packet(it).is_some() && it[8..16] != [0; 8];
+        let versions: Vec<_> = others.iter().filter(is_in_session).map(|it| it[28]).collect();
+        assert!(versions.len() > 400 && versions.iter().all(|&it| it == of_clients));
+        assert_eq!(total(&cluster, "bad_mac") + total(&cluster, "clients_wrong_key"), 0);
+        assert_eq!(cluster.clients[0].counters().repeated, 0);
+    }
+}
+
+#[test]
+fn retries_that_get_no_answer_for_a_second_use_the_keys_of_earlier_releases() {
+    for (seed, earlier) in [(CLEAR, 1), (ENCRYPTED, 2)] {
+        let mut cluster = started(closed(seed, Mode::Hovercraft));
+        upgrade(&mut cluster);
+        cluster.add_scripted_client(Habits::USUAL).unwrap();
+        let versions = |cluster: &mut Cluster, milliseconds| {
+            (cluster.tapped, cluster.tap_max) = (Vec::new(), usize::MAX);
+            pass(cluster, milliseconds);
+            let requests =
+                cluster.tapped.iter().filter(|it| it[2] >> 4 == 0 && it[8..16] != [0; 8]);
+            let mut versions: Vec<_> = requests.map(|it| it[28]).collect();
+            versions.dedup();
+            versions
+        };
+        (1..=3).for_each(|node| cluster.pause(node, cluster.now + ms(2_000)));
+        cluster.start_write(0, MARKER);
+        // The nodes read their queues after the pause.
+        assert_eq!(versions(&mut cluster, 2_001)[..2], [earlier + 2, earlier]);
+        cluster.wait_for_client(0).unwrap();
+        cluster.start_write(0, MARKER);
+        assert_eq!(versions(&mut cluster, 100), [earlier + 2]);
     }
 }

@@ -4,6 +4,7 @@ mod closed;
 mod contacts;
 mod disasters;
 mod encryption;
+mod hash_keys;
 mod hazards;
 mod hints;
 mod interrupted;
