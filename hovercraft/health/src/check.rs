@@ -179,9 +179,9 @@ checks! {
         }
         Key = "key" {
             cause: "The node uses another cluster key than the others.",
-            remedy: "Restart it with the others' key file. It may [need its old \
-                key](operating.md#changing-the-cluster-key) as the second line. If the others have no key, see \
-                [the first key](encryption.md#encrypting-a-running-cluster).",
+            remedy: "Finish `keys rotate`, or restart it with the others' key file. It may [need its old \
+                key](manual-procedures.md#a-node-that-has-missed-a-rotation) as the second line. If the others have no \
+                key, see [the first key](encryption.md#encrypting-a-running-cluster).",
         }
         Encryption = "encryption" {
             cause: "The node sends clear text to nodes that require encryption, or it requires encryption before the \
