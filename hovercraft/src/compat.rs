@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! to:   the caller's address and session, and the cluster ID as the number
-//! body: kind 1 · index 8 · log time 8 · the expired sessions, or the body of a configuration
+//! body: kind 1 · index 8 · log time 8 · the expired sessions, the body of a configuration, or a backup
 //! ```
 
 use std::collections::VecDeque;
@@ -23,6 +23,7 @@ use crate::application::{Application, Transmit};
 use crate::command::{AnswerTo, Execute, Install, Tell, WANTED_MAX};
 use crate::outbox::Outbox;
 use crate::replica::Replica;
+use crate::restore::Backup;
 use crate::ring::{self, EventKind, Events};
 use crate::snapshot::Start;
 use crate::table::Slot;
@@ -88,7 +89,7 @@ impl Command {
     }
 }
 
-/// It allocates only for an expiry or a configuration.
+/// It allocates only for an expiry, a configuration or a restore.
 fn encode(Events { index, stamp_us, cluster, kind }: Events) -> Command {
     let (code, session, client, data) = match kind {
         EventKind::Caller(it) => {
@@ -104,6 +105,7 @@ fn encode(Events { index, stamp_us, cluster, kind }: Events) -> Command {
         EventKind::Configure { body, is_undoable } => {
             (if is_undoable { 7 } else { 5 }, 0, CLUSTER, body)
         }
+        EventKind::Restore(backup) => (8, 0, CLUSTER, backup.to_bytes()),
     };
     let mut front = [code; 17];
     front[1..9].copy_from_slice(&index.to_wire().to_be_bytes());
@@ -130,6 +132,7 @@ fn decode(body: &[u8], to: &AnswerTo) -> Option<Events> {
         }
         4 => EventKind::Tick,
         5 | 7 => EventKind::Configure { body: data.to_vec(), is_undoable: *code == 7 },
+        8 => EventKind::Restore(Box::new(Backup::from_bytes(data))),
         _ => return None,
     };
     let index = LogIndex::from_wire(u64::from_be_bytes(*index));

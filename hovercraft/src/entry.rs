@@ -31,6 +31,8 @@ pub enum EntryKind {
 pub(crate) enum ServiceEntry {
     Tick = 1,
     Configure = 2,
+    /// A step of a restore (HC31). Any service has these entries. The values in between are protocol levels.
+    Restore = 0x200,
 }
 
 /// This bit in the number of a [`ServiceEntry::Configure`] makes the change undoable (HC23a). Earlier releases put the
@@ -93,7 +95,7 @@ impl Request {
     pub(crate) fn service_entry(&self) -> Option<ServiceEntry> {
         let is_own = self.kind == EntryKind::Open && self.client == CLUSTER;
         let is_it = |what: &ServiceEntry| is_own && *what as u16 == self.above_floor;
-        [ServiceEntry::Tick, ServiceEntry::Configure].into_iter().find(is_it)
+        [ServiceEntry::Tick, ServiceEntry::Configure, ServiceEntry::Restore].into_iter().find(is_it)
     }
 
     /// Whether the body of this entry is a client access list (HC16d).

@@ -32,6 +32,7 @@ mod parked;
 mod recovery;
 pub mod replica;
 pub mod replier;
+pub mod restore;
 pub mod ring;
 mod router;
 pub mod snapshot;

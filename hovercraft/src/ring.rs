@@ -5,12 +5,13 @@
 use r2p2::buffer::Body;
 use r2p2::refusal::Reason;
 use r2p2::request_id::ClientAddress;
-use r2p2::service::Context;
 use r2p2::service::events::{Caller, Event, SETTINGS_MAX};
+use r2p2::service::{Context, Service};
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Execute, Install, Tell, WANTED_MAX};
-use crate::snapshot::Start;
+use crate::restore::Backup;
+use crate::snapshot::{Start, adopt, load};
 use crate::table::Slot;
 
 /// One thing for the application half to do.
@@ -107,6 +108,8 @@ pub(crate) enum EventKind {
         body: Vec<u8>,
         is_undoable: bool,
     },
+    /// The commit of a restore, which needs more of the service than events.
+    Restore(Box<Backup>),
 }
 
 impl Events {
@@ -123,12 +126,13 @@ impl Events {
 
     /// Whether the events are all that their entry does. Otherwise another command of that entry follows.
     pub(crate) fn complete_entry(&self) -> bool {
-        matches!(self.kind, EventKind::Tick | EventKind::Configure { .. })
+        matches!(self.kind, EventKind::Tick | EventKind::Configure { .. } | EventKind::Restore(_))
     }
 
-    /// Passes the events to `handle`. A malformed configuration only advances the time.
-    pub(crate) fn for_each(&self, mut handle: impl FnMut(Event<'_>)) {
-        let cluster = self.cluster;
+    /// Passes the events to the service. A malformed configuration only advances the time.
+    pub(crate) fn deliver(&self, service: &mut impl Service) {
+        let (cluster, context) = (self.cluster, &self.context());
+        let mut handle = |event: Event<'_>| service.handle_event(context, event);
         match self.kind {
             EventKind::Caller(caller) => handle(Event::Caller { cluster, caller }),
             EventKind::Opened(session, client) => {
@@ -145,8 +149,28 @@ impl Events {
                 }
                 handle(parse_configure(body).unwrap_or(Event::Tick { cluster }));
             }
+            EventKind::Restore(ref backup) => restore(service, context, cluster, backup),
         }
     }
+}
+
+/// Replaces the service's state, and keeps the version and the settings in force (HC31).
+///
+/// # Panics
+///
+/// If the service cannot load the backup. That stops the service, because other nodes may have loaded it.
+#[cold]
+fn restore(service: &mut dyn Service, context: &Context, cluster: u64, backup: &Backup) {
+    let in_force = service.machine_info().map(|it| (it.status().version, it.settings().to_owned()));
+    service.handle_event(context, Event::Restoring);
+    let head = load(service, backup).unwrap_or_else(|error| {
+        panic!(
+            "log entry {} restores a backup that the service cannot load: {error}",
+            context.index
+        )
+    });
+    let in_force = in_force.as_ref().map(|(version, settings)| (*version, settings.as_str()));
+    adopt(service, context, (cluster, &head), in_force);
 }
 
 /// The body of an entry that configures the service: the version in two bytes, then 0, or 1 and the settings.

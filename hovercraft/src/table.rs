@@ -34,6 +34,7 @@ use crate::copies::Reach;
 use crate::entry::{EntryKind, Request};
 use crate::limits::Limits;
 use crate::log_time::micros;
+use crate::restore::Restores;
 use crate::verdict::Verdict;
 
 mod decision;
@@ -48,6 +49,7 @@ mod order;
 mod ordered;
 mod plain;
 mod plain_ring;
+mod restores;
 mod session;
 mod sessions;
 mod slots;
@@ -73,6 +75,8 @@ pub struct Table {
     pub(crate) access: Option<Arc<[u8]>>,
     /// The protocol level of the last upgrade entry (HC14), or 0.
     level: u16,
+    /// It is no part of the image. A snapshot has it after the replies.
+    pub(crate) restores: Box<Restores>,
 }
 
 /// Until when nothing expires, under which limits.
@@ -100,6 +104,10 @@ impl Frozen {
         Some(self.0.slots.index(Slot::from_u32(number)))
     }
 
+    pub(crate) fn restores(&mut self) -> &mut Restores {
+        &mut self.0.restores
+    }
+
     /// The fingerprint of the body whose reply is in the slot; zero = not known.
     pub(crate) fn fingerprint(&self, slot: Slot) -> u64 {
         self.0.slots.fingerprint(slot)
@@ -119,6 +127,7 @@ impl Table {
             slots: Slots::default(),
             access: None,
             level: 0,
+            restores: Box::default(),
         }
     }
 
@@ -293,6 +302,7 @@ impl Table {
             slots: self.slots.freeze(),
             access: self.access.clone(),
             level: self.level,
+            restores: self.restores.clone(),
         })
     }
 
@@ -360,6 +370,7 @@ impl Table {
         };
         let until_us =
             next(self.plain.oldest_us(), window_us).min(next(self.sessions.oldest_us(), expiry_us));
+        let until_us = until_us.min(self.restores.expire(self.log_time_us));
         let Limits { plain_window, session_expiry, .. } = *limits;
         self.quiet = Quiet { until_us, plain_window, session_expiry };
     }

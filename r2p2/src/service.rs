@@ -248,6 +248,11 @@ impl<S: NextPiece> Pieces<S> {
     pub fn source(&self) -> &S {
         &self.source
     }
+
+    /// The same, for a change.
+    pub fn source_mut(&mut self) -> &mut S {
+        &mut self.source
+    }
 }
 
 impl<S: NextPiece> Snapshot for Pieces<S> {

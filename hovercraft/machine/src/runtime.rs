@@ -163,10 +163,15 @@ impl<M: Machine> Runtime<M> {
     #[inline]
     fn enter_cluster(&mut self, cluster: u64) {
         if self.env.cluster != cluster {
-            self.env.cluster = cluster;
-            for (session, _) in self.sessions.sorted_by(|&(session, _)| session) {
-                self.close(session, CloseReason::Restored);
-            }
+            self.end_sessions(cluster);
+        }
+    }
+
+    #[cold]
+    fn end_sessions(&mut self, cluster: u64) {
+        self.env.cluster = cluster;
+        for (session, _) in self.sessions.sorted_by(|&(session, _)| session) {
+            self.close(session, CloseReason::Restored);
         }
     }
 
@@ -396,6 +401,13 @@ impl<M: Machine> Service for Runtime<M> {
             Event::Skipped { is_request } => self.skip(context, is_request),
             Event::Renumbered { backup } if self.env.version > 0 => {
                 self.env.streams.skip_indexes(backup, context.index);
+            }
+            Event::Restored { cluster, backup } if self.env.version > 0 => {
+                self.begin(context);
+                self.env.streams.skip_indexes(backup, context.index);
+                if self.tracks_clients() {
+                    self.end_sessions(cluster);
+                }
             }
             _ if !self.tracks_clients() => {} // R2
             Event::Caller { cluster, caller } => {

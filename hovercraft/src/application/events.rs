@@ -48,7 +48,7 @@ impl<S: Service + 'static> Application<S> {
             return; // A3
         }
         let (context, service) = (&events.context(), &mut self.service);
-        let handle = || events.for_each(|event| service.handle_event(context, event));
+        let handle = || events.deliver(service);
         // A machine that survives a panic in a callback does not pass it on.
         self.stopped = catch_unwind(AssertUnwindSafe(handle)).is_err();
         self.counters.panics += u64::from(self.stopped);

@@ -72,6 +72,7 @@ mod progress;
 mod reads;
 mod replication;
 mod rotation;
+mod restore;
 mod scheduler;
 mod settings;
 mod status;
@@ -102,6 +103,8 @@ use reads::Reads;
 use replication::Replication;
 #[doc(hidden)]
 pub use rotation::RotationStatus;
+use restore::Hold;
+pub use restore::RestoreRefusal;
 use scheduler::Scheduler;
 pub use settings::{Mode, Settings};
 pub use status::{Counters, Gauges, ProtocolState, Queue, Role, Standing, Status};
@@ -129,6 +132,8 @@ pub struct Replica {
     monitor: Monitor,
     scheduler: Scheduler,
     keys: Keys,
+    /// Set while this leader holds writes for a restore.
+    hold: Option<Hold>,
 
     // Shared by all modules.
     settings: Settings,
@@ -173,6 +178,7 @@ impl Replica {
             monitor: Monitor::new(&settings, now),
             scheduler: Scheduler::new(&settings, now),
             keys: Keys::new(&settings),
+            hold: None,
             inlining: Inlining::of(settings.mode),
             core: membership::no_member(&settings, now),
             meta: LogMeta::new(settings.log_entries as usize),

@@ -17,7 +17,9 @@
 //! ```text
 //! "HCSNAP01" · head: length 4, then cluster id 8 · known in term 8 · index 8 · term 8 · last stamp 8 · configuration
 //! table: length 8, then as in `table::image`
-//! kept replies: for each 1 · slot 4 · index 8 · reported 8 · result 1 · detail 8 · length 4 · bytes; then 0
+//! kept replies: for each 1 · slot 4 · index 8 · reported 8 · result 1 · detail 8 · length 4 · bytes
+//! restores, if any: 2 · upload 40 · last restore 40; then for each chunk of the upload 3 · length 4 · bytes
+//! then 0
 //! service: blocks, each length 4 and bytes; then length 0
 //! hash 8: SipHash-1-3 with key zero of everything before it
 //! ```
@@ -46,6 +48,7 @@ mod beginning;
 pub mod build;
 pub(crate) mod fetch;
 mod inspect;
+mod load;
 mod reader;
 pub(crate) mod serve;
 pub mod take;
@@ -56,6 +59,7 @@ pub use beginning::Beginning;
 pub use build::{ApplicationPart, Built, NetworkPart, Unwanted, build, build_unverified};
 pub use fetch::Part;
 pub use inspect::{Front, Summary, front, inspect, verify};
+pub use load::{adopt, load};
 pub use serve::BLOCK_LEN;
 pub use take::{Start, Taken};
 
@@ -69,6 +73,10 @@ const AFTER_PANIC: [u8; 8] = *b"HCSNAP02";
 
 /// The stream number of an operator's snapshot. No node's request uses it.
 pub const OPERATORS: u64 = 0;
+
+/// What precedes the record of restores, and each chunk of its upload.
+const RESTORES: u8 = 2;
+const UPLOADED: u8 = 3;
 
 /// Longest block of a service's bytes.
 const BLOCK: usize = 64 << 10;

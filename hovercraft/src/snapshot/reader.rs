@@ -7,9 +7,10 @@ use r2p2::service::Snapshot;
 use raft_core::ids::LogIndex;
 use siphasher::sip::SipHasher13;
 
-use super::{AFTER_PANIC, BLOCK, MAGIC, SnapshotError, SnapshotHead};
+use super::{AFTER_PANIC, BLOCK, MAGIC, RESTORES, SnapshotError, SnapshotHead, UPLOADED};
 use crate::application::kept::{Kept, KeptResult};
 use crate::limits::Limits;
+use crate::restore::{CHUNK_MAX, Restores};
 use crate::table::{Slot, Table};
 use crate::wire::configuration::CONFIGURATION_MAX;
 
@@ -58,7 +59,7 @@ impl<'a> Reader<'a> {
         Ok(Table::restore(&image, limits, seed)?)
     }
 
-    /// P2. Hands each kept reply to `keep`, and gives the table the fingerprints of their bodies.
+    /// P2. Hands each kept reply to `keep`, and gives the table the fingerprints of their bodies and its restores.
     pub(super) fn kept(
         &mut self,
         table: &mut Table,
@@ -88,8 +89,27 @@ impl<'a> Reader<'a> {
         for (slot, fingerprint) in fingerprints {
             table.restore_fingerprint(slot, fingerprint);
         }
-        let ended = self.array()? == [0];
-        self.check(ended)
+        match self.array()? {
+            [RESTORES] => self.restores().map(|restores| *table.restores = restores),
+            [end] => self.check(end == 0),
+        }
+    }
+
+    fn restores(&mut self) -> Result<Restores, SnapshotError> {
+        let mut words = [[0; Restores::WORDS / 2]; 2];
+        for word in words.as_flattened_mut() {
+            *word = u64::from_be_bytes(self.array()?);
+        }
+        let mut restores = Restores::from_words(words);
+        loop {
+            let [kind] = self.array()?;
+            if kind != UPLOADED {
+                return self.check(kind == 0).map(|()| restores);
+            }
+            let len = u32::from_be_bytes(self.array()?);
+            let chunk = self.bytes(len.into(), CHUNK_MAX as u64)?;
+            self.check(restores.upload.as_mut().is_some_and(|upload| upload.push(&chunk)))?;
+        }
     }
 
     /// Gives `take` the service's bytes, which it must read to their end; how many they are.

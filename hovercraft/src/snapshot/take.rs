@@ -9,8 +9,9 @@ use raft_core::ids::LogIndex;
 use siphasher::sip::SipHasher13;
 
 use super::reader::kept_len_max;
-use super::{BLOCK, SnapshotHead};
+use super::{BLOCK, RESTORES, SnapshotHead, UPLOADED};
 use crate::application::kept::{KeptReplies, KeptResult};
+use crate::restore::Restores;
 use crate::table::{Frozen, Slot, Table};
 
 /// The network half's part: goes through the ring to the application half, which is at its index by then (P1).
@@ -46,6 +47,8 @@ enum Stage {
     Front,
     /// The next slot.
     Kept(usize),
+    /// The next chunk of an upload.
+    Upload(usize),
     Service,
     Hash,
     End,
@@ -86,6 +89,13 @@ impl Taken {
     pub fn head(&self) -> &SnapshotHead {
         &self.pieces.source().head
     }
+
+    /// Leaves out the record of restores with its upload, which only a replica needs. Call it before the first read.
+    pub fn make_backup(&mut self) {
+        if let Some(table) = &mut self.pieces.source_mut().table {
+            *table.restores() = Restores::default();
+        }
+    }
 }
 
 impl NextPiece for Parts {
@@ -101,6 +111,7 @@ impl NextPiece for Parts {
                     self.stage = Stage::Kept(0);
                 }
                 Stage::Kept(next) => self.stage_kept(next, piece),
+                Stage::Upload(next) => self.stage_upload(next, piece),
                 Stage::Service => self.stage_service(piece),
                 Stage::Hash => {
                     piece.extend(self.hasher.finish().to_be_bytes());
@@ -119,10 +130,15 @@ impl Parts {
     #[allow(clippy::expect_used, reason = "P2: without it a node would repeat what was done")]
     fn stage_kept(&mut self, next: usize, piece: &mut Vec<u8>) {
         let Some(index) = self.table.as_ref().and_then(|table| table.index_at(next)) else {
-            piece.push(0);
-            self.table = None;
+            let restores = self.table.as_mut().map(|table| &*table.restores());
+            if let Some(restores) = restores.filter(|it| **it != Restores::default()) {
+                piece.push(RESTORES);
+                piece.extend(
+                    restores.to_words().as_flattened().iter().flat_map(|it| it.to_be_bytes()),
+                );
+            }
             self.kept = KeptReplies::default();
-            self.stage = Stage::Service;
+            self.stage = Stage::Upload(0);
             return;
         };
         self.stage = Stage::Kept(next + 1);
@@ -153,6 +169,19 @@ impl Parts {
         out.extend(u64::to_be_bytes(number_of_it));
         out.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
         out.extend(bytes);
+    }
+
+    fn stage_upload(&mut self, next: usize, piece: &mut Vec<u8>) {
+        let upload = self.table.as_mut().and_then(|table| table.restores().upload.as_ref());
+        if let Some(chunk) = upload.and_then(|upload| upload.backup.chunk(next)) {
+            piece.push(UPLOADED);
+            piece.extend(u32::try_from(chunk.len()).unwrap_or(u32::MAX).to_be_bytes());
+            piece.extend(chunk);
+            self.stage = Stage::Upload(next + 1);
+        } else {
+            piece.push(0);
+            (self.table, self.stage) = (None, Stage::Service);
+        }
     }
 
     fn stage_service(&mut self, piece: &mut Vec<u8>) {

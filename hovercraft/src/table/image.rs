@@ -138,7 +138,8 @@ impl Reader<'_> {
         let slots = self.slots()?;
         let access =
             if self.offset == self.bytes.len() { None } else { Some(self.access()?.into()) };
-        Some(Table { log_time_us, quiet: Quiet::default(), plain, sessions, slots, access, level })
+        let (quiet, restores) = (Quiet::default(), Box::default());
+        Some(Table { log_time_us, quiet, plain, sessions, slots, access, level, restores })
     }
 
     /// All that is left.

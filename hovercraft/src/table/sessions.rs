@@ -89,6 +89,13 @@ impl Sessions {
         self.free.push(place);
     }
 
+    /// Forgets all sessions.
+    pub(super) fn close_all(&mut self, slots: &mut Slots) {
+        while let Some(oldest) = self.order.first() {
+            self.close(oldest, slots);
+        }
+    }
+
     /// Forgets the sessions of which the log said nothing for `expiry_us`.
     pub(super) fn expire(&mut self, now_us: u64, expiry_us: u64, slots: &mut Slots) {
         while let Some(oldest) = self.order.first() {

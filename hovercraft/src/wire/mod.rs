@@ -91,6 +91,7 @@ pub const VERSION: u8 = 1;
 /// - 7 adds message 35, which tells a follower that its disk was rolled back.
 ///   Its messages 36 and 37 check the retries of reads. Its nodes can undo a change of the service's version.
 /// - 8 adds keys that HKDF derives. Its upgrade entry enables them.
+///   It also enables the entries of a restore.
 pub const PROTOCOL: u16 = 8;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.
@@ -101,6 +102,9 @@ pub(crate) const FAST_HASHES: u16 = 6;
 
 /// The protocol level that introduced keys that HKDF derives.
 pub(crate) const HKDF_KEYS: u16 = 8;
+
+/// The protocol level that introduced restores into a running cluster.
+pub(crate) const ONLINE_RESTORES: u16 = 8;
 
 /// The level to which this release upgrades a cluster: the last one that changed entries or how they are applied.
 pub(crate) const NEWEST_RULES: u16 = HKDF_KEYS;

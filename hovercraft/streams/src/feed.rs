@@ -6,6 +6,8 @@
 //! Invariants:
 //! - F1. Every number that the position passes was sent, was left out by the filter, or lies in a gap that was sent.
 //! - F2. A progress record never names the index of an event that is still to be sent.
+//! - F3. A restore reuses the numbers of the events that it discards. A position in the discarded history
+//!   ends its feed, and a mirror that has not reached a cursor's index sends no events after it.
 
 use planted::Bug;
 use r2p2::signed::KeyId;
@@ -38,6 +40,8 @@ pub struct Feed {
     position: Position,
     /// Whether the listener has been told where it starts.
     has_begun: bool,
+    /// The log index of the history to which the position belongs (F3).
+    reached: u64,
 }
 
 impl Feed {
@@ -60,7 +64,8 @@ impl Feed {
             Start::After(it) => Position { generation: it.generation, number: it.number },
             _ => Position::default(),
         };
-        Ok(Self { listen, key, position, has_begun: false })
+        let reached = if let Start::After(cursor) = listen.start { cursor.index } else { 0 };
+        Ok(Self { listen, key, position, has_begun: false, reached })
     }
 
     /// The ID of its stream.
@@ -79,10 +84,18 @@ impl Feed {
             self.listen.start = Start::AfterIndex(mirror.applied);
         }
         let (stream, generation) = (self.open_stream(mirror), self.position.generation);
+        let reached = self.reached;
+        let is_behind =
+            mirror.applied < reached && stream.is_none_or(|it| it.last_index() < reached);
+        self.reached = reached.max(mirror.applied);
         match stream {
             Some(stream) if !stream.options.admits(self.key) => {
                 return end(End::Forbidden, "the stream is only for another client key", out);
             }
+            _ if generation > 0 && mirror.streams.is_skipped(reached) => {
+                return end(End::Closed, "", out); // F3
+            }
+            _ if is_behind => {} // F3
             Some(stream) if generation == 0 => self.resolve(mirror, stream, out),
             // Otherwise this node has not applied the opening yet.
             None if (1..=mirror.streams.totals.opened).contains(&generation) => {
@@ -98,7 +111,7 @@ impl Feed {
             }
             _ => {}
         }
-        let stream = stream.filter(|_| self.position.generation > 0);
+        let stream = stream.filter(|_| self.position.generation > 0 && !is_behind);
         if let Some(stream) = stream {
             self.skip_dropped(stream, out);
         }

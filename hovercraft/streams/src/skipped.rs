@@ -30,6 +30,8 @@ impl Streams {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{End, Record};
+    use crate::{Feed, Listen, Mirror, Start};
 
     #[test]
     fn only_the_indexes_inside_a_range_are_skipped() {
@@ -37,5 +39,33 @@ mod tests {
         streams.skip_indexes(3, 6);
         streams.skip_indexes(8, 10);
         assert_eq!((0..12).filter(|&it| streams.is_skipped(it)).collect::<Vec<_>>(), [4, 5, 9]);
+    }
+
+    #[test]
+    fn f3_a_cursor_gets_no_events_of_another_history() {
+        let state = |events: &[u64]| {
+            let mut streams = Streams::default();
+            streams.open(1, StreamOptions::newest(1_000)).unwrap();
+            events.iter().for_each(|&index| _ = streams.emit(1, index, b"", &[]).unwrap());
+            streams.commit();
+            streams
+        };
+        let (old, mut new) = (state(&[2, 4, 5]), state(&[2, 7, 8]));
+        new.skip_indexes(3, 6);
+        // The index of the first event after the second one of `origin`, or the end of the feed.
+        let next = |origin: &Streams, mirror: &Mirror| {
+            let listen = Listen::stream(1).start(Start::After(origin.events(9, 1)[1].cursor));
+            let mut out = Vec::new();
+            Feed::new(listen, 9, None).unwrap().fill(mirror, 1_000, &mut out);
+            let mut bytes = &out[..];
+            core::iter::from_fn(|| Record::take(&mut bytes)).find_map(|record| match record {
+                Record::Event { index, .. } => Some(Ok(index)),
+                Record::End(end, _) => Some(Err(end)),
+                _ => None,
+            })
+        };
+        let (behind, restored) = (old.mirror(5), new.mirror(8));
+        assert_eq!([next(&old, &behind), next(&new, &restored)], [Some(Ok(5)), Some(Ok(8))]);
+        assert_eq!([next(&old, &restored), next(&new, &behind)], [Some(Err(End::Closed)), None]);
     }
 }

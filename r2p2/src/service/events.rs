@@ -21,7 +21,7 @@ pub const SETTINGS_MAX: usize = 4 << 10;
 pub enum Event<'a> {
     /// The next request comes from this client. This changes no replicated state.
     Caller {
-        /// The ID of the cluster. It changes when a backup is restored, which ends all sessions.
+        /// The ID of the cluster. It changes at a bootstrap from a backup, which ends all sessions.
         cluster: u64,
         /// The client.
         caller: Caller,
@@ -69,6 +69,16 @@ pub enum Event<'a> {
     /// The [`Self::Configure`] that follows in the same entry keeps the old version and settings, if the service panics
     /// there and survives.
     Undoable,
+    /// An operator restores a backup into the running cluster. `restore` and [`Self::Restored`] follow in this entry.
+    /// A node replaces the instance here, so that `restore` starts from an empty state.
+    Restoring,
+    /// The state is now that of a backup, and all sessions have ended.
+    Restored {
+        /// The ID of the cluster, which has not changed.
+        cluster: u64,
+        /// The last index whose effects the state has. It is 0 for a backup of another cluster.
+        backup: u64,
+    },
 }
 
 /// The client that sent a request. Comparisons ignore its permission, which belongs to one request.

@@ -18,6 +18,7 @@ use raft_core::ids::LogIndex;
 use super::{Mode, Replica, Settings};
 use crate::audit::AuditEntry;
 use crate::limits::Limits;
+use crate::restore::Backup;
 use crate::table::{Slot, Table};
 
 mod commands;
@@ -160,6 +161,11 @@ impl Dispatch {
     /// Renews all sessions without an entry, in mode `unreplicated` (HC29).
     pub(super) fn renew_sessions(&mut self, stamp_us: u64) {
         self.table.renew_sessions(stamp_us);
+    }
+
+    /// Applies an entry of a restore. Returns the backup if the entry commits it (HC31).
+    pub(super) fn decide_restore(&mut self, index: LogIndex, body: &[u8]) -> Option<Backup> {
+        self.table.decide_restore(index, body)
     }
 
     /// Installs the tables of a snapshot, and returns the old ones.

@@ -76,6 +76,10 @@ impl Replica {
 
     #[cold]
     fn transfer_from_full(&mut self, now: Instant) {
+        // HC31c: the service is busy with the operator's snapshot, and another leader would have to take it again.
+        if self.holds_writes(now) {
+            return;
+        }
         // A new leader first has to answer the members that want to stop (HC11e). Otherwise it could return leadership
         // to such a member forever.
         // An overload fills the queue of every leader, so one whose service keeps up stays for longer.

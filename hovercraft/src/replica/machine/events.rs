@@ -64,7 +64,7 @@ impl Replica {
         self.command(self.events(index, stamp_us, EventKind::Caller(caller)));
     }
 
-    /// Dispatches a tick or a configuration. An ordinary service gets them too, and stops at a configuration.
+    /// Dispatches a tick, a configuration or a restore. An ordinary service stops at a configuration.
     #[inline(never)]
     pub(in crate::replica) fn dispatch_for_service(
         &mut self,
@@ -78,6 +78,10 @@ impl Replica {
             ServiceEntry::Configure => {
                 EventKind::Configure { body: body.to_vec(), is_undoable: number & UNDOABLE != 0 }
             }
+            ServiceEntry::Restore => match self.dispatch.decide_restore(index, body) {
+                Some(backup) => EventKind::Restore(Box::new(backup)),
+                None => return,
+            },
         };
         self.give(index, self.events(index, stamp_us, kind), None);
     }

@@ -24,7 +24,7 @@ struct Burst {
     /// A request that has arrived after these times, local and in the log, has not expired (HC8).
     young_after_ns: u64,
     young_from_us: u64,
-    /// Whether ordered sessions, detours or the write throttle can affect a request.
+    /// Whether ordered sessions, detours, the write throttle or a restore can affect a request.
     has_rules: bool,
     /// Whether the last choice of a replier has failed.
     lacks_replier: bool,
@@ -94,7 +94,8 @@ impl Replica {
             young_from_us: self.heard.passed_us().saturating_add(1).saturating_sub(micros(expiry)),
             has_rules: self.dispatch.table().has_ordered_sessions()
                 || self.intake.affects_ordering()
-                || self.catch_up.is_throttling(),
+                || self.catch_up.is_throttling()
+                || self.hold.is_some(),
             lacks_replier: false,
             passed: 0,
         };
@@ -195,6 +196,9 @@ impl Replica {
         let is_judged = self.intake.checks_access() || origin.client.key().is_some();
         let kind = if is_judged { self.permitted(now, at) } else { Some(origin.kind) };
         let kind = kind.ok_or(NotNow::Skip)?;
+        if self.hold.is_some() && self.is_held(now, kind) {
+            return Err(NotNow::Skip);
+        }
         if self.catch_up.is_throttling() && !self.may_append(now) {
             return Err(NotNow::Stop);
         }

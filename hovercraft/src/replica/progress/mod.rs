@@ -263,7 +263,8 @@ impl Replica {
     /// Whether this leader has uncommitted entries, or requests that it could order.
     fn has_pending_work(&self) -> bool {
         self.core.commit() < self.core.last_index()
-            || self.store.next_waiting(None).is_some_and(|at| self.store.is_orderable(at))
+            || (self.store.next_waiting(None).is_some_and(|at| self.store.is_orderable(at))
+                && self.writes_held_since().is_none())
             || Bug::IdleIsStall.is_planted()
     }
 
