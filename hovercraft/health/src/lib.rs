@@ -12,6 +12,7 @@
 //!
 //!   node:     a signal, and the replica's status ─► Shutdown
 //!   tool:     the nodes' keys ─► the next step of a rotation
+//!   tool:     the leader's record of restores ─► Restore
 //!   observer: the positions of its sources ─► Feed
 //! ```
 //!
@@ -62,6 +63,8 @@ pub mod remedy;
 pub mod report;
 #[doc(hidden)]
 pub mod rotation;
+#[doc(hidden)]
+pub mod restore;
 #[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]

@@ -123,6 +123,16 @@ impl<W: Workload> Cluster<W> {
         self.wait_for("replies", |it| it.clients[client].answered() >= 10)
     }
 
+    /// Takes a node's snapshot, as `hovercraft-ctl snapshot save` does. `None` if the node refuses or is slow.
+    pub fn save_backup(&mut self, node: u8) -> Result<Option<Vec<u8>>, Violation> {
+        let one = self.node_mut(node);
+        (one.courier.for_operator, one.touched) = (None, true);
+        if one.replica.save_snapshot().is_ok() {
+            self.run_while(ms(100), |it| it.node(node).courier.for_operator.is_none())?;
+        }
+        Ok(self.node_mut(node).courier.for_operator.take().map(|(_, bytes)| bytes))
+    }
+
     /// Partitions these nodes from the other nodes. Clients reach both sides.
     pub fn cut_off(&mut self, side: &[u8]) {
         for other in (1..=self.knobs.nodes).filter(|other| !side.contains(other)) {

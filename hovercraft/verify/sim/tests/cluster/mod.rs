@@ -18,6 +18,7 @@ mod power;
 mod remedies;
 mod repairs;
 mod replays;
+mod restores;
 mod returns;
 mod rolling;
 mod rotation;
