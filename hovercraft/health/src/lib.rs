@@ -62,9 +62,9 @@ pub mod readiness;
 pub mod remedy;
 pub mod report;
 #[doc(hidden)]
-pub mod rotation;
-#[doc(hidden)]
 pub mod restore;
+#[doc(hidden)]
+pub mod rotation;
 #[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! A blocking HTTP/1.1 client for the admin endpoints of nodes and switches.
 //!
-//! It sends one request without a body per connection, and reads the response until the server closes the connection.
+//! It sends one request per connection, and reads the response until the server closes the connection.
 //! Every step has a timeout. Redirects and chunked encoding are not supported, because no admin endpoint uses them.
 #![forbid(unsafe_code)]
 
@@ -56,7 +56,7 @@ pub enum Error {
     },
 }
 
-/// A request without a body.
+/// A request.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Request<'a> {
@@ -70,6 +70,7 @@ pub struct Request<'a> {
     deadline: Option<Instant>,
     body_max: u64,
     key: Option<&'a MacKey>,
+    body: &'a [u8],
 }
 
 /// A complete response with status 200.
@@ -105,12 +106,18 @@ impl<'a> Request<'a> {
             deadline: None,
             body_max: BODY_MAX,
             key: None,
+            body: &[],
         }
     }
 
     /// Sets additional headers.
     pub fn headers(self, headers: &'a [(&'a str, &'a str)]) -> Self {
         Self { headers, ..self }
+    }
+
+    /// Sets the body. It is sent when the server responds with `100 Continue`.
+    pub fn body(self, body: &'a [u8]) -> Self {
+        Self { body, ..self }
     }
 
     /// Uses TLS if this key comes from a cluster.ron with `encryption`. Only a node that has the key can then answer.
@@ -160,11 +167,16 @@ impl<'a> Request<'a> {
     fn exchange(&self, out: Option<&mut dyn Write>) -> Result<Response, Error> {
         let mut stream = self.open()?;
         let mut buffer = vec![0; if out.is_some() { 256 << 10 } else { 16 << 10 }];
-        let mut start = Vec::new();
+        let (mut start, mut unsent) = (Vec::new(), self.body);
         let (status, mut response) = loop {
             let len = self.read(&mut stream, &mut buffer).map_err(Error::Io)?;
             start.extend_from_slice(&buffer[..len]);
             match parse(&start)? {
+                Some((100, rest)) if !unsent.is_empty() => {
+                    start = rest.body;
+                    let sent = stream.write_all(core::mem::take(&mut unsent));
+                    sent.and_then(|()| stream.flush()).map_err(Error::Io)?;
+                }
                 Some(parsed) => break parsed,
                 None if len == 0 => return Err(Error::Invalid("the headers are incomplete")),
                 None => {}
@@ -198,7 +210,14 @@ impl<'a> Request<'a> {
         for (name, value) in self.headers {
             head.extend([name, ": ", value, "\r\n"]);
         }
-        head.push_str("Connection: close\r\nContent-Length: 0\r\n\r\n");
+        if !self.body.is_empty() {
+            head.push_str("Expect: 100-continue\r\n");
+        }
+        head.extend([
+            "Connection: close\r\nContent-Length: ",
+            &self.body.len().to_string(),
+            "\r\n\r\n",
+        ]);
         stream.socket().set_write_timeout(Some(timeout)).map_err(Error::Io)?;
         stream.write_all(head.as_bytes()).map_err(Error::Io)?;
         Ok(stream)
@@ -229,7 +248,8 @@ impl<'a> Request<'a> {
     fn responds_to_probe(&self) -> bool {
         let has_time = self.deadline.is_none_or(|end| Instant::now() < end);
         self.probe.filter(|_| has_time).is_some_and(|target| {
-            let probe = Self { method: "GET", target, headers: &[], probe: None, ..*self };
+            let probe =
+                Self { method: "GET", target, headers: &[], probe: None, body: &[], ..*self };
             matches!(probe.read_timeout(self.timeout).send(), Ok(_) | Err(Error::Status { .. }))
         })
     }

@@ -71,8 +71,8 @@ mod planted_bugs;
 mod progress;
 mod reads;
 mod replication;
-mod rotation;
 mod restore;
+mod rotation;
 mod scheduler;
 mod settings;
 mod status;
@@ -101,10 +101,10 @@ use progress::Monitor;
 pub use progress::{Progress, Stall};
 use reads::Reads;
 use replication::Replication;
-#[doc(hidden)]
-pub use rotation::RotationStatus;
 use restore::Hold;
 pub use restore::RestoreRefusal;
+#[doc(hidden)]
+pub use rotation::RotationStatus;
 use scheduler::Scheduler;
 pub use settings::{Mode, Settings};
 pub use status::{Counters, Gauges, ProtocolState, Queue, Role, Standing, Status};

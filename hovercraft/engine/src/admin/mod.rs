@@ -27,6 +27,7 @@
 //! | `/clients` | the access list: `who`, `key` (the key's ID) and `may`. An empty list allows all clients |
 //! | `/clients/keys` | [`crate::admin_client::responses::KeyRecord`] |
 //! | `/observers` | this member's record of observers (`observers.rs`) |
+//! | `/restore` | `hovercraft_health::restore::Status`: the current upload and the last restore |
 //! | `/members` | [`crate::report::Members`] |
 //!
 //! # Commands
@@ -49,6 +50,8 @@
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
 //!   `trial` appends the result of a trial restore (`storage/backup/trailer.rs`).
+//! - `POST /restore/S?id=N` takes a step of a restore (`restore.rs`). S is `begin`, `upload`, `check`, `hold`, `commit`
+//!   or `cancel`.
 //! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
 //! - `POST /observers/remove?address=A` forgets an observer. `POST /observers/merge?entries=HEX` takes another member's
 //!   record, and needs the cluster key itself.
@@ -97,6 +100,7 @@ mod overview;
 mod progress_metrics;
 mod rdma;
 mod reconfigure;
+mod restore;
 mod routes;
 mod service;
 pub(crate) mod snapshot;

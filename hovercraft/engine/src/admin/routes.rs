@@ -20,7 +20,7 @@ use super::noticed::Notices;
 use super::observers::RecordKeeper;
 use super::overview::{self, Overview};
 use super::snapshot::from_snapshot;
-use super::{keys, log, members, metrics};
+use super::{keys, log, members, metrics, restore};
 use crate::admin_client::hex;
 use crate::admin_client::responses::IssuedChallenge;
 use crate::admin_client::trace::{self, REQUESTS_MAX};
@@ -35,7 +35,7 @@ use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, writ
 use crate::shipping::Shipping;
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 23] = [
+const QUERIES: [&str; 24] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -56,12 +56,13 @@ const QUERIES: [&str; 23] = [
     "/clients/keys",
     "/members",
     "/observers",
+    "/restore",
     "/limits",
     "/service",
     "/progress",
 ];
 
-/// Paths of commands, apart from those below `/members/`.
+/// Paths of commands, apart from those below `/members/` and `/restore/`.
 const COMMANDS: [&str; 16] = [
     "/transfer",
     "/reload",
@@ -107,8 +108,10 @@ impl Respond for Routes {
 
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         let change = request.path.strip_prefix("/members/");
+        let step = request.path.strip_prefix("/restore/");
         let commands = COMMANDS.contains(&request.path)
             || keys::PATHS.contains(&request.path)
+            || step.is_some_and(|step| restore::STEPS.contains(&step))
             || change.is_some_and(|what| members::WHAT.contains(&what));
         let known = commands || QUERIES.contains(&request.path);
         let method = if commands { "POST" } else { "GET" };
@@ -172,6 +175,7 @@ impl Respond for Routes {
                 keys::answer((self.guard(), self.handle.plan(), &self.handle), request)
                     .unwrap_or_else(|refused| refused)
             }
+            path if path.starts_with("/restore") => self.restore(request).unwrap_or_else(|it| it),
             _ => self.change(request).unwrap_or_else(|refused| refused),
         };
         write(out, &answer)

@@ -68,6 +68,7 @@ pub(crate) fn stream(
     out: &mut impl Write,
 ) -> io::Result<()> {
     tracing::info!("a snapshot is being saved for the operator");
+    taken.make_backup();
     // Lowering the priority is safe, because the thread ends with this request.
     ffi::lower_priority();
     let mut block = vec![0; BLOCK_LEN];

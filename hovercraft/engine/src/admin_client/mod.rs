@@ -9,6 +9,7 @@ pub mod health;
 pub mod limits;
 pub mod observers;
 pub mod responses;
+pub mod restore;
 pub mod rotation;
 pub mod sample;
 pub mod survey;

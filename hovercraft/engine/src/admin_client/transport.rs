@@ -130,7 +130,7 @@ pub(super) fn exchange(
     Ok(request.deadline(Instant::now() + timeout).send().map_err(convert)?.body)
 }
 
-fn convert(error: hovercraft_http::Error) -> AdminError {
+pub(super) fn convert(error: hovercraft_http::Error) -> AdminError {
     use hovercraft_http::Error;
     match error {
         Error::Connect(error) | Error::Io(error) => AdminError::of_stream(error),

@@ -29,7 +29,9 @@ use super::deputy::Deputy;
 use super::destinations::Destinations;
 use super::link::{Mailbox, Shared, Turn};
 use super::progress;
-use super::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
+use super::questions::{
+    AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, RestoreView, View,
+};
 use super::snapshot_io::SnapshotPort;
 use crate::access::{InForce, Publishing};
 use crate::service::machine::SharedStatus;
@@ -351,9 +353,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             let totals = replica.totals().collect();
             let _ = to.try_send(HalfTotals::new(totals, queue));
         }
-        NetworkQuestion::Audit(from, to) => {
-            let _ = to.try_send(audit_page(replica, from));
-        }
+        NetworkQuestion::Audit(from, to) => _ = to.try_send(audit_page(replica, from)),
         NetworkQuestion::HandOver(node, to) => {
             let _ = to.try_send(replica.hand_leadership_over(now, node));
         }
@@ -367,6 +367,9 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
         }
+        NetworkQuestion::Restores(to) => _ = to.try_send(RestoreView::of(replica)),
+        NetworkQuestion::Upload(to) => _ = to.try_send(replica.restores().1.upload.clone()),
+        NetworkQuestion::Restore(it, to) => _ = to.try_send(replica.request_restore(now, &it)),
         NetworkQuestion::Step(id, wish, to) => _ = to.try_send(replica.decide_step(now, id, wish)),
         NetworkQuestion::Verdicts(verdicts, to) => {
             replica.learn_verdicts(verdicts);
@@ -402,9 +405,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::MemberChange(wish, to) => {
             let _ = to.try_send(replica.wish(now, wish));
         }
-        NetworkQuestion::Snapshot(to) => {
-            let _ = to.try_send(replica.save_snapshot());
-        }
+        NetworkQuestion::Snapshot(to) => _ = to.try_send(replica.save_snapshot()),
         NetworkQuestion::Tail(to) => {
             let _ = to.try_send(Tail {
                 term: replica.status().term,

@@ -12,8 +12,9 @@ use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
     AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, RepairStatus,
-    Replica, RotationStatus, Rules, Status, StepFate, StepWish, Suspicions,
+    Replica, RestoreRefusal, RotationStatus, Rules, Status, StepFate, StepWish, Suspicions,
 };
+use hovercraft::restore::{Operation, Upload};
 use hovercraft::snapshot::Taken;
 use hovercraft::verdict::{Position, Verdicts};
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
@@ -56,6 +57,12 @@ pub(crate) enum NetworkQuestion {
     KeyUses(Sender<Vec<(KeyId, Duration)>>),
     /// Change the service's version, or its settings, or both. Replies with the index of the entry.
     Configure(u16, Option<String>, Sender<Result<LogIndex, ConfigureError>>),
+    /// The record of restores.
+    Restores(Sender<RestoreView>),
+    /// The backup that is being uploaded.
+    Upload(Sender<Option<Upload>>),
+    /// Take a step of a restore. Replies with the index at which it is in force.
+    Restore(Operation, Sender<Result<LogIndex, RestoreRefusal>>),
     /// The service is in a slow step. Replies with what the log says about it.
     Step(Position, StepWish, Sender<StepFate>),
     /// A snapshot that this node has fetched shows these verdicts. Acknowledged on receipt.
@@ -162,6 +169,21 @@ impl View {
             repair: replica.repair_status(),
             replay_floor: replica.replay_floor(),
         }
+    }
+}
+
+/// The state of restores at one point in time.
+#[derive(Clone, Debug)]
+pub(crate) struct RestoreView {
+    pub(crate) status: hovercraft_health::restore::Status,
+    /// The most bytes of a backup in one entry.
+    pub(crate) chunk_max: usize,
+}
+
+impl RestoreView {
+    pub(crate) fn of(replica: &Replica) -> Self {
+        let status = hovercraft_health::restore::Status::of(replica);
+        Self { status, chunk_max: replica.restore_chunk_max() }
     }
 }
 

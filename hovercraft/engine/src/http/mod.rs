@@ -1,6 +1,7 @@
-//! The subset of HTTP/1.1 that the admin endpoint needs: one request without a body per connection.
+//! The subset of HTTP/1.1 that the admin endpoint needs: one request per connection. Only an upload has a body.
 
 pub(crate) mod accept;
+mod body;
 pub(crate) mod clear_text;
 mod handoff;
 pub mod metrics;
@@ -66,6 +67,7 @@ pub struct Request<'a> {
     headers: Vec<httparse::Header<'a>>,
     /// Whether it came through TLS.
     pub(crate) is_encrypted: bool,
+    pub(crate) body: Vec<u8>,
 }
 
 /// A response whose body is in memory.
@@ -160,9 +162,12 @@ impl<'a> Request<'a> {
         };
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let headers = parsed.headers.to_vec();
-        let request = Self { method, target, path, query, headers, is_encrypted: false };
+        let request =
+            Self { method, target, path, query, headers, is_encrypted: false, body: Vec::new() };
         let body = request.header("content-length").is_some_and(|length| length != "0");
-        if body || request.header("transfer-encoding").is_some() {
+        if (body && body::permitted_len(&request).is_none())
+            || request.header("transfer-encoding").is_some()
+        {
             return Err(Answer::text(Status::ContentTooLarge, "requests must not have a body"));
         }
         Ok(request)
@@ -228,7 +233,10 @@ fn exchange(stream: &mut Stream, head: &[u8], routes: &impl Respond) -> io::Resu
             response.truncate(blank_line.map_or(0, |at| at + 4));
             return stream.write_all(&response);
         }
-        Ok(Ok(request)) => {
+        Ok(Ok(mut request)) => {
+            if let Some(len) = body::permitted_len(&request) {
+                request.body = body::read(stream, len)?;
+            }
             stream.socket().set_write_timeout(Some(write_timeout_of(request.path)))?;
             if request.path == "/log" {
                 tune(stream.socket())?;

@@ -30,6 +30,7 @@ use crate::os::ffi::Signals;
 use crate::os::notify;
 use crate::plan::start_error::StartFailure;
 use crate::plan::{self, Plan, features};
+use crate::service::Make;
 use crate::service::machine;
 use crate::service::steps::Steps;
 use crate::storage::backup::{Output, Written};
@@ -137,13 +138,15 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
         let plan = recovery.plan().map_err(|why| (WRONG, why))?;
         let known =
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
-        let data_dirs = DataDirs::Recovered(recovery.paths());
-        let make = || (known.make)(&plan.group, &data_dirs, Arc::clone(&plan.execution.steps) as _);
+        let (make, group) = (Arc::clone(&known.make), plan.group.clone());
+        let (data_dirs, steps) =
+            (DataDirs::Recovered(recovery.paths()), Arc::clone(&plan.execution.steps));
+        let make: Make<_> = Arc::new(move || make(&group, &data_dirs, Arc::clone(&steps) as _));
         let mut target = recovery.target().map_err(|why| (FAILED, why))?;
         let taken = recovery.execute(&plan, &make, &mut target).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken, &target).join("\n");
         // This tells the trials how to create their instance.
-        drop(known.factory_with(&plan, data_dirs));
+        drop(known.factory_with(&plan, DataDirs::Recovered(recovery.paths())));
         let written = output.write(
             taken,
             recovery.has_skips(),

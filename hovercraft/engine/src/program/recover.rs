@@ -22,7 +22,7 @@ use crate::observer::retained::{self, Retained};
 use crate::plan::{KeysIn, Plan, WithoutClientKeys};
 use crate::service::execution::{self, AnyService, Execution, Watched};
 use crate::service::machine::ServiceView;
-use crate::service::steps;
+use crate::service::{Make, steps};
 use crate::storage::disk::{OBSERVER_MODE, refuse_unconverted};
 use crate::storage::recovery::completeness;
 use crate::storage::replay::{Replay, new_halves, read_verdicts};
@@ -280,13 +280,14 @@ impl Recovery {
     pub(crate) fn execute(
         &self,
         plan: &Plan,
-        make: &dyn Fn() -> AnyService,
+        make: &Make<AnyService>,
         target: &mut Target,
     ) -> Result<Taken, String> {
         let Survivor { path, opened, .. } = self.chosen();
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
         let up_to = LogIndex::from_wire(target.last);
         let base = target.open_base(opened)?;
+        self.execution.trials.set_factory(Arc::clone(make));
         let make = || Watched::new(make(), &self.execution, &self.args.skip);
         let recorded = Recorded::load(path, &opened.survey, plan);
         let recorded = recorded
@@ -326,7 +327,8 @@ impl Recovery {
                 recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
             });
             replayed.map_err(|error| failed(&error))?;
-            let taken = replay.snapshot()?;
+            let mut taken = replay.snapshot()?;
+            taken.make_backup();
             let machine = ServiceView::of(replay.application.service(), target.last).machine;
             Ok::<_, String>((taken, machine.map_or(0, |it| it.change_index)))
         };

@@ -189,6 +189,17 @@ impl Watched {
         Ok(())
     }
 
+    /// Replaces the instance before the restore at this entry, which a recovery cannot skip (HC31).
+    #[cold]
+    fn begin_restore(&mut self, index: u64) {
+        tracing::info!(index, "loading the backup that an operator has restored");
+        self.skipped.retain(|&skipped| skipped != index);
+        self.execution.begin(index);
+        if let Some(make) = self.execution.trials.factory() {
+            self.service = make();
+        }
+    }
+
     /// Only a state machine learns of a skip.
     #[cold]
     fn report_skip(&mut self, context: &Context, is_request: bool) {
@@ -284,6 +295,9 @@ impl Service for Watched {
     /// A recovery does not leave out events, because a skipped timer would fire at the next entry.
     #[inline]
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        if matches!(event, Event::Restoring) {
+            return self.begin_restore(context.index);
+        }
         if self.skipped.contains(&context.index) && !matches!(event, Event::Caller { .. }) {
             self.report_skip(context, false);
         }

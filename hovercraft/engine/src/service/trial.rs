@@ -44,6 +44,7 @@ use crate::http::metrics::{count, describe};
 use crate::os::ffi;
 use crate::os::memory::{self, Memory};
 
+mod backup;
 pub(crate) mod spare;
 #[cfg(test)]
 mod tests;
@@ -113,7 +114,12 @@ impl TrialRecord {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn set_factory(&self, make: Make<AnyService>) {
+    /// Creates the ordinary instances of the service.
+    pub(super) fn factory(&self) -> Option<Make<AnyService>> {
+        self.lock().make.clone()
+    }
+
+    pub(crate) fn set_factory(&self, make: Make<AnyService>) {
         self.lock().make = Some(make);
     }
 
@@ -272,7 +278,7 @@ impl Trials {
     fn spawn(&self) -> Result<Running, NotPassed> {
         self.why_no_restores().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
         let slot = self.take_slot()?;
-        let make = self.execution.trials.lock().make.clone();
+        let make = self.execution.trials.factory();
         let isolated = self.execution.trials.lock().isolated.clone();
         // A server loads its data only after the last block, so its memory must stay available until then.
         let reserve = RESERVE + isolated.as_ref().map_or(0, |_| memory::of_descendants());
@@ -322,7 +328,7 @@ impl Trials {
         if let Err(NotPassed::Skipped(why)) = self.check_memory(|memory| memory.used + RESERVE) {
             return Err(why);
         }
-        let make = self.execution.trials.lock().make.clone();
+        let make = self.execution.trials.factory();
         make.map(|make| make()).ok_or_else(|| "the program cannot create an instance".to_owned())
     }
 

@@ -43,6 +43,21 @@ pub(super) fn check_space(directory: &Path, needed: u64) -> Result<(), NotPassed
     }
 }
 
+/// Creates a spare instance. `obstacle` is as in [`MakeIsolated`].
+pub(super) fn instance(
+    make: Option<&Make<AnyService>>,
+    isolated: Option<&Isolated>,
+    obstacle: &Arc<OnceLock<String>>,
+) -> Result<AnyService, NotPassed> {
+    let service = match isolated {
+        Some(Isolated { make, group, .. }) => make(group, Arc::clone(obstacle)),
+        None => make
+            .and_then(|make| caught(&**make).ok())
+            .ok_or_else(|| "the program cannot create a second instance of the service".to_owned()),
+    };
+    service.map_err(NotPassed::Skipped)
+}
+
 /// Reads the snapshot as `--restore` does.
 pub(super) fn restore(
     make: Option<&Make<AnyService>>,
@@ -50,13 +65,7 @@ pub(super) fn restore(
     mut blocks: Blocks,
 ) -> Result<Spare, NotPassed> {
     let obstacle = Arc::default();
-    let service = match isolated {
-        Some(Isolated { make, group, .. }) => make(group, Arc::clone(&obstacle)),
-        None => make
-            .and_then(|make| caught(&**make).ok())
-            .ok_or_else(|| "the program cannot create a second instance of the service".to_owned()),
-    };
-    let service = Watched::new(service.map_err(NotPassed::Skipped)?, &Arc::default(), &[]);
+    let service = Watched::new(instance(make, isolated, &obstacle)?, &Arc::default(), &[]);
     let spare = Spare::new(Box::new(service));
     Beginning::read(spare.clone(), &mut blocks).map(|_| spare).map_err(|error| {
         match obstacle.get() {

@@ -1,0 +1,66 @@
+//! The trial of an uploaded backup, before it replaces the state (design HC31).
+
+use std::sync::Arc;
+use std::thread;
+
+use hovercraft::restore::Backup;
+use hovercraft::snapshot::{SnapshotError, adopt, load};
+use r2p2::service::Context;
+
+use super::{NotPassed, RESERVE, STACK_BYTES, Trials, spare};
+use crate::os::{ffi, memory};
+use crate::service::machine::ServiceView;
+
+impl Trials {
+    /// Does in a spare instance what the restore's entry would do. `in_force` is a machine's version and settings.
+    /// A failure is one of the file, so it is not recorded as a fault of this node.
+    pub(crate) fn try_backup(
+        &self,
+        backup: &Backup,
+        (cluster, context): (u64, Context),
+        in_force: Option<(u16, &str)>,
+    ) -> Result<(), NotPassed> {
+        self.why_no_restores().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
+        let _slot = self.take_slot()?;
+        let make = self.execution.trials.factory();
+        let isolated = self.execution.trials.lock().isolated.clone();
+        let reserve = RESERVE + isolated.as_ref().map_or(0, |_| memory::of_descendants());
+        self.check_memory(|memory| memory.used + reserve)?;
+        self.check_resources(reserve, backup.received())?;
+        let body = || {
+            ffi::lower_priority();
+            let obstacle = Arc::default();
+            let mut service = spare::instance(make.as_ref(), isolated.as_deref(), &obstacle)?;
+            let head = load(&mut *service, backup).map_err(|error| {
+                let reason = service.machine_info().and_then(|it| it.restore_error());
+                let failed = reason.map_or_else(|| error.to_string(), str::to_owned);
+                obstacle.get().cloned().map_or(NotPassed::Failed(failed), NotPassed::Skipped)
+            })?;
+            let version = service.machine_info().map_or(0, |it| it.status().version);
+            if let Some((lower, _)) = in_force.filter(|it| it.0 < version) {
+                return Err(NotPassed::Failed(format!(
+                    "the backup has version {version} of the service, and the cluster runs version {lower}. Run \
+                     `hovercraft-ctl upgrade` first"
+                )));
+            }
+            // An isolated instance can only restore.
+            if isolated.is_none() {
+                adopt(&mut *service, &context, (cluster, &head), in_force);
+                if ServiceView::of(&*service, context.index).has_configure_panicked() {
+                    let why =
+                        "the service panicked at the change to the version and settings in force";
+                    return Err(NotPassed::Failed(why.to_owned()));
+                }
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("hc-trial".to_owned()).stack_size(STACK_BYTES);
+            let thread = thread
+                .spawn_scoped(scope, body)
+                .map_err(|error| NotPassed::Skipped(format!("cannot start a thread: {error}")))?;
+            let panicked = |_| Err(NotPassed::Failed(SnapshotError::Panicked.to_string()));
+            thread.join().unwrap_or_else(panicked)
+        })
+    }
+}
