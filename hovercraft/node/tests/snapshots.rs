@@ -8,6 +8,7 @@ use crate::support::*;
 mod dates;
 mod faults;
 mod redis;
+mod restore;
 mod slow;
 
 #[test]

@@ -46,6 +46,7 @@ fn healthy_cluster() {
             "hovercraft-ctl --json report",
             "hovercraft-ctl --json snapshot save backup",
             "hovercraft-ctl --json snapshot show backup",
+            "hovercraft-ctl --json snapshot restore backup --yes",
             "hovercraft-ctl --json drain --node {follower}",
         ],
     );

@@ -153,7 +153,7 @@ enum Command {
     #[cfg(feature = "tools")]
     #[command(subcommand)]
     Server(server::ServerCommand),
-    /// Save or inspect a backup
+    /// Save, inspect or restore a backup
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Inspect the data directory of a stopped node, and check it for corruption
@@ -200,7 +200,7 @@ enum Command {
 #[derive(clap::Args, Clone, Copy, Debug)]
 struct Timeouts {
     /// The timeout of the whole command. Default: 30s for a change, 1min for `compare` and `keys rotate`,
-    /// 1h for `snapshot save`
+    /// 1h for `snapshot`
     #[arg(id = "patience", long = "timeout", value_name = "TIME", value_parser = span)]
     all: Option<Duration>,
     /// The timeout of each request to a member. The same as --timeout before the command

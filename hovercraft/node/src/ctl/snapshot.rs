@@ -1,8 +1,9 @@
-//! `hovercraft-ctl snapshot`: backups. `save` writes one node's state to a file atomically, and `show` describes a
-//! file.
+//! `hovercraft-ctl snapshot`: backups. `save` writes one node's state to a file atomically, `show` describes a
+//! file, and `restore` puts it into the running cluster.
 
 mod agreement;
 mod observer;
+mod restore;
 mod sources;
 
 use core::time::Duration;
@@ -74,6 +75,14 @@ pub(super) enum SnapshotCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Replace the data of the running cluster with that of a backup
+    ///
+    /// The leader tries the file first. Writes then wait while the present state is saved to a file, which this command
+    /// can restore to undo the change. All sessions end. Members, keys, limits and settings stay as they are
+    ///
+    /// After an interruption, run the same command again. It does not restore the same file twice in a row. With
+    /// --json, it prints one object: index, already_restored, saved_as, pending, stopped
+    Restore(restore::RestoreArgs),
     /// Describe a backup and verify its checksum. This needs no cluster.ron
     Show {
         /// A file written by `save`, or `-` for standard input
@@ -174,6 +183,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             let saved = save(cli, file, (*node, observer), options);
             tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
+        SnapshotCommand::Restore(args) => restore::run(cli, args),
         SnapshotCommand::Show { file, json } => show(file, *json),
     }
 }

@@ -1,6 +1,7 @@
-//! The commands of docs/operations/recovery.md.
+//! The commands of docs/operations/recovery.md, and the manual procedure that it refers to.
 
 const PAGE: &str = include_str!("../../../../docs/operations/recovery.md");
+const MANUAL: &str = include_str!("../../../../docs/operations/manual-procedures.md");
 
 /// Defines a variant for each block of commands: its section, and its place there.
 macro_rules! steps {
@@ -15,7 +16,8 @@ macro_rules! steps {
 
 steps! {
     EmptyDirectory = "Replace one node's directory" 0,
-    StartRestored = "Restore a backup" 0,
+    Restore = "Restore a backup" 0,
+    StartRestored = "Bootstrap a cluster from a backup" 0,
     SaveSurvivors = "Recovering from a lost majority" 0,
     RecoverSurvivors = "Recovering from a lost majority" 1,
     ShowInterrupted = "A request hangs or kills the service" 0,
@@ -34,12 +36,17 @@ steps! {
 impl Step {
     pub(super) fn command(self) -> &'static str {
         let (title, place) = BLOCKS[self as usize];
-        let section = PAGE.split("\n## ").find(|section| section.starts_with(title)).unwrap();
+        let section = [PAGE, MANUAL]
+            .iter()
+            .flat_map(|page| page.split("\n## "))
+            .find(|it| it.starts_with(title))
+            .unwrap();
         section.split("```sh\n").nth(place + 1).unwrap().split("```").next().unwrap()
     }
 }
 
 #[test]
 fn every_command_of_the_page_is_a_step() {
-    assert_eq!(PAGE.matches("```sh").count(), BLOCKS.len());
+    let is_on_page = |(title, _): &&(&str, usize)| PAGE.contains(&format!("\n## {title}"));
+    assert_eq!(PAGE.matches("```sh").count(), BLOCKS.iter().filter(is_on_page).count());
 }

@@ -72,6 +72,23 @@ fn status_with(site: &Site, field: &str, value: impl Into<Value>) -> Vec<Value> 
     )
 }
 
+#[test]
+fn a_backup_is_restored_while_a_proxy_runs() {
+    let site = serving(true);
+    let proxy = Proxy::start(&site);
+    proxy.count();
+    site.ctl("snapshot save rescue.snapshot").succeeds();
+    let (second, earlier) = (proxy.count(), connect(proxy.address));
+    assert_ne!(ask(&earlier, "+"), second);
+    let words = Step::Restore.command().trim().trim_start_matches("hovercraft-ctl ");
+    site.ctl(&format!("{words} --yes")).succeeds().prints("to undo");
+    assert_eq!(ask(&earlier, ""), "", "its connections end");
+    let count = wait_for("a new connection", || Some(proxy.count()).filter(|it| !it.is_empty()));
+    assert_eq!(count, second);
+    site.ctl_until("compare", Output::is_success);
+    site.healthy();
+}
+
 /// Two of three voters are a majority, but two of four members are not.
 fn serves_without_a_voter_and_a_learner(check: &str) {
     let site = Site::new(3, false, "");

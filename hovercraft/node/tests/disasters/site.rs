@@ -167,7 +167,7 @@ impl Site {
         self.start(id);
     }
 
-    /// "Restore a backup".
+    /// "Bootstrap a cluster from a backup".
     pub(super) fn restore(&self) {
         self.kill_all();
         for id in self.group().members.iter().map(|member| member.id.number()) {

@@ -1,4 +1,4 @@
-//! The trial of a change, with a snapshot that takes longer than a query to the service may.
+//! Commands that need a snapshot, with one that takes longer than a query to the service may.
 
 use std::path::Path;
 
@@ -61,4 +61,24 @@ fn hc23a_a_trial_waits_for_a_slow_snapshot_and_keeps_comparisons_out() {
         assert!(refusal.contains("another comparison is in progress"), "{refusal}");
     });
     assert_eq!(cluster.log(1).matches("trying the change").count(), 1, "the trial was repeated");
+}
+
+#[test]
+fn hc31c_writes_wait_for_a_save_that_outlasts_one_hold() {
+    let builder = TestCluster::processes(Program::test("snapshots::slow::node")).service("held");
+    let cluster = builder.nodes(3).steady().config("threads: split").start();
+    let (leader, mut client) = (cluster.leader(), client_for(&cluster, Duration::from_secs(1)));
+    cluster.write("anything").unwrap();
+    cluster.ctl_until("snapshot save backup --skip-compare", Output::is_success);
+    fs::write(cluster.path(HOLD), "").unwrap();
+    let mut restore =
+        cluster.spawn("restore", &mut cluster.command(CTL, "snapshot restore backup --yes"));
+    cluster.wait_for_log("restore", "saving the present state");
+    let end = Instant::now() + Duration::from_secs(6);
+    while Instant::now() < end {
+        assert!(client.call(Kind::Write, b"waits").is_err());
+    }
+    fs::remove_file(cluster.path(HOLD)).unwrap();
+    assert_eq!((restore.exit_code(), cluster.leader()), (Some(0), leader));
+    assert_eq!(cluster.log("restore").matches("saving the present state").count(), 1);
 }
