@@ -17,9 +17,9 @@ const SALT: &[u8] = b"hovercraft";
 pub fn derive<const N: usize>(secret: &[u8], label: &str, context: &[u8]) -> [u8; N] {
     assert!(!label.contains('\0'), "a zero byte ends the label");
     let mut key = [0; N];
-    Hkdf::<Sha256>::new(Some(SALT), secret)
-        .expand_multi_info(&[label.as_bytes(), &[0], context], &mut key)
-        .expect("a key is shorter than 255 hashes");
+    let info = [label.as_bytes(), &[0], context];
+    let expanded = Hkdf::<Sha256>::new(Some(SALT), secret).expand_multi_info(&info, &mut key);
+    assert!(expanded.is_ok(), "a key is shorter than 255 hashes");
     key
 }
 
