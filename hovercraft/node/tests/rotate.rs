@@ -243,6 +243,9 @@ fn hc13_a_node_with_an_empty_disk_or_an_earlier_key_is_told_how_to_get_the_key()
     ALL.into_iter().for_each(|id| start(cluster, id));
     cluster.leader();
     cluster.ctl(ROTATE).succeeds();
+    let with_stale_file = cluster.ctl(&format!("--config nodes.ron {ROTATE} --output other.key"));
+    let refused = with_stale_file.exits(1).warns("Use the key file that the last rotation");
+    assert!(!refused.stderr.contains("over its key file"), "{refused}");
     cluster.kill(3);
     fs::remove_dir_all(cluster.path("data/3")).unwrap();
     start(cluster, 3);

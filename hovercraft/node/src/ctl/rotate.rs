@@ -171,8 +171,9 @@ impl Run<'_> {
     fn refusal(&self, nodes: &Nodes<'_>, node: usize, obstacle: &Obstacle) -> Failure {
         let (name, file) = (nodes.name(node), self.files.source().display());
         let is_abort = self.files.goal().old.is_none();
+        let is_unanswered = nodes.facts().iter().all(|it| it.report.is_err());
         let why = match obstacle {
-            Obstacle::Down if nodes.facts().iter().all(|it| it.report.is_err()) => {
+            Obstacle::Down if is_unanswered => {
                 return (NO_LEADER, "no member responds. Run `hovercraft-ctl health`".to_owned());
             }
             Obstacle::Down => {
@@ -183,9 +184,12 @@ impl Run<'_> {
                 "does not have the key {}. Finish the rotation instead, on the machine that started it",
                 self.files.goal().key
             ),
+            Obstacle::UnknownKey if is_unanswered => format!(
+                "does not have the cluster key of {file}, and no other node accepts it. Use the key file that the last \
+                 rotation has written"
+            ),
             Obstacle::UnknownKey => format!(
-                "does not have the cluster key of {file}. If that file is outdated, use the one that the last rotation \
-                 has written. Otherwise {}",
+                "does not have the cluster key. To give it that key, {}",
                 self.by_hand(nodes, node)
             ),
             Obstacle::TooOld => "runs an earlier release. Upgrade it, and wait for 30 s".to_owned(),
