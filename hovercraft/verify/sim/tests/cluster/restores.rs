@@ -283,3 +283,14 @@ fn hc31_a_cluster_with_earlier_rules_gets_no_entry_of_a_restore() {
     let begin = Operation::Begin { id: 1, hash: 0, len: 1 };
     assert_eq!(replica.request_restore(now, &begin), Err(RestoreRefusal::NotUpgraded));
 }
+
+#[test]
+fn hc31_an_upload_without_clients_is_no_sign_of_missing_multicast() {
+    let (mut site, _) = Site::new(1);
+    let leader = site.cluster.leader().unwrap();
+    for id in 1..=10 {
+        site.send(leader, &Operation::Begin { id, hash: 0, len: 1 });
+        pass(&mut site.cluster, 1_000);
+    }
+    assert!(site.cluster.nodes.iter().all(|node| node.replica.gauges().deaf == 0));
+}
