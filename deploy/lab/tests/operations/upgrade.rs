@@ -52,8 +52,6 @@ fn roll(cluster: &TestCluster, earlier: &Path, new: &Path) {
     if protocol(0) != protocol(1) {
         health.prints("nodes 1, 3 to go");
     }
-    // A leader of the earlier release knows no newer rules, and has nothing to refuse.
-    cluster.ctl("transfer --to 2").succeeds();
     // A release may add messages without adding rules.
     let has_new_rules = are_rules_pending(cluster);
     assert!(!has_new_rules || !cluster.ctl("upgrade").is_success(), "earlier nodes take part");

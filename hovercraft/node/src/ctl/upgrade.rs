@@ -47,6 +47,15 @@ fn check_rules(cli: &Context<'_>, leader: &Members) -> Result<(), service::Failu
     let own = answers.iter().flatten().find(|status| status.id == leader.node);
     if own.is_some_and(|own| own.rules.as_ref().is_none_or(|rules| rules.in_force >= rules.wanted))
     {
+        // A leader of an earlier release knows no newer rules, and would report that there is nothing to do.
+        let wanted = |status: &NodeStatus| status.rules.as_ref().map(|rules| rules.wanted);
+        if answers.iter().flatten().any(|other| wanted(other) > own.and_then(wanted)) {
+            let advice = "First install this release on every member, one at a time";
+            return Err((
+                REFUSED,
+                format!("node {} runs an earlier release. {advice}", leader.node),
+            ));
+        }
         return Ok(());
     }
     leader.members.iter().zip(answers).try_for_each(|(member, answer)| {
