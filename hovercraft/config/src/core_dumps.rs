@@ -20,7 +20,8 @@ pub fn disable_core_dumps() {
     let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Core) };
     // This fails only if the hard limit is 0.
     if setrlimit(Resource::Core, limit).is_err() && are_dumps_piped() {
-        set_dumpable_behavior(DumpableBehavior::NotDumpable).expect("every process may do this");
+        // Only a seccomp filter can refuse this.
+        let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use hovercraft_testkit::TestCluster;
 use hovercraft_testkit::os::{Output, wait_until};
 use hovercraft_testkit::processes::{Network, OBSERVER};
 
@@ -18,6 +19,17 @@ const QUERIES: [&str; 5] = [
     "hovercraft-ctl limits show",
     "hovercraft-ctl config",
 ];
+
+fn observer_cases(cluster: &TestCluster, cases: &mut Cases<'_>) {
+    cluster.wait_until_ready(OBSERVER);
+    cluster.stop(OBSERVER);
+    cases.define("{observer}", &cluster.admin(OBSERVER).to_string());
+    cases.poll("healthy", &["hovercraft-ctl --json observers remove {observer}"]);
+    cluster.start_with(OBSERVER, "--retain-log 1h");
+    cluster.wait_until_ready(OBSERVER);
+    cases.routes("observer", || OBSERVER, &["/livez", "/readyz", "/status"]);
+    cases.metrics("observer", || OBSERVER, "hovercraft_");
+}
 
 #[test]
 fn healthy_cluster() {
@@ -72,14 +84,7 @@ fn healthy_cluster() {
         ],
     );
     cases.metrics("leader", leader, "hovercraft_");
-    cluster.wait_until_ready(OBSERVER);
-    cluster.stop(OBSERVER);
-    cases.define("{observer}", &cluster.admin(OBSERVER).to_string());
-    cases.poll("healthy", &["hovercraft-ctl --json observers remove {observer}"]);
-    cluster.start_with(OBSERVER, "--retain-log 1h");
-    cluster.wait_until_ready(OBSERVER);
-    cases.routes("observer", || OBSERVER, &["/livez", "/readyz", "/status"]);
-    cases.metrics("observer", || OBSERVER, "hovercraft_");
+    observer_cases(cluster, &mut cases);
     cases.poll(
         "refused",
         &[

@@ -36,6 +36,7 @@ impl MacKey {
         }
     }
 
+    #[expect(clippy::expect_used, reason = "HMAC takes a key of any length")]
     fn command_hmac(&self, challenge: &[u8; 16], path: &str) -> Hmac<Sha256> {
         let key = self.subkey::<32>("admin command");
         let hmac = Hmac::<Sha256>::new_from_slice(&key[..]).expect("HMAC takes any length");

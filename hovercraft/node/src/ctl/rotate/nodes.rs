@@ -83,6 +83,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// The admin address of a node that has reported.
+    #[expect(clippy::expect_used, reason = "steps name only nodes that have reported")]
     pub(super) fn address(&self, node: usize) -> SocketAddr {
         self.addresses[node].expect("it has reported")
     }

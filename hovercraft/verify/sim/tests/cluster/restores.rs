@@ -64,7 +64,7 @@ impl Site {
         let disk = Some(DiskKnobs { latency: ms(1), snapshot_after: 64 << 10 });
         let mut knobs = Knobs { disk, key: true, ..Knobs::usual(seed, 3, mode) };
         // A node that is down needs a snapshot in some runs, and only entries in others.
-        knobs.room.log_entries = [128, 4_096][usize::from(seed % 3 == 0)];
+        knobs.room.log_entries = [128, 4_096][usize::from(seed.is_multiple_of(3))];
         let mut cluster = Cluster::new(knobs, Weather::CALM);
         let leader = cluster.settle().unwrap();
         cluster.add_scripted_client(Habits { open_max: 16, ..Habits::USUAL }).unwrap();
