@@ -1,7 +1,7 @@
 //! Where a member or an observer keeps its cluster keys (design HC13). [`Keyring`] has the rules.
 //!
-//! The first `keys rotate` creates the file [`FILE`] in the data directory. A node without a data directory rewrites its
-//! key file instead.
+//! The first `keys rotate` creates the file `cluster-keys` in the data directory. A node without a data directory
+//! rewrites its key file instead.
 //!
 //! Invariants:
 //! - S1. Keys are durable before they are used.
