@@ -286,11 +286,16 @@ fn hc31_a_cluster_with_earlier_rules_gets_no_entry_of_a_restore() {
 
 #[test]
 fn hc31_an_upload_without_clients_is_no_sign_of_missing_multicast() {
-    let (mut site, _) = Site::new(1);
-    let leader = site.cluster.leader().unwrap();
+    let mut cluster = Cluster::new(Knobs::usual(1, 3, Mode::Hovercraft), Weather::CALM);
+    let leader = cluster.settle().unwrap();
+    pass(&mut cluster, 100);
+    cluster.upgrade().unwrap();
     for id in 1..=10 {
-        site.send(leader, &Operation::Begin { id, hash: 0, len: 1 });
-        pass(&mut site.cluster, 1_000);
+        pass(&mut cluster, 1_000);
+        let (now, node) = (cluster.own_time(leader), cluster.node_mut(leader));
+        node.replica.request_restore(now, &Operation::Begin { id, hash: 0, len: 1 }).unwrap();
+        node.touched = true;
+        cluster.step_nodes().unwrap();
     }
-    assert!(site.cluster.nodes.iter().all(|node| node.replica.gauges().deaf == 0));
+    assert!(cluster.nodes.iter().all(|node| node.replica.gauges().deaf == 0));
 }
