@@ -12,7 +12,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use hovercraft::wire::{ClusterKeys, KeyCheck};
@@ -25,6 +25,12 @@ use crate::admin_client::hex;
 
 const HEADING: &str =
     "# Written for `hovercraft-ctl keys rotate`. Keep it secret, and do not edit it.\n";
+
+/// The permission bits of users outside a file's group.
+const OTHERS: u32 = 0o007;
+
+/// The bit by which a directory gives its group to new files.
+const SET_GROUP: u32 = 0o2000;
 
 /// The text of a key file with these keys.
 #[must_use]
@@ -121,8 +127,13 @@ impl SecretFile {
     pub fn is_writable(&self) -> bool {
         let Ok(directory) = self.directory().metadata() else { return false };
         let user = rustix::process::geteuid();
+        let may_have_group = |group: u32| {
+            let own = rustix::process::getgroups().unwrap_or_default();
+            own.into_iter().chain([rustix::process::getegid()]).any(|it| it.as_raw() == group)
+                || (directory.mode() & SET_GROUP != 0 && directory.gid() == group)
+        };
         let is_replaceable = |file: &Metadata| {
-            (user.is_root() || file.uid() == user.as_raw())
+            (user.is_root() || (file.uid() == user.as_raw() && may_have_group(file.gid())))
                 && rustix::fs::access(&self.path, Access::WRITE_OK) != Err(rustix::io::Errno::ROFS)
                 && file.is_file()
         };
@@ -131,7 +142,14 @@ impl SecretFile {
             && self.found.as_ref().is_none_or(is_replaceable)
     }
 
-    /// Writes the file atomically and durably. It keeps its owner and mode. A new file has the mode 0600.
+    /// Whether other users had access to the file, which [`Self::replace`] removes.
+    #[must_use]
+    pub fn was_open(&self) -> bool {
+        self.found.as_ref().is_some_and(|found| found.mode() & OTHERS != 0)
+    }
+
+    /// Writes the file atomically and durably. It keeps its owner, its group and their permissions. A new file has the
+    /// mode 0600.
     ///
     /// # Errors
     ///
@@ -142,7 +160,7 @@ impl SecretFile {
         let mut write = || {
             if let Some(found) = &self.found {
                 fchown(&file, Some(found.uid()), Some(found.gid()))?;
-                file.set_permissions(found.permissions())?;
+                file.set_permissions(fs::Permissions::from_mode(found.mode() & !OTHERS))?;
             }
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
@@ -167,7 +185,7 @@ impl SecretFile {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -189,13 +207,13 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_keeps_its_link_and_its_mode() {
+    fn a_replaced_file_keeps_its_link_and_its_mode_except_for_others() {
         let directory = tempfile::tempdir().unwrap();
         let [path, link] = ["key", "link"].map(|name| directory.path().join(name));
         let mode = || path.metadata().unwrap().mode() & 0o777;
         SecretFile::at(&path).unwrap().replace("one").unwrap();
         assert_eq!(mode(), 0o600);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o440)).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o444)).unwrap();
         symlink(&path, &link).unwrap();
         SecretFile::at(&link).unwrap().replace("two").unwrap();
         assert_eq!((mode(), fs::read_to_string(&path).unwrap()), (0o440, "two".to_owned()));
