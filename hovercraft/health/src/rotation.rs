@@ -5,8 +5,9 @@
 //! Invariants:
 //! - R1. No node is told to send with the new key before every node that responds accepts it.
 //! - R2. The first node sends with the new key only while a majority works, and every member that answers its leader
-//!   has responded to the tool. So a rotation cuts off no member that the cluster relies on.
+//!   has responded to the tool. So has every observer that still reports. A rotation thus cuts off no working node.
 //! - R3. A node drops the old key only after all that respond send with the new one, and its own disk needs no other.
+//!   In an abort it must also have its group's newest configuration, because one that it lacks may name the other key.
 //! - R4. Until a node sends with the new key, any obstacle refuses the rotation. Afterwards it only leaves that node
 //!   behind, so that the others still drop the old key.
 //! - R5. A rotation is complete only if every member and observer has responded, and has only the new key.
@@ -31,6 +32,8 @@ pub struct KeyReport {
     pub retired: Vec<String>,
     /// Whether the node can do without its second key.
     pub is_rewrapped: bool,
+    /// The index of the newest configuration that it knows.
+    pub epoch: u64,
     /// Only a leader with a majority reports this.
     pub leader: Option<LeaderReport>,
     /// The key file, if the node has no data directory and cannot write that file.
@@ -54,6 +57,7 @@ impl KeyReport {
             accepts: status.keys.accepts.map(|key| key.to_string()),
             retired: keyring.retired().iter().map(KeyCheck::to_string).collect(),
             is_rewrapped: status.is_rewrapped,
+            epoch: status.epoch.to_wire(),
             leader: status.in_contact.map(|members| LeaderReport {
                 in_contact: members.iter().map(NodeId::number).collect(),
                 is_upgraded: status.is_upgraded,
@@ -97,12 +101,14 @@ pub struct Node {
     pub group: usize,
     /// `None` for an observer.
     pub member: Option<u8>,
+    /// Whether it is an observer that still reports to the members.
+    pub is_reporting: bool,
     pub report: Result<KeyReport, Obstacle>,
 }
 
 impl Node {
     pub fn new(group: usize, member: Option<u8>, report: Result<KeyReport, Obstacle>) -> Self {
-        Self { group, member, report }
+        Self { group, member, is_reporting: false, report }
     }
 }
 
@@ -159,7 +165,7 @@ pub enum Awaited {
     Leader(usize),
     /// This group still follows the rules of an earlier release.
     Upgrade(usize),
-    /// This member answers its leader, but not the tool.
+    /// This member or observer is in contact with the cluster, but does not answer the tool.
     AdminPort(usize),
     /// These nodes still need their second key.
     Rewrap(Vec<usize>),
@@ -198,10 +204,12 @@ pub fn next(goal: Goal, nodes: &[Node]) -> Step {
             it.read_only_file.is_none() && old.as_ref().is_some_and(|old| !it.retired.contains(old))
         }
     };
+    let mut to_drop = those(&may_drop);
+    to_drop.retain(|&index| old.is_some() || !lags(&nodes[index], nodes));
     let steps = [
         (Action::Accept, those(&|it| !it.holds(key))),
-        (Action::Send, to_switch),        // R1
-        (Action::Drop, those(&may_drop)), // R3
+        (Action::Send, to_switch), // R1
+        (Action::Drop, to_drop),   // R3
     ];
     if let Some((action, nodes)) = steps.into_iter().find(|(_, nodes)| !nodes.is_empty()) {
         return Step::Tell(action, nodes);
@@ -214,6 +222,22 @@ pub fn next(goal: Goal, nodes: &[Node]) -> Step {
         None if with_two.is_empty() => Step::End(behind),
         None => Step::Wait(Awaited::Rewrap(with_two)),
     }
+}
+
+/// Whether another node of its group knows a newer configuration (R3).
+fn lags(node: &Node, nodes: &[Node]) -> bool {
+    let epoch = |it: &Node| it.report.as_ref().ok().map(|report| report.epoch);
+    nodes.iter().any(|other| other.group == node.group && epoch(other) > epoch(node))
+}
+
+/// The keys that any of the nodes has retired. A node that joined later has not seen all of them.
+pub fn retired(nodes: &[Node]) -> Vec<KeyCheck> {
+    let mut all = Vec::new();
+    for digits in nodes.iter().flat_map(|it| &it.report).flat_map(|it| &it.retired) {
+        let key = u32::from_str_radix(digits, 16).ok().map(KeyCheck::from_wire);
+        all.extend(key.filter(|key| !all.contains(key)));
+    }
+    all
 }
 
 fn usable<'a>(node: &'a Node, key: &str, old: Option<&String>) -> Result<&'a KeyReport, Obstacle> {
@@ -251,6 +275,8 @@ fn awaited(nodes: &[Node], needs_upgrade: bool) -> Option<Awaited> {
             (other.group, other.member) == (node.group, node.member)
                 && other.report != Err(Obstacle::Down)
         };
-        (is_in_contact && !nodes.iter().any(responds)).then_some(Awaited::AdminPort(index))
+        let is_unreachable = (is_in_contact && !nodes.iter().any(responds))
+            || (node.is_reporting && node.report == Err(Obstacle::Down));
+        is_unreachable.then_some(Awaited::AdminPort(index))
     })
 }

@@ -1,7 +1,8 @@
 //! What `hovercraft-ctl keys rotate` needs to know about a replica (design HC13).
 
-use raft_core::ids::NodeSet;
+use raft_core::ids::{LogIndex, NodeSet};
 
+use super::membership::newest_configuration;
 use super::peers::Peer;
 use super::storage::OBSERVER_TERM;
 use super::{KeysStatus, Mode, Replica};
@@ -16,6 +17,8 @@ pub struct RotationStatus {
     pub keys: KeysStatus,
     /// Whether the first key alone opens the state, also after a power cut.
     pub is_rewrapped: bool,
+    /// The index of the newest configuration that it knows.
+    pub epoch: LogIndex,
     /// The members that answer this leader. `None` unless it leads, and they are a majority.
     pub in_contact: Option<NodeSet>,
     /// Whether the rules in force exclude the releases that read their keys only from the key file.
@@ -33,6 +36,7 @@ impl Replica {
             return Some(RotationStatus {
                 keys,
                 is_rewrapped: true,
+                epoch: LogIndex::ZERO,
                 in_contact,
                 is_upgraded: true,
             });
@@ -41,10 +45,13 @@ impl Replica {
         let epoch = self.core.committed_configuration().epoch;
         let is_durable = self.core.term() == OBSERVER_TERM || self.core.durable() >= epoch;
         let has_it = keys.lacks.is_none() && is_durable && self.dispatch.applied() >= epoch;
+        // A start needs the key of the newest configuration, even if that is not committed.
+        let newest = newest_configuration(&self.core).epoch;
         let in_contact = self.leads().then(|| self.peers_that(Peer::answers));
         Some(RotationStatus {
             keys,
-            is_rewrapped: keys.wraps == Some(keys.sends) && has_it,
+            is_rewrapped: keys.wraps == Some(keys.sends) && has_it && newest == epoch,
+            epoch: newest,
             in_contact: in_contact.filter(|&all| self.core.configuration().is_quorum(all)),
             is_upgraded: self.dispatch.table().level() >= HKDF_KEYS,
         })

@@ -5,7 +5,7 @@
 //! | `/keys/status` | none |
 //! | `/keys/accept?key=CHECK&old=CHECK` | accepts the key in the header `Hovercraft-Key` as the second one |
 //! | `/keys/send?key=CHECK[&old=CHECK]` | makes that key the first one |
-//! | `/keys/drop?key=CHECK[&old=CHECK]` | retires the other key |
+//! | `/keys/drop?key=CHECK[&old=CHECK][&retired=CHECK-…]` | retires the other key, and the listed ones |
 //!
 //! Each returns a [`KeyReport`]. Each needs TLS and the cluster key itself, whatever the setting `encryption` is.
 
@@ -97,5 +97,9 @@ fn change_of(request: &Request<'_>) -> Result<Option<Change>, Answer> {
         None => Goal::abort(key),
     };
     let secret = request.header("hovercraft-key").and_then(hex::parse);
-    Ok(Some(Change::new(action, goal, secret.and_then(|bytes| bytes.try_into().ok()))))
+    let mut change = Change::new(action, goal, secret.and_then(|bytes| bytes.try_into().ok()));
+    if let Some(retired) = request.field("retired") {
+        change.retired = retired.split('-').map(check).collect::<Result<_, _>>()?;
+    }
+    Ok(Some(change))
 }

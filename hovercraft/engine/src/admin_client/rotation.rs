@@ -12,6 +12,9 @@ use super::auth::authorized;
 use super::transport::exchange;
 use super::{AdminError, hex};
 
+/// A request names at most so many retired keys, which keeps it short.
+const RETIRED_MAX: usize = 64;
+
 fn request(
     (address, timeout): (SocketAddr, Duration),
     keys: &ClusterKeys,
@@ -57,5 +60,9 @@ pub fn tell(
     let field = |name, key: KeyCheck| format!("{name}={:08x}", key.to_wire());
     let mut path = format!("/keys/{route}?{}", field("key", change.goal.key));
     path.extend(change.goal.old.map(|old| field("&old", old)));
+    for (place, key) in change.retired.iter().take(RETIRED_MAX).enumerate() {
+        path.push_str(if place == 0 { "&retired=" } else { "-" });
+        path.push_str(&hex::digits(&key.to_wire().to_be_bytes()));
+    }
     request((address, timeout), keys, &path, secret.as_deref())
 }

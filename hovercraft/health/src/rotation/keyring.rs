@@ -21,21 +21,25 @@ pub struct Keyring {
     target: Option<KeyCheck>,
     /// It is never shortened, because a read-only key file keeps the oldest key.
     retired: Vec<KeyCheck>,
+    /// The first key that a reload has made the second one. It is not stored.
+    demoted: Option<KeyCheck>,
 }
 
 /// What the tool tells a node. It has no `Debug`, because it can hold a key.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Change {
     pub action: Action,
     pub goal: Goal,
     /// The goal's key. Only [`Action::Accept`] needs it.
     pub secret: Option<[u8; 32]>,
+    /// The keys that other nodes have retired. [`Action::Drop`] retires them too.
+    pub retired: Vec<KeyCheck>,
 }
 
 impl Change {
     pub fn new(action: Action, goal: Goal, secret: Option<[u8; 32]>) -> Self {
-        Self { action, goal, secret }
+        Self { action, goal, secret, retired: Vec::new() }
     }
 }
 
@@ -86,7 +90,7 @@ impl Keyring {
     }
 
     pub fn stored(keys: ClusterKeys, target: Option<KeyCheck>, retired: Vec<KeyCheck>) -> Self {
-        Self { keys, target, retired }
+        Self { keys, target, retired, demoted: None }
     }
 
     pub fn keys(&self) -> &ClusterKeys {
@@ -150,6 +154,12 @@ impl Keyring {
         let mut next = Self { keys: file.clone(), ..self.clone() };
         if !self.is_of_rotation(file) {
             next.target = None;
+            // K3: a node that has never retired a key lets a file bring any key back.
+            let dropped = self.demoted.filter(|&key| !next.holds(key) && !self.retired.is_empty());
+            next.retired.extend(dropped);
+            let first =
+                Some(KeyCheck::of(self.keys.first())).filter(|_| self.keys.first() != file.first());
+            next.demoted = first.or(self.demoted).filter(|&key| next.holds(key));
         } else if file.second().is_none() {
             next.retired.extend(checks(&self.keys).filter(|&key| Some(key) != self.target));
             next.target = None;
@@ -179,11 +189,16 @@ impl Keyring {
                     return Err(ChangeError::InUse(second));
                 }
                 let dropped = other.first().copied().or(old);
-                retired.extend(dropped.filter(|it| *it != key && !self.retired.contains(it)));
+                for &it in change.retired.iter().chain(&dropped) {
+                    if it != key && !retired.contains(&it) {
+                        retired.push(it);
+                    }
+                }
                 self.listing(first, None)
             }
             _ => return Err(ChangeError::Skipped(key)),
         };
-        Ok(Self { target: keys.second().map(|_| key), keys, retired })
+        let target = keys.second().map(|_| key);
+        Ok(Self::stored(keys, target, retired))
     }
 }

@@ -73,6 +73,7 @@ fn members(keys: [&[u8]; 3]) -> Vec<Node> {
             accepts: name(1),
             retired: Vec::from_iter((keys == [2]).then(|| check(1).to_string())),
             is_rewrapped: true,
+            epoch: 1,
             leader: (id == 1)
                 .then(|| LeaderReport { in_contact: in_contact.clone(), is_upgraded: true }),
             read_only_file: None,
@@ -141,4 +142,35 @@ fn an_abort_needs_all_nodes_once_one_has_switched() {
     assert_eq!(step([&[2, 1], &[1, 2], &[]]), Step::Refuse(2, Obstacle::Down));
     let dropped = Obstacle::OtherKey(check(2).to_string());
     assert_eq!(step([&[2], &[2, 1], &[2, 1]]), Step::Refuse(0, dropped));
+}
+
+#[test]
+fn r3_an_abort_drops_no_key_on_a_node_that_lacks_a_configuration() {
+    let mut nodes = members([&[1, 2]; 3]);
+    report(&mut nodes, 0).epoch = 9;
+    assert_eq!(next(Goal::abort(check(1)), &nodes), Step::Tell(Action::Drop, vec![0]));
+    report(&mut nodes, 0).is_rewrapped = false;
+    assert_eq!(next(Goal::abort(check(1)), &nodes), Step::Wait(Awaited::Rewrap(vec![0, 1, 2])));
+}
+
+#[test]
+fn r2_an_observer_that_reports_must_respond() {
+    let mut nodes = members([&[1, 2]; 3]);
+    nodes.push(Node::new(0, None, nodes[1].report.clone()));
+    nodes.push(Node::new(0, None, Err(Obstacle::Down)));
+    assert_eq!(rotating(&nodes), Step::Tell(Action::Send, vec![0, 1, 2, 3]));
+    nodes[4].is_reporting = true;
+    assert_eq!(rotating(&nodes), Step::Wait(Awaited::AdminPort(4)));
+}
+
+#[test]
+fn k1_a_node_retires_the_keys_of_other_nodes_and_of_a_rotation_by_hand() {
+    let drop = Change { retired: retired(&members([&[2]; 3])), ..change(Action::Drop, 2, 3) };
+    let joined = Keyring::new(file(&[3, 2])).changed(&drop, true).unwrap();
+    assert_eq!(joined.at_start(&file(&[1])).keys(), &file(&[3]));
+
+    let files: [&[u8]; 6] = [&[2, 4], &[2], &[2, 3], &[3, 2], &[3, 2], &[3]];
+    let by_hand = |start| files.iter().fold(start, |it: Keyring, keys| it.reloaded(&file(keys)));
+    assert_eq!(by_hand(after(3)).retired(), [check(1), check(2)]);
+    assert_eq!(by_hand(Keyring::new(file(&[2]))).retired(), []);
 }

@@ -260,3 +260,23 @@ fn hc13_two_rotations_fail_no_request_even_if_a_switch_keeps_the_first_key() {
         site.finish(rotation(NEW, [9; 32]));
     }
 }
+
+#[test]
+fn hc13_an_abort_keeps_the_key_of_a_rewrap_that_is_not_committed() {
+    let abort = (Goal::abort(KeyCheck::of(&OLD)), OLD);
+    let mut site = Site::new(0, false, String::new());
+    let epoch = |it: &Cluster| {
+        ALL.map(|id| it.node(id).replica.rotation_status().unwrap().epoch).into_iter().max()
+    };
+    let before = epoch(&site.cluster);
+    site.interrupt_after(6);
+    assert!(site.cluster.run_while(ms(10_000), |it| epoch(it) == before).unwrap());
+    for place in 0..ALL.len() {
+        site.tell(place, &Change::new(Action::Send, abort.0, None));
+    }
+    let step = next(abort.0, &site.facts(abort.0));
+    assert!(matches!(step, Step::Wait(_)), "{step:?}");
+    site.run_until(abort, |action, _| action == Action::Drop);
+    site.cut_power();
+    site.finish(abort);
+}
