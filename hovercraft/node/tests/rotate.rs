@@ -133,16 +133,22 @@ fn hc13_an_observer_that_is_down_gets_the_key_later_or_is_removed() {
     wait_for_observer(cluster);
     cluster.kill(OBSERVER);
     let observer = cluster.admin(OBSERVER);
-    cluster.ctl(ROTATE).exits(3).warns(&format!("observer {observer} is down"));
+    let first = cluster.ctl(ROTATE).exits(3).prints("--advertise ADDRESS");
+    first.warns(&format!("observer {observer} is down"));
     start(cluster, OBSERVER);
     cluster.ctl_until(ROTATE, Output::is_success).prints("finishing the rotation");
     assert_rotated(cluster, &[1, OBSERVER]);
     cluster.wait_until_ready(OBSERVER);
     cluster.kill(OBSERVER);
     let removal = format!("observers remove {observer}");
-    cluster.ctl(ROTATE).exits(3).warns(&removal);
-    cluster.ctl(&removal).succeeds();
-    cluster.ctl(ROTATE).succeeds().prints("finishing the rotation");
+    let rotate = format!("{ROTATE} --output new.key");
+    let with_new_key =
+        |line: &str| run(cluster.command(CTL, line).env("HOVERCRAFT_KEY", "new.key"));
+    let first = cluster.ctl(&rotate).exits(3).warns("`HOVERCRAFT_KEY=");
+    first.warns(&format!("new.key hovercraft-ctl {removal}"));
+    with_new_key(&removal).succeeds();
+    cluster.ctl(&rotate).succeeds().prints("finishing the rotation").prints("HOVERCRAFT_KEY=");
+    with_new_key("observers list").succeeds();
     set_mode(cluster, "etc", 0o700);
 }
 
@@ -260,6 +266,8 @@ fn hc13_a_node_with_an_empty_disk_or_an_earlier_key_is_told_how_to_get_the_key()
     cluster.wait_until_ready(3);
     cluster.ctl(ROTATE).succeeds();
     assert_rotated(cluster, &ALL);
+    let report = rotation::report(cluster.admin(3), PATIENCE, &keys_in(cluster, "cluster.key"));
+    assert!(report.unwrap().retired.contains(&KeyCheck::of(&OLD).to_string()));
     set_mode(cluster, "etc", 0o700);
 }
 
@@ -305,6 +313,33 @@ fn hc13_aggregating_switches_need_an_option() {
     cluster.ctl(ROTATE).exits(1).warns("--skip-switches");
     cluster.ctl(&format!("{ROTATE} --skip-switches")).succeeds().warns("Restart them");
     increment_once(&mut cluster.client(), b"n");
+}
+
+#[test]
+fn hc13_a_middlebox_needs_the_option_too() {
+    let cluster = &nodes(3).config(SWITCHES).config("middlebox: ()").create();
+    cluster.ctl(ROTATE).exits(1).warns("--skip-switches");
+}
+
+#[test]
+fn hc13_an_abort_without_a_journal_loses_no_key() {
+    let cluster = &like_init(1).start();
+    increment_once(&mut cluster.client(), b"n");
+    take_steps(cluster, 7, &[(Action::Accept, 1), (Action::Send, 1)]);
+    let [old, new] = [OLD, [7; 32]].map(|key| hex::digits(&key) + "\n");
+    fs::write(cluster.path("cluster.key"), new.clone() + &old).unwrap();
+    cluster.ctl(&format!("{ROTATE} --abort")).exits(1).warns("--output FILE");
+    fs::write(cluster.path("keep.key"), &old).unwrap();
+    fs::copy(cluster.path("data/1/cluster-keys"), cluster.path("journal")).unwrap();
+    set_mode(cluster, "keep.key", 0o644);
+    cluster.ctl(&format!("{ROTATE} --abort --output keep.key")).succeeds().warns("other users");
+
+    // With a journal, the abort keeps the key that it removes.
+    fs::rename(cluster.path("journal"), cluster.path("cluster.key.rotation")).unwrap();
+    cluster.ctl(&format!("{ROTATE} --abort")).succeeds();
+    let retired = format!("cluster.key.retired-{}", KeyCheck::of(&[7; 32]));
+    let read = |file| fs::read_to_string(cluster.path(file)).unwrap();
+    assert_eq!([read("cluster.key"), read(&retired)], [old, new]);
 }
 
 #[test]

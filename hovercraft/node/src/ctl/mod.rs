@@ -353,8 +353,13 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
 
 /// The keys that authenticate commands. A client key is used if one is named, or if the cluster key is unreadable.
 fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
-    let named = std::env::var_os(KEY_VARIABLE).is_some_and(|name| !name.is_empty());
-    if named && let Some(file) = cluster.load_own_key().map_err(|error| error.to_string())? {
+    let name = std::env::var_os(KEY_VARIABLE).filter(|name| !name.is_empty());
+    if let Some(keys) = name.as_ref().and_then(|name| rotate::two_keys(cluster, name.as_ref())) {
+        return Ok(Some(keys));
+    }
+    if name.is_some()
+        && let Some(file) = cluster.load_own_key().map_err(|error| error.to_string())?
+    {
         return Ok(Some(file.keys()));
     }
     let file = match cluster.load_keys() {

@@ -5,14 +5,15 @@ mod files;
 mod nodes;
 
 use core::time::Duration;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use hovercraft_config::Cluster;
+use hovercraft::wire::ClusterKeys;
+use hovercraft_config::{Cluster, KEY_VARIABLE, KeyFile};
 use hovercraft_engine::admin_client::rotation::tell;
-use hovercraft_health::rotation::{Action, Awaited, Obstacle, Step, next};
+use hovercraft_health::rotation::{Action, Awaited, Obstacle, Step, next, retired};
 use serde_json::json;
 use stdio::eprintln;
 
@@ -38,7 +39,7 @@ pub(super) struct RotateArgs {
     /// Give up an unfinished rotation: keep the old key, and remove every other key from the nodes
     #[arg(long)]
     abort: bool,
-    /// Rotate although aggregating switches keep the old key. Leaders replicate directly until you restart them
+    /// Rotate although the switches keep the old key. They cannot work with the nodes until you restart them
     #[arg(long)]
     skip_switches: bool,
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub(super) fn run(
     let mut run = Run { cluster, files, timeout, json, has_changed };
     if run.has_switches() && !(args.skip_switches || args.abort || has_changed) {
         let why = format!(
-            "this command cannot reach the aggregating switches, which have the cluster key too. Rotate it by hand \
+            "this command cannot reach the switches, which have the cluster key too. Rotate it by hand \
              ({MANUAL}), or give --skip-switches and restart them afterwards. Nothing was changed"
         );
         return fail((REFUSED, why));
@@ -86,9 +87,22 @@ pub(super) fn run(
     run.perform(end).unwrap_or_else(|failure| fail(run.give_up(failure)))
 }
 
+/// The keys of a file that has two, as that of an unfinished rotation does. A client's file has only one.
+pub(super) fn two_keys(cluster: &Cluster, path: &Path) -> Option<ClusterKeys> {
+    let keys = KeyFile::load(path).ok()?.0.keys();
+    Some(ClusterKeys::listed(Some(*keys.first()), Some(Some(*keys.second()?)), cluster.encryption))
+}
+
 impl Run<'_> {
+    /// The setting that other commands need if the new key is not in `key_file`.
+    fn variable(&self) -> Option<String> {
+        let (source, configured) = (self.files.source(), self.cluster.key_path()?);
+        let is_elsewhere = configured.canonicalize().ok() != source.canonicalize().ok();
+        is_elsewhere.then(|| format!("{KEY_VARIABLE}={}", source.display()))
+    }
+
     fn has_switches(&self) -> bool {
-        self.cluster.groups.iter().any(|group| group.aggregated)
+        self.cluster.groups.iter().any(|group| group.aggregated || group.middlebox.is_some())
     }
 
     fn progress(&self, text: &str) {
@@ -147,7 +161,10 @@ impl Run<'_> {
         whom: &[usize],
     ) -> Result<Option<String>, Failure> {
         self.files.prepare(action)?;
-        let change = self.files.change(action);
+        let mut change = self.files.change(action);
+        if action == Action::Drop {
+            change.retired = retired(nodes.facts());
+        }
         for &node in whom {
             let name = nodes.name(node);
             let answer = tell(nodes.address(node), self.timeout, self.files.keys(), &change);
@@ -221,7 +238,8 @@ impl Run<'_> {
     /// How a node that was left behind gets the key.
     fn advice(&self, nodes: &Nodes<'_>, node: usize, obstacle: &Obstacle) -> String {
         let by_hand = self.by_hand(nodes, node);
-        let removal = nodes.removal(node);
+        let removal =
+            || self.variable().map(|it| it + " ").unwrap_or_default() + &nodes.removal(node);
         match obstacle {
             Obstacle::Down if self.files.goal().old.is_none() => {
                 "is down, and may still have a second key. Start it, and run this command again"
@@ -229,12 +247,14 @@ impl Run<'_> {
             }
             Obstacle::Down if nodes.is_volatile_member(node) => format!(
                 "is down. It keeps its log in memory, so it starts only with the new key. Copy {} over its key file, \
-                 start it, and run this command again. If it is gone for good, run `{removal}` instead",
-                self.files.source().display()
+                 start it, and run this command again. If it is gone for good, run `{}` instead",
+                self.files.source().display(),
+                removal()
             ),
             Obstacle::Down => format!(
                 "is down, and is cut off until it has the new key. Start it, and run this command again, which sends \
-                 it the key. If it is gone for good, run `{removal}` instead"
+                 it the key. If it is gone for good, run `{}` instead",
+                removal()
             ),
             Obstacle::TooOld => {
                 "runs an earlier release. Upgrade it, and run this command again".to_owned()
@@ -293,6 +313,11 @@ impl Run<'_> {
                  with an empty data directory.\nThe old key is in {}. Delete it when the earlier backups have expired",
                 self.files.retired().display()
             ));
+            if let Some(variable) = self.variable() {
+                self.progress(&format!(
+                    "Until key_file has the new key, run hovercraft-ctl with {variable}"
+                ));
+            }
             if self.has_switches() {
                 eprintln!("warning: the switches still have the old key. Restart them with {file}");
             }

@@ -6,7 +6,8 @@
 //! - F2. The key file always has a key that the nodes accept. It lists the new key first before any node sends with it,
 //!   and keeps the old key until all have dropped that. A node that is down can therefore start with it.
 //! - F3. Only a file with a key of this rotation is overwritten.
-//! - F4. The old key stays in a file of its own, because it seals the client keys in earlier backups.
+//! - F4. The old key stays in a file of its own, because it seals the client keys in earlier backups. So does the
+//!   new key of an aborted rotation.
 
 use std::fs::File;
 use std::io;
@@ -16,6 +17,7 @@ use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{Cluster, KeyFile};
 use hovercraft_engine::keyring::file::{self, SecretFile};
 use hovercraft_health::rotation::{Action, Change, Goal, Keyring};
+use stdio::eprintln;
 
 use super::{Failure, REFUSED, WRONG};
 
@@ -70,20 +72,29 @@ impl Files {
         let journal = key_file.path().with_added_extension("rotation");
         let found = file::read(&journal, cluster.encryption).map_err(failure(&journal))?;
         let (old, new) = match found.as_ref().map(keys_of) {
+            None if is_abort && listed.second().is_some() => {
+                let (journal, source) = (journal.display(), source.display());
+                let why = format!(
+                    "{source} has two keys, and without {journal} either may be the old one. Write the key to keep \
+                     into a new file, and give that as --output FILE. Nothing was changed"
+                );
+                return Err((REFUSED, why));
+            }
             None => (*listed.first(), rand::random()),
             Some(Some((old, new))) if [old, new].contains(listed.first()) => (old, new),
             Some(_) => {
                 let (journal, source) = (journal.display(), source.display());
                 let why = format!(
-                    "{journal} is not a rotation of the key in {source}. If that is the current key, delete {journal}"
+                    "{journal} is not a rotation of the key in {source}. If that is the current key, rename {journal}. \
+                     Keep it, because it may have the last copy of a key that a node or a backup needs"
                 );
                 return Err((REFUSED, why)); // F3
             }
         };
-        let other = if found.is_some() || !is_abort { Some(&new) } else { listed.second() };
+        let other = (found.is_some() || !is_abort).then_some(Some(new));
         Ok(Self {
             journal: SecretFile::new(&journal),
-            keys: ClusterKeys::listed(Some(old), other.map(|key| Some(*key)), cluster.encryption),
+            keys: ClusterKeys::listed(Some(old), other, cluster.encryption),
             new: Some(new).filter(|_| !is_abort),
             is_resumed: found.is_some(),
             has_journal: found.is_some(),
@@ -113,7 +124,18 @@ impl Files {
 
     /// Where the old key is kept.
     pub(super) fn retired(&self) -> PathBuf {
-        self.key_file.path().with_added_extension(format!("retired-{}", KeyCheck::of(&self.old)))
+        self.retired_file(&self.old).path().to_owned()
+    }
+
+    fn retired_file(&self, key: &[u8; 32]) -> SecretFile {
+        let extension = format!("retired-{}", KeyCheck::of(key));
+        SecretFile::new(&self.key_file.path().with_added_extension(extension))
+    }
+
+    /// F4.
+    fn keep(&self, key: [u8; 32]) -> Result<(), Failure> {
+        let (kept, text) = (self.retired_file(&key), file::lines(&ClusterKeys::new(key, None)));
+        kept.replace(&text).map_err(failure(kept.path()))
     }
 
     pub(super) fn goal(&self) -> Goal {
@@ -134,6 +156,7 @@ impl Files {
             self.has_journal = true;
         }
         if action != Action::Accept {
+            self.keep(self.old)?;
             self.keys =
                 ClusterKeys::listed(Some(new), Some(Some(self.old)), self.keys.encryption());
             self.write_key_file(&self.keys.clone())?;
@@ -143,12 +166,15 @@ impl Files {
 
     /// Leaves only the goal's key.
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        if self.new.is_some() {
-            let (path, text) = (self.retired(), file::lines(&ClusterKeys::new(self.old, None)));
-            SecretFile::new(&path).replace(&text).map_err(failure(&path))?; // F4
+        let dropped = if self.new.is_some() { Some(&self.old) } else { self.keys.second() };
+        if let Some(&dropped) = dropped {
+            self.keep(dropped)?;
         }
         if self.new.is_some() || self.key_file.path().exists() {
             self.write_key_file(&ClusterKeys::new(self.new.unwrap_or(self.old), None))?;
+        }
+        if self.new.is_none() && self.has_journal && self.key_file.path().exists() {
+            self.retired_file(&self.old).remove().map_err(failure(&self.retired()))?;
         }
         self.journal.remove().map_err(failure(self.journal.path()))
     }
@@ -161,6 +187,14 @@ impl Files {
     fn write_key_file(&mut self, keys: &ClusterKeys) -> Result<(), Failure> {
         self.key_file.replace(&file::lines(keys)).map_err(failure(self.key_file.path()))?;
         self.key_file.path().clone_into(&mut self.source);
+        if self.key_file.was_open() {
+            eprintln!(
+                "warning: other users had access to {}, and no longer have it. Check that its owner or group \
+                 includes each program that needs it",
+                self.source.display()
+            );
+            self.key_file = SecretFile::at(&self.source).map_err(failure(&self.source))?;
+        }
         Ok(())
     }
 }

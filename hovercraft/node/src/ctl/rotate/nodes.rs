@@ -14,6 +14,9 @@ use hovercraft_health::rotation::{Awaited, Node, Obstacle};
 use super::Failure;
 use crate::ctl::{AdminError, NO_LEADER, REFUSED, SOME_SILENT, look_under};
 
+/// An observer that is silent for so long has missed two reports, and counts as down.
+const SILENT_MS: u64 = 12_000;
+
 pub(super) struct Nodes<'a> {
     cluster: &'a Cluster,
     facts: Vec<Node>,
@@ -69,7 +72,10 @@ impl<'a> Nodes<'a> {
             if let Some(report) = report.as_mut().ok().filter(|_| !has_listed) {
                 report.leader = None;
             }
-            self.facts.push(Node::new(index, member, report));
+            let mut node = Node::new(index, member, report);
+            node.is_reporting = member.is_none()
+                && observers.known.iter().any(|it| it.address == admin && it.silent_ms < SILENT_MS);
+            self.facts.push(node);
             self.addresses.push(Some(admin));
         }
         if !observers.keys_of_earlier_releases.is_empty() {
@@ -130,6 +136,15 @@ impl<'a> Nodes<'a> {
             Awaited::Leader(group) => {
                 let group = self.group_name(" of group", *group);
                 (NO_LEADER, format!("a leader{group} that responds and has a majority"))
+            }
+            Awaited::AdminPort(node) if self.facts[*node].member.is_none() => {
+                let why = format!(
+                    "{} to respond, or to stop reporting for {} s. If it runs, let this machine reach that address, \
+                     or restart it with `--advertise ADDRESS`",
+                    self.name(*node),
+                    SILENT_MS / 1_000
+                );
+                (SOME_SILENT, why)
             }
             Awaited::AdminPort(node) => {
                 let (name, address) = (self.name(*node), self.address(*node));
