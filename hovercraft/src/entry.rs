@@ -8,7 +8,7 @@ use raft_core::entry::Command;
 use raft_core::ids::NodeId;
 
 use crate::access::CLUSTER;
-use crate::wire::{NEWEST_RULES, ORDERED_SESSIONS};
+use crate::wire::is_upgrade_level;
 
 /// Bytes of an entry on the wire (design, section 5: at most 64).
 pub const ENTRY_LEN: usize = 64;
@@ -85,8 +85,7 @@ impl Request {
     #[inline]
     pub(crate) fn upgrade_level(&self) -> Option<u16> {
         let is_own = self.kind == EntryKind::Open && self.client == CLUSTER;
-        (is_own && (ORDERED_SESSIONS..=NEWEST_RULES).contains(&self.above_floor))
-            .then_some(self.above_floor)
+        (is_own && is_upgrade_level(self.above_floor)).then_some(self.above_floor)
     }
 
     /// What this entry does for a state machine, if it is such an entry. It has the form of an upgrade entry, and its

@@ -25,7 +25,7 @@ use super::slots::{Slot, Slots};
 use super::{Quiet, Table};
 use crate::access::SEALED_MAX;
 use crate::limits::Limits;
-use crate::wire::{NEWEST_RULES, ORDERED_SESSIONS};
+use crate::wire::is_upgrade_level;
 
 const MAGIC: u64 = u64::from_be_bytes(*b"HCTABLE1");
 const MAGIC_UPGRADED: u64 = u64::from_be_bytes(*b"HCTABLE2");
@@ -126,7 +126,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn table(&mut self, limits: &Limits, seed: u64) -> Option<Table> {
-        let is_known = |level: &u16| (ORDERED_SESSIONS..=NEWEST_RULES).contains(level);
+        let is_known = |level: &u16| is_upgrade_level(*level);
         let level = match self.word()? {
             MAGIC => 0,
             MAGIC_UPGRADED => u16::try_from(self.word()?).ok().filter(is_known)?,

@@ -109,6 +109,11 @@ pub(crate) const ONLINE_RESTORES: u16 = 8;
 /// The level to which this release upgrades a cluster: the last one that changed entries or how they are applied.
 pub(crate) const NEWEST_RULES: u16 = HKDF_KEYS;
 
+/// Whether an upgrade entry may name this level. The other levels add only messages.
+pub(crate) const fn is_upgrade_level(level: u16) -> bool {
+    matches!(level, ORDERED_SESSIONS | FAST_HASHES | HKDF_KEYS)
+}
+
 /// Bytes before the entries.
 pub const HEAD_LEN: usize = 112;
 

@@ -85,15 +85,15 @@ fn add(replica: &mut Replica, now: Instant, incarnation: u64) {
 
 #[test]
 fn hc14_a_cluster_is_born_with_what_all_understand() {
-    assert_eq!(rules(&bootstrapped_beside(None).0), (2, 6));
-    assert_eq!(rules(&bootstrapped_beside(Some(2)).0), (2, 6));
-    assert_eq!(rules(&bootstrapped_beside(Some(0)).0), (1, 6));
+    assert_eq!(rules(&bootstrapped_beside(None).0), (2, 8));
+    assert_eq!(rules(&bootstrapped_beside(Some(2)).0), (2, 8));
+    assert_eq!(rules(&bootstrapped_beside(Some(0)).0), (1, 8));
 }
 
 #[test]
 fn hc14_a_new_cluster_is_upgraded_at_once_as_far_as_all_nodes_support() {
     for (beside, in_force, entries) in
-        [(None, 6, 3), (Some(6), 6, 3), (Some(5), 5, 3), (Some(4), 2, 2)]
+        [(None, 8, 3), (Some(7), 6, 3), (Some(6), 6, 3), (Some(5), 5, 3), (Some(4), 2, 2)]
     {
         let mut replica = Replica::new(settings(), Duration::from_secs(1));
         replica.bootstrap_with_newest_rules();
@@ -106,15 +106,15 @@ fn hc14_a_new_cluster_is_upgraded_at_once_as_far_as_all_nodes_support() {
 fn hc14_an_upgrade_entry_keeps_earlier_releases_out_from_when_it_is_appended() {
     let (mut replica, now) = bootstrapped_beside(None);
     add(&mut replica, now, 20);
-    hear(&mut replica, now, 20, 5);
+    hear(&mut replica, now, 20, 6);
     assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Earlier(member(20).id)));
     assert!(replica.understands_rules(member(20)));
-    hear(&mut replica, now, 20, 6);
+    hear(&mut replica, now, 20, 8);
     // Without a free slot in the ring to the application half, no entry is decided.
     replica.settings.commands_max = 0;
     assert_eq!((replica.take_newer_rules(now), rules(&replica).0), (Ok(true), 2));
     assert_eq!(replica.take_newer_rules(now), Ok(false));
-    hear(&mut replica, now, 21, 5);
+    hear(&mut replica, now, 21, 6);
     assert!(!replica.understands_rules(member(21)) && !replica.has_lists());
 }
 
@@ -141,7 +141,7 @@ fn hc14_newer_rules_come_once_every_member_understands_them() {
     assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Unheard(other)), "another life");
     hear(&mut replica, now, 20, PROTOCOL);
     assert_eq!(replica.take_newer_rules(now), Ok(true));
-    assert_eq!((rules(&replica), replica.limits().copies_within.is_zero()), ((6, 6), false));
+    assert_eq!((rules(&replica), replica.limits().copies_within.is_zero()), ((8, 8), false));
     assert_eq!(replica.take_newer_rules(now), Ok(false));
 }
 
@@ -156,10 +156,10 @@ fn hc14_who_does_not_understand_the_rules_is_not_taken_in() {
 
 #[test]
 fn hc14_an_incarnation_that_was_confirmed_before_an_upgrade_is_checked_again() {
-    for (protocol, joins) in [(6, true), (5, false)] {
+    for (protocol, joins) in [(8, true), (6, false)] {
         let (mut replica, now) = bootstrapped_beside(None);
         add(&mut replica, now, 20);
-        hear(&mut replica, now, 20, 6);
+        hear(&mut replica, now, 20, 8);
         let nonce = replica.membership.roster.asks(now, member(21)).unwrap();
         assert!(replica.membership.roster.answers(now, member(21), nonce));
         assert_eq!(replica.take_newer_rules(now), Ok(true));
