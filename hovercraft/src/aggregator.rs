@@ -128,7 +128,7 @@ impl Aggregator {
     #[must_use]
     pub fn new(keys: Option<&ClusterKeys>) -> Self {
         Self {
-            encoder: Encoder::new(keys.and_then(ClusterKeys::sending_key)),
+            encoder: Encoder::new(keys.and_then(Verifier::first_key)),
             verifier: Verifier::new(keys),
             log_time_us: 0,
             newest_us: 0,
@@ -140,16 +140,18 @@ impl Aggregator {
 
     /// Replaces the keys and keeps all other state.
     pub fn set_keys(&mut self, keys: &ClusterKeys) {
-        self.encoder = Encoder::new(keys.sending_key());
+        self.encoder = Encoder::new(Verifier::first_key(keys));
         self.verifier = Verifier::new(Some(keys));
         self.keep_keys();
     }
 
     /// Keeps the keys for the cluster and the log time of the order in force.
     fn keep_keys(&mut self) {
-        let (Some(round), Some(key)) = (&self.round, self.encoder.key_mut()) else { return };
-        key.set_cluster(round.cluster_id);
-        key.set_log_time(self.newest_us);
+        let Some(round) = &self.round else { return };
+        if let Some(key) = self.encoder.key_mut() {
+            key.set_cluster(round.cluster_id);
+            key.set_log_time(self.newest_us);
+        }
         self.verifier.set_cluster(round.cluster_id);
         self.verifier.set_log_time(self.newest_us);
     }
@@ -188,7 +190,7 @@ impl Aggregator {
         bytes: &[u8],
         send: &mut impl FnMut(&[SocketAddr], &[u8]),
     ) {
-        if let Some(message) = self.read(bytes, &mut None) {
+        if let Some(message) = self.read(now, bytes, &mut None) {
             self.take(now, from, bytes, &message, send);
         }
     }
@@ -203,6 +205,7 @@ impl Aggregator {
     /// Parses and authenticates a packet (HC13). `copy` holds it if it must be decrypted.
     pub(crate) fn read<'a>(
         &mut self,
+        now: Instant,
         bytes: &'a [u8],
         copy: &'a mut Option<Packet>,
     ) -> Option<SwitchMessage<'a>> {
@@ -210,7 +213,7 @@ impl Aggregator {
         let direct = self.verifier.leaves_to_parser(bytes);
         let parsed = match direct.then(|| at_switch(bytes, self.encoder.key())) {
             None | Some(Err(WireError::Mac)) => {
-                match self.verifier.open(bytes, copy.insert([0; PACKET_MAX])) {
+                match self.verifier.open(now, bytes, copy.insert([0; PACKET_MAX])) {
                     Ok(opened) => at_switch(opened.bytes, None),
                     Err(Rejected::Invalid(error)) => Err(error),
                     Err(Rejected::NotEncrypted) => Err(WireError::Mac),

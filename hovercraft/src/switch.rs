@@ -43,7 +43,7 @@ impl Switch {
             Some(middlebox) if !of_node => middlebox.receive(now, from, bytes, send),
             middlebox => {
                 let mut copy = None;
-                let Some(message) = self.aggregator.read(bytes, &mut copy) else { return };
+                let Some(message) = self.aggregator.read(now, bytes, &mut copy) else { return };
                 match (message, middlebox) {
                     (SwitchMessage::InSystem(head, said), Some(middlebox)) => {
                         middlebox.recount(now, &head, &said);

@@ -110,6 +110,11 @@ impl Keys {
         &self.verifier
     }
 
+    #[inline]
+    pub(super) fn verifier_mut(&mut self) -> &mut Verifier {
+        &mut self.verifier
+    }
+
     /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
     #[inline]
     pub(super) fn rewrap_at(&self) -> Instant {
@@ -187,7 +192,7 @@ impl Replica {
         let keys = if is_overruled { &own.requiring_encryption() } else { own };
         self.keys.verifier = Verifier::new(Some(own));
         self.keys.encryption = keys.encryption();
-        self.encoder.replace_key(keys.sending_key());
+        self.encoder.replace_key(Verifier::first_key(keys));
         self.keys.fast = Encoder::fast(keys.sending_key());
         let cluster_id = self.membership.cluster_id();
         self.keys.verifier.set_cluster(cluster_id);

@@ -51,7 +51,7 @@ use crate::outbox::Outbox;
 use crate::spans::{Span, Spans};
 use crate::store::Store;
 use crate::trace::Trace;
-use crate::wire::{ClusterKeys, Encoder, GroupConfig, Head, PROTOCOL, Way};
+use crate::wire::{Encoder, GroupConfig, Head, PROTOCOL, Verifier, Way};
 
 mod body_hashes;
 mod catch_up;
@@ -186,7 +186,7 @@ impl Replica {
             store: Store::new(settings.store),
             pool: Pool::new(settings.body_bytes),
             heard: Heard::default(),
-            encoder: Encoder::new(settings.keys.as_ref().and_then(ClusterKeys::sending_key)),
+            encoder: Encoder::new(settings.keys.as_ref().and_then(Verifier::first_key)),
             outbox: Outbox::new(OUTBOX_BYTES, 2 * settings.commands_max as usize),
             samples_at_ns: 0,
             counters: Counters::default(),

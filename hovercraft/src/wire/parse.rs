@@ -9,7 +9,6 @@ use raft_core::message::{Append, Message};
 use zerocopy::FromBytes;
 
 use super::entries::Shape;
-use super::keys::are_equal;
 use super::layout::{
     ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, INCARNATION_LEN, Kind, LAST, MEMORY, PLAIN, PRE,
     RAFT, RawHead, TRANSFER, read_incarnation,
@@ -186,7 +185,7 @@ fn authentic<'a>(
     let Some((said, mac)) = packet.split_last_chunk::<MAC_LEN>() else {
         return Err(WireError::Mac);
     };
-    if said.len() >= HEAD_LEN && are_equal(&key.of_version(version, said), mac) {
+    if said.len() >= HEAD_LEN && key.verifies(version, said, mac) {
         Ok(said)
     } else {
         Err(WireError::Mac)

@@ -7,11 +7,15 @@
 //! - V1. Where encryption is required, no other message is opened, even with a valid MAC.
 //! - V2. A message counts as unauthenticated only after both keys have failed, and only while the key file lists `none`.
 //!   A parser would otherwise take its MAC for payload.
+//! - V3. A message that names another cluster costs one derivation for each key. After a few such messages have failed,
+//!   only a fixed share is tried. A flood therefore delays a new cluster by a few retries, and never affects the own one.
 
 use core::mem::offset_of;
+use core::time::Duration;
 
-use hovercraft_types::keys::{CLUSTER_ID_AT, Encryption, LOG_TIME_AT, are_equal};
+use hovercraft_types::keys::{CLUSTER_ID_AT, Cipher, Encryption, LOG_TIME_AT, are_equal};
 use hovercraft_types::{HKDF_ENCRYPTED_VERSION, HKDF_VERSION, is_encrypted_version};
+use r2p2::Instant;
 
 use super::layout::RawHead;
 use super::{ClusterKeys, HEAD_LEN, MAC_LEN, MacKey, PACKET_MAX, Packet, VERSION, WireError};
@@ -21,6 +25,13 @@ const VERSION_AT: usize = offset_of!(RawHead, version);
 const _: () = assert!(CLUSTER_ID_AT == offset_of!(RawHead, cluster_id));
 const _: () = assert!(LOG_TIME_AT == offset_of!(RawHead, log_time));
 
+/// So many messages of other clusters may fail within [`BUDGET_PERIOD`] before some are skipped (V3).
+const FAILURES_MAX: u32 = 32;
+const BUDGET_PERIOD: Duration = Duration::from_millis(100);
+
+/// One in so many further messages is tried.
+const TRY_EVERY: u32 = 16;
+
 /// The keys under which messages are accepted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verifier {
@@ -29,6 +40,9 @@ pub(crate) struct Verifier {
     encryption: Encryption,
     /// Whether the parser may check a message in clear text under the first key.
     parser_checks: bool,
+    /// The messages of other clusters that failed or were skipped in this period (V3).
+    failures: u32,
+    period_start: Option<Instant>,
 }
 
 /// A message without its MAC or tag, in clear text.
@@ -70,7 +84,13 @@ impl Verifier {
         let Some(keys) = keys else { return Self { parser_checks: true, ..Self::default() } };
         let encryption = keys.encryption();
         let parser_checks = encryption == Encryption::Off && !keys.accepts_none();
-        Self { keys: keys.accepted().collect(), encryption, parser_checks }
+        let keys = keys.accepted().map(|key| key.map(MacKey::only_own_cluster)).collect();
+        Self { keys, encryption, parser_checks, ..Self::default() }
+    }
+
+    /// The key for the encoder and the parser. With it, the parser leaves other clusters to [`Self::open`] (V3).
+    pub(crate) fn first_key(keys: &ClusterKeys) -> Option<MacKey> {
+        keys.sending_key().map(MacKey::only_own_cluster)
     }
 
     /// Keeps the keys of this cluster, so that its messages need no derivation.
@@ -97,7 +117,8 @@ impl Verifier {
 
     /// Writes the message to `out` as a cluster without a key would send it.
     pub(crate) fn open<'a>(
-        &self,
+        &mut self,
+        now: Instant,
         packet: &[u8],
         out: &'a mut Packet,
     ) -> Result<Opened<'a>, Rejected> {
@@ -113,9 +134,9 @@ impl Verifier {
             return Err(Rejected::NotEncrypted);
         }
         let by_key = self.keys.iter().position(|key| {
-            key.as_ref().is_some_and(|key| is_authentic(key, packet, &mut out[HEAD_LEN..]))
+            key.as_ref().is_some_and(|key| is_authentic::<false>(key, packet, &mut out[HEAD_LEN..]))
         });
-        let (place, len) = match by_key {
+        let (place, len) = match by_key.or_else(|| self.open_other(now, packet, out)) {
             Some(place) => (place, packet.len() - MAC_LEN),
             None => {
                 let none =
@@ -125,6 +146,24 @@ impl Verifier {
         };
         Ok(Opened { bytes: complete(&packet[..len], out), by_second: place > 0, was_encrypted })
     }
+
+    /// The place of the key that authenticates a message of another cluster (V3).
+    #[cold]
+    #[inline(never)]
+    fn open_other(&mut self, now: Instant, packet: &[u8], out: &mut Packet) -> Option<usize> {
+        if !self.keys.iter().flatten().any(|key| key.needs_derivation(packet[VERSION_AT], packet)) {
+            return None;
+        }
+        if self.period_start.is_none_or(|start| now >= start + BUDGET_PERIOD) {
+            (self.failures, self.period_start) = (0, Some(now));
+        }
+        let is_tried = self.failures < FAILURES_MAX || self.failures.is_multiple_of(TRY_EVERY);
+        let mut opens = |key: &MacKey| is_authentic::<true>(key, packet, &mut out[HEAD_LEN..]);
+        let place =
+            self.keys.iter().position(|key| is_tried && key.as_ref().is_some_and(&mut opens));
+        self.failures = self.failures.wrapping_add(place.is_none().into());
+        place
+    }
 }
 
 /// An encrypted message as a cluster without a key would send it. `None` for any other packet.
@@ -132,7 +171,7 @@ impl Verifier {
 pub fn decrypt<'a>(packet: &[u8], key: &MacKey, out: &'a mut Packet) -> Option<&'a [u8]> {
     (is_encrypted(packet)
         && packet.len() <= PACKET_MAX
-        && is_authentic(key, packet, &mut out[HEAD_LEN..]))
+        && is_authentic::<true>(key, packet, &mut out[HEAD_LEN..]))
     .then(|| complete(&packet[..packet.len() - MAC_LEN], out))
 }
 
@@ -144,15 +183,19 @@ fn complete<'a>(message: &[u8], out: &'a mut Packet) -> &'a [u8] {
     &out[..message.len()]
 }
 
-/// An encrypted message's payload is written to `payload`.
-fn is_authentic(key: &MacKey, packet: &[u8], payload: &mut [u8]) -> bool {
+/// An encrypted message's payload is written to `payload`. `DERIVES` overrides [`MacKey::only_own_cluster`].
+fn is_authentic<const DERIVES: bool>(key: &MacKey, packet: &[u8], payload: &mut [u8]) -> bool {
     let Some((message, tag)) = packet.split_last_chunk::<MAC_LEN>() else { return false };
     let Some((header, rest)) = message.split_at_checked(HEAD_LEN) else { return false };
-    match header[VERSION_AT] {
-        version if is_encrypted_version(version) => key.with_cipher(version, header, |cipher| {
-            cipher.decrypt(&nonce(header), (header, rest, tag), &mut payload[..rest.len()])
-        }),
-        version => are_equal(&key.of_version(version, message), tag),
+    let decrypt = |cipher: &Cipher| {
+        cipher.decrypt(&nonce(header), (header, rest, tag), &mut payload[..rest.len()])
+    };
+    let version = header[VERSION_AT];
+    match (is_encrypted_version(version), DERIVES) {
+        (true, false) => key.decrypts(version, header, decrypt),
+        (true, true) => key.with_cipher(version, header, decrypt),
+        (false, false) => key.verifies(version, message, tag),
+        (false, true) => are_equal(&key.of_version(version, message), tag),
     }
 }
 
@@ -186,7 +229,7 @@ mod tests {
     /// Whether the second key opened it.
     fn open(keys: &ClusterKeys, packet: &[u8]) -> Result<bool, Rejected> {
         let mut out = [0; PACKET_MAX];
-        let opened = Verifier::new(Some(keys)).open(packet, &mut out)?;
+        let opened = Verifier::new(Some(keys)).open(Instant::ZERO, packet, &mut out)?;
         assert_eq!(opened.bytes, message(None));
         Ok(opened.by_second)
     }
@@ -227,15 +270,41 @@ mod tests {
             for (cluster_id, log_time_us) in [(1, 5), (0, 1 << 40), (0, 5)] {
                 verifier.set_cluster(cluster_id);
                 verifier.set_log_time(log_time_us);
-                assert_eq!(verifier.open(&packet, out).unwrap().bytes, message(None));
+                assert_eq!(
+                    verifier.open(Instant::ZERO, &packet, out).unwrap().bytes,
+                    message(None)
+                );
             }
             for bit in 0..8 * packet.len() {
                 let mut damaged = packet.clone();
                 damaged[bit / 8] ^= 1 << (bit % 8);
-                assert!(verifier.open(&damaged, out).is_err(), "bit {bit}");
+                assert!(verifier.open(Instant::ZERO, &damaged, out).is_err(), "bit {bit}");
             }
             encoder.question(out, &crate::wire::head_of(&packet).unwrap(), 7);
             assert!(out[8] < 4, "every release reads a question");
+        }
+    }
+
+    #[test]
+    fn v3_forged_messages_only_delay_those_of_another_cluster() {
+        for encryption in [Encryption::Off, Encryption::Required] {
+            let (keys, out) = (keys(1, Some(2), encryption), &mut [0; PACKET_MAX]);
+            let mut encoder = Encoder::new(keys.sending_key());
+            encoder.use_hkdf_keys(true);
+            let packet = encoded(&encoder);
+            let mut forged = packet.clone();
+            forged[CLUSTER_ID_AT] = 1;
+            let mut verifier = Verifier::new(Some(&keys));
+            let mut opens =
+                |it: &mut Verifier, now, packet: &[u8]| it.open(now, packet, out).is_ok();
+            let mut flood = |it: &mut Verifier, now| {
+                assert!((0..=10 * FAILURES_MAX).all(|_| !opens(it, Instant::ZERO, &forged)));
+                (0..TRY_EVERY).position(|_| opens(it, now, &packet))
+            };
+            assert_eq!(flood(&mut verifier.clone(), Instant::ZERO), Some(15));
+            assert_eq!(flood(&mut verifier.clone(), Instant::ZERO + BUDGET_PERIOD), Some(0));
+            verifier.set_cluster(0);
+            assert_eq!(flood(&mut verifier, Instant::ZERO), Some(0));
         }
     }
 

@@ -19,7 +19,8 @@ use std::sync::Arc;
 
 use r2p2::signed::ClientKey;
 use r2p2_mac::FastMac;
-use r2p2_mac::cipher::Cipher;
+#[doc(hidden)]
+pub use r2p2_mac::cipher::Cipher;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 

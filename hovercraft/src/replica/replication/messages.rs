@@ -41,8 +41,8 @@ impl Replica {
     }
 
     fn open_into(&mut self, now: Instant, arrival: &Arrival<'_>, buffer: &mut Packet) {
-        let verifier = self.keys.verifier();
-        match verifier.open(arrival.bytes, buffer) {
+        let verifier = self.keys.verifier_mut();
+        match verifier.open(now, arrival.bytes, buffer) {
             Ok(opened) => {
                 let is_clear = !opened.was_encrypted && verifier.expects_encryption();
                 self.intake.access_counters().peers_in_clear_text += u64::from(is_clear);

@@ -5,7 +5,9 @@
 //!
 //! Invariant:
 //! - N1. A message's keys depend only on its header. A receiver keeps the keys of its own cluster and period. It derives
-//!   any others on the stack and forgets them, so a forged header costs one derivation and changes nothing.
+//!   any others on the stack and forgets them, so a forged header changes nothing.
+//! - N2. A key that [verifies only its own cluster](MacKey::only_own_cluster) derives nothing to verify a message. Nodes
+//!   and switches use such keys, and limit the derivations for other clusters.
 
 use std::sync::Arc;
 
@@ -13,8 +15,8 @@ use r2p2_mac::cipher::Cipher;
 use r2p2_mac::nonce::{Cache, NonceMac};
 use zeroize::Zeroizing;
 
-use super::{CLUSTER_KEY_LEN, MacKey};
-use crate::{HKDF_ENCRYPTED_VERSION, MAC_LEN, kdf};
+use super::{CLUSTER_KEY_LEN, MacKey, are_equal};
+use crate::{HKDF_ENCRYPTED_VERSION, HKDF_VERSION, MAC_LEN, kdf};
 
 /// The offset of the cluster ID in a message.
 pub const CLUSTER_ID_AT: usize = 16;
@@ -30,6 +32,8 @@ const PERIOD_BITS: u32 = 22;
 pub(super) struct TrafficKeys {
     cluster_key: Zeroizing<[u8; CLUSTER_KEY_LEN]>,
     own: Option<Own>,
+    /// N2.
+    verifies_others: bool,
 }
 
 #[derive(Clone)]
@@ -46,7 +50,7 @@ struct OfCluster {
 
 impl TrafficKeys {
     pub(super) fn new(cluster_key: &[u8; CLUSTER_KEY_LEN]) -> Self {
-        Self { cluster_key: Zeroizing::new(*cluster_key), own: None }
+        Self { cluster_key: Zeroizing::new(*cluster_key), own: None, verifies_others: true }
     }
 
     #[inline(always)]
@@ -56,8 +60,11 @@ impl TrafficKeys {
 
     #[cold]
     fn derive(&self, cluster_id: u64) -> OfCluster {
-        let keys: [u8; 32] =
-            kdf::derive(&*self.cluster_key, "node traffic", &cluster_id.to_be_bytes());
+        let keys: Zeroizing<[u8; 32]> = Zeroizing::new(kdf::derive(
+            &*self.cluster_key,
+            "node traffic",
+            &cluster_id.to_be_bytes(),
+        ));
         let half = |from: usize| core::array::from_fn(|at| keys[from + at]);
         OfCluster { mac: NonceMac::new(half(0)), cipher: Cipher::new(half(16)) }
     }
@@ -78,6 +85,15 @@ impl TrafficKeys {
         }
     }
 
+    #[inline(never)]
+    fn verifies(&self, message: &[u8], tag: &[u8; MAC_LEN]) -> bool {
+        let period = period(field(message, LOG_TIME_AT));
+        match self.own(message) {
+            Some(own) => are_equal(&own.keys.mac.mac(&own.cache, period, message), tag),
+            None => self.verifies_others && are_equal(&self.mac_of_other(period, message), tag),
+        }
+    }
+
     #[cold]
     #[inline(never)]
     fn mac_of_other(&self, period: u128, message: &[u8]) -> [u8; MAC_LEN] {
@@ -86,6 +102,56 @@ impl TrafficKeys {
 }
 
 impl MacKey {
+    /// The same key, except that [`Self::verifies`] and [`Self::decrypts`] refuse a message that needs a derivation (N2).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_own_cluster(mut self) -> Self {
+        if let Some(traffic) = &mut self.traffic {
+            traffic.verifies_others = false;
+        }
+        self
+    }
+
+    /// Whether the message with this version and header is under keys that are not kept.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_derivation(&self, version: u8, header: &[u8]) -> bool {
+        version >= HKDF_VERSION && self.traffic.as_ref().is_some_and(|it| it.own(header).is_none())
+    }
+
+    /// Whether `tag` is the MAC of a message with this version.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn verifies(&self, version: u8, message: &[u8], tag: &[u8; MAC_LEN]) -> bool {
+        match &self.traffic {
+            Some(traffic) if version == HKDF_VERSION => traffic.verifies(message, tag),
+            _ => are_equal(&self.of_version(version, message), tag),
+        }
+    }
+
+    /// Whether `decrypt` succeeds with the cipher of the message with this version and header.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn decrypts(
+        &self,
+        version: u8,
+        header: &[u8],
+        decrypt: impl FnOnce(&Cipher) -> bool,
+    ) -> bool {
+        let cipher = match &self.traffic {
+            Some(traffic) if version == HKDF_ENCRYPTED_VERSION => match traffic.own(header) {
+                Some(own) => &own.keys.cipher,
+                None => {
+                    return traffic.verifies_others
+                        && traffic.with_other(header, |keys| decrypt(&keys.cipher));
+                }
+            },
+            _ => self.cipher(),
+        };
+        decrypt(cipher)
+    }
+
     /// Keeps the keys of this cluster, so that its messages need no derivation.
     #[doc(hidden)]
     pub fn set_cluster(&mut self, cluster_id: u64) {
@@ -137,7 +203,20 @@ fn field(message: &[u8], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::HKDF_VERSION;
+
+    #[test]
+    fn n2_a_key_for_its_own_cluster_verifies_no_other() {
+        let (any, header) = (MacKey::derive(&[7; 32]), [0; 112]);
+        let (mut own, tag) =
+            (any.clone().only_own_cluster(), any.of_version(HKDF_VERSION, &header));
+        assert!(any.verifies(HKDF_VERSION, &header, &tag));
+        for cluster_id in [1, 0] {
+            own.set_cluster(cluster_id);
+            assert_eq!(own.verifies(HKDF_VERSION, &header, &tag), cluster_id == 0);
+            assert_eq!(own.decrypts(HKDF_ENCRYPTED_VERSION, &header, |_| true), cluster_id == 0);
+            assert_eq!(own.of_version(HKDF_VERSION, &header), tag);
+        }
+    }
 
     /// The expected values are from Python's `cryptography`.
     #[test]
