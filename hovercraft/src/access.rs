@@ -46,6 +46,7 @@ impl Signer {
         }
         if !list.keys().is_empty() {
             self.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
+            self.caches.reserve();
         }
     }
 

@@ -44,7 +44,7 @@ pub(super) struct Keys {
     pub(super) ciphers: [Cipher; 2],
 }
 
-/// The subkeys of recent nonces. The default has 256 places, and allocates their 350 kB for the first signed packet.
+/// The subkeys of recent nonces. The default caches nothing until [`Self::reserve`].
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct MacCaches {
@@ -92,6 +92,11 @@ impl Default for MacCaches {
 }
 
 impl MacCaches {
+    /// Allocates the places, which take 350 kB by default. Repeating the call is harmless.
+    pub fn reserve(&mut self) {
+        self.caches.resize_with(usize::from(self.last_place) + 1, Cache::default);
+    }
+
     /// For the packets of one session, in one direction.
     pub(crate) fn single() -> Self {
         Self { caches: alloc::vec![Cache::default()], last_place: 0, misses: 0 }
@@ -115,10 +120,11 @@ impl MacCaches {
     /// Notes that the subkeys of an authentic packet were missing (H3).
     #[cold]
     fn miss(&mut self, key: &NonceMac, packet: &[u8]) {
-        if self.misses == 0 {
-            self.caches.resize_with(usize::from(self.last_place) + 1, Cache::default);
-            let place = self.place(nonce(packet));
-            self.caches[place].fill(key, nonce(packet));
+        let place = self.place(nonce(packet));
+        if self.misses == 0
+            && let Some(cache) = self.caches.get_mut(place)
+        {
+            cache.fill(key, nonce(packet));
         }
         self.misses = (self.misses + 1) % FILL_EVERY;
     }
@@ -244,6 +250,9 @@ mod tests {
         let packet =
             key.sign_hkdf((Sender::Client, &mut MacCaches::single()), PARTS, out).unwrap().to_vec();
         let mut caches = MacCaches::default();
+        assert!(key.check_cached((Sender::Client, &mut caches), &packet, out).is_some());
+        assert_eq!(caches.caches.capacity(), 0, "a packet allocates nothing");
+        caches.reserve();
         let is_cached = |caches: &MacCaches| {
             caches.caches.iter().any(|it| it.has(&key.expanded.hkdf.macs[0], nonce(&HEAD)))
         };

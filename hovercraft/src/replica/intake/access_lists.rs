@@ -286,6 +286,9 @@ impl Replica {
             access.used_at = list.keys().iter().map(used_at).collect();
             (access.closed, access.list) = (closed, Arc::new(list));
             access.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
+            if !access.list.keys().is_empty() {
+                access.mac_caches.reserve();
+            }
             self.outbox.signer.follow(&access.list);
             self.outbox.signer.set_own_ipv6(self.own_ipv6());
         }
