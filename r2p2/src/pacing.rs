@@ -144,7 +144,7 @@ impl SendKey {
                 Self { plain: false, client: nobody, session, number }
             }
             Form::Response { session, number, .. } | Form::Failure { session, number, .. } => {
-                Self { plain: false, client: to.into(), session, number }
+                Self { plain: false, client: identity(to), session, number }
             }
         }
     }
@@ -306,11 +306,11 @@ impl LongSends {
         wanted: Wanted<'_>,
     ) -> bool {
         let key = |client| SendKey { plain: false, client, session, number };
-        let place = self.table.find(&key(from.into())); // L3
+        let place = self.table.find(&key(identity(from))); // L3
         let place = place.or_else(|| self.table.find(&key(ClientAddress::default())));
         let Some(place) = place.filter(|&place| !self.is_over(place, now)) else { return false };
         let send = self.table.value_mut(place);
-        if !send.left.is_empty() && send.to != from {
+        if !send.left.is_empty() && send.to != from && identity(send.to) != identity(from) {
             return true;
         }
         let idle = send.left.is_empty();
@@ -409,6 +409,11 @@ impl LongSends {
         self.bytes -= send.body.len();
         send
     }
+}
+
+/// A client's retries may use its earlier keys, so the kind of keys is no part of its identity.
+fn identity(client: SocketAddr) -> ClientAddress {
+    ClientAddress::from(client).without_hkdf_keys()
 }
 
 /// Whether this is a reply with the extension that names no execution (L4).

@@ -62,7 +62,7 @@ const KEYED: u8 = 0xFF;
 
 /// Bits of its second byte: the address has lost an IPv6 prefix, its client has keys from HKDF, and it encrypts.
 const HAS_PREFIX: u8 = 1;
-const HKDF: u8 = 0x20;
+pub(crate) const HKDF: u8 = 0x20;
 const ENCRYPTS: u8 = 0x80;
 /// One more bit of that byte, which only log entries have: the key may operate.
 const OPERATES: u8 = 0x40;

@@ -112,7 +112,7 @@ pub struct Response {
 }
 
 /// Identifies a partial message (M1).
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct MessageKey {
     pub(super) kind: MessageKind,
     pub(super) plain: bool,
@@ -224,6 +224,12 @@ impl MessageKey {
         Self { kind, plain, from: client, session, number, packets: 0, executed: 0 }
     }
 
+    #[inline(always)]
+    fn without_sender(&self) -> (MessageKind, bool, u64, u64, u16, u64) {
+        let Self { kind, plain, from: _, session, number, packets, executed } = *self;
+        (kind, plain, session, number, packets, executed)
+    }
+
     pub(super) fn payload_max(&self) -> usize {
         match (self.plain, self.kind) {
             (true, _) => PLAIN_PAYLOAD,
@@ -233,10 +239,27 @@ impl MessageKey {
     }
 }
 
+/// A client's retries may use its earlier keys, so the kind of keys is no part of a message's identity. The address keeps
+/// that mark, because it selects the keys of the reply.
+impl PartialEq for MessageKey {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.without_sender() == other.without_sender()
+            && (self.from == other.from
+                || self.from.without_hkdf_keys() == other.from.without_hkdf_keys())
+    }
+}
+
+impl core::hash::Hash for MessageKey {
+    fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
+        (self.without_sender(), self.from.without_hkdf_keys()).hash(state);
+    }
+}
+
 impl Key for MessageKey {
     fn mix(&self, mix: &mut Mix) {
         let [a, b, c, d, e, f, g, h, low @ ..] = self.from.ip;
-        mix.word(u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        mix.word(u64::from_be_bytes([a, b & !crate::signed::HKDF, c, d, e, f, g, h]));
         mix.word(u64::from_be_bytes(low));
         let small = u64::from(self.from.port) << 32 | u64::from(self.packets) << 16;
         mix.word(small | (self.kind as u64) << 8 | u64::from(self.plain));

@@ -206,7 +206,15 @@ impl ClientAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::header::DATAGRAM_MAX;
+    use crate::Instant;
+    use crate::ack::{Wanted, emit_wanted};
+    use crate::buffer::Pool;
+    use crate::extension::Flags;
+    use crate::fragment::Form;
+    use crate::header::{DATAGRAM_MAX, Policy};
+    use crate::pacing::{self, LongSends};
+    use crate::packet::Packet;
+    use crate::reassembly::{self, Arrived, Progress, Reassembly};
 
     #[rustfmt::skip]
     const HEAD: [u8; 32] = [
@@ -273,6 +281,53 @@ mod tests {
                     PARTS.concat()
                 );
             }
+        }
+    }
+
+    /// A client's address without and with the mark, in both orders.
+    fn both_orders() -> [[ClientAddress; 2]; 2] {
+        let client = ClientAddress::from(core::net::SocketAddr::from(([10, 0, 0, 1], 7)));
+        let keyed = client.with_key(ClientKey::new([1; 16]).id());
+        [[keyed, keyed.with_hkdf_keys()], [keyed.with_hkdf_keys(), keyed]]
+    }
+
+    #[test]
+    fn a_long_reply_is_repaired_under_either_keys() {
+        let mut payload = [0; 4];
+        let len = emit_wanted(core::iter::once(0..1), &mut payload);
+        let wanted = Wanted::parse(&payload[..len]).unwrap();
+        for [first, second] in both_orders() {
+            let mut sends = LongSends::new(pacing::Settings::default(), 1);
+            let (now, body) = (Instant::ZERO, Pool::new(1 << 20).copy(&[0; 4_000]).unwrap());
+            sends
+                .push(
+                    now,
+                    first.socket(),
+                    Form::Response { session: 5, number: 6, executed: 7 },
+                    body,
+                    1,
+                )
+                .unwrap();
+            assert!(sends.wanted(now, second.socket(), 5, 6, wanted));
+            let sent = core::iter::from_fn(|| sends.poll(now).map(|it| it.to));
+            assert_eq!(sent.collect::<Vec<_>>(), [second.socket(); 3]);
+        }
+    }
+
+    #[test]
+    fn a_long_request_is_completed_under_either_keys() {
+        let (policy, flags) = (Policy::Replicated, Flags::NONE);
+        let form = Form::Request { session: 5, number: 6, above_floor: 0, policy, flags };
+        for senders in both_orders() {
+            let mut reassembly = Reassembly::new(reassembly::Settings::default(), 1);
+            let (now, mut pool) = (Instant::ZERO, Pool::new(1 << 20));
+            let [_, last] = [0, 1].map(|index| {
+                let fragment = form.fragment_before(MAC_LEN, index, 2_000).unwrap();
+                let bytes = [&fragment.head[..], &[0; 2_000][fragment.range]].concat();
+                let arrived = Arrived { now, not_before: now, from: senders[usize::from(index)] };
+                reassembly.request(arrived, &Packet::parse(&bytes).unwrap(), &mut pool)
+            });
+            assert!(matches!(last, Progress::Whole(request) if request.client == senders[1]));
         }
     }
 

@@ -403,7 +403,7 @@ impl Replica {
         let detours = &mut self.intake.detours;
         if detours.active > 0
             && session != 0
-            && let Some(opening) = detours.find(key_of(client))
+            && let Some(opening) = detours.find(key_of(client.without_hkdf_keys()))
         {
             *opening = Retried::default();
         }
