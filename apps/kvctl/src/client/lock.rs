@@ -78,7 +78,7 @@ impl Lock {
         let builder = connection.builder_in(lease.validity.cluster_id);
         let listener =
             builder.listen(listen, &Sources::default()).map_err(|error| match error {
-                ListenError::OtherCluster => lease.validity.lose(),
+                ListenError::OtherCluster | ListenError::Closed => lease.validity.lose(),
                 error => error.into(),
             })?;
         Ok(Self {
@@ -168,7 +168,8 @@ impl Lock {
         result.map(drop)
     }
 
-    /// Waits up to `timeout` for one event of the lease. A holder calls this to learn at once of a revocation.
+    /// Waits up to `timeout` for one event of the lease. A holder calls this to learn at once of a revocation or a
+    /// restore.
     ///
     /// # Errors
     ///
@@ -189,8 +190,9 @@ impl Lock {
                 }
             }
             Ok(_) => {}
-            // In a new cluster, the ID may belong to the lease of another client.
-            Err(ListenError::OtherCluster) => return Err(self.lease.lose()),
+            // In a new cluster, the ID may belong to the lease of another client. A restore closes the listener, and may
+            // bring back the lease without its locks.
+            Err(ListenError::OtherCluster | ListenError::Closed) => return Err(self.lease.lose()),
             Err(error) => return Err(error.into()),
         }
         self.lease.remaining().map(drop)

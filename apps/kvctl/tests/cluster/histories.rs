@@ -99,3 +99,17 @@ fn a_client_of_an_earlier_cluster_leaves_reused_lease_ids_alone() {
     assert!(!lines(&site, "keep", 2).concat().contains("TTL(900s)"));
     wait_for("the loss of the lease", || renewed.remaining().err());
 }
+
+#[test]
+fn a_restore_that_keeps_a_lease_but_not_its_lock_ends_the_lease() {
+    let site = nodes(1).start();
+    let mut connection = connect(&site);
+    let lease = Lease::grant(&mut connection, HOUR).unwrap();
+    save(&site);
+    put(&mut connection, "key", b"discarded", 0);
+    let mut lock = Lock::new(&connection, &lease, b"lock").unwrap();
+    lock.acquire(&mut connection, PATIENCE).unwrap().unwrap();
+    site.ctl("snapshot restore backup --yes --skip-save").succeeds();
+    let error = wait_for("the end of the listener", || lock.poll(PATIENCE).err());
+    assert!(matches!(error, Error::LeaseLost { .. }) && lease.remaining().is_err(), "{error}");
+}
