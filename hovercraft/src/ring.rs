@@ -162,6 +162,7 @@ impl Events {
 #[cold]
 fn restore(service: &mut dyn Service, context: &Context, cluster: u64, backup: &Backup) {
     let in_force = service.machine_info().map(|it| (it.status().version, it.settings().to_owned()));
+    let replay_floor = service.machine_info().map_or(0, |it| it.status().replay_floor);
     service.handle_event(context, Event::Restoring);
     let head = load(service, backup).unwrap_or_else(|error| {
         panic!(
@@ -170,7 +171,7 @@ fn restore(service: &mut dyn Service, context: &Context, cluster: u64, backup: &
         )
     });
     let in_force = in_force.as_ref().map(|(version, settings)| (*version, settings.as_str()));
-    adopt(service, context, (cluster, &head), in_force);
+    adopt(service, context, (cluster, &head), in_force, replay_floor);
 }
 
 /// The body of an entry that configures the service: the version in two bytes, then 0, or 1 and the settings.

@@ -21,6 +21,9 @@ use hovercraft::restore::Operation;
 use hovercraft::snapshot::Summary;
 use serde::{Deserialize, Serialize};
 
+/// The memory that a restore must leave available, in bytes.
+const RESERVE: u64 = 64 << 20;
+
 /// The response to `GET /restore`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
@@ -39,6 +42,8 @@ pub struct Status {
     pub last: Option<Restored>,
     /// The index after which the leader has ordered no write.
     pub held_since: Option<u64>,
+    /// In bytes, if the node knows it.
+    pub available_memory: Option<u64>,
 }
 
 /// See [`hovercraft::restore::Upload`].
@@ -86,7 +91,16 @@ impl Status {
                 saved: (it.saved > 0).then_some(it.saved),
             }),
             held_since: replica.writes_held_since().map(raft_core::ids::LogIndex::to_wire),
+            available_memory: None,
         }
+    }
+
+    /// The bytes of memory that a backup of this length needs, if the node has fewer. The upload and the log each hold
+    /// a copy. A new upload frees the previous one.
+    pub fn lacks_memory(&self, len: u64) -> Option<u64> {
+        let freed = self.upload.map_or(0, |it| it.received);
+        let needed = len.saturating_mul(2).saturating_add(RESERVE).saturating_sub(freed);
+        (self.available_memory? < needed).then_some(needed)
     }
 
     /// Whether the service would see the index or the log time decrease after a restore of this backup.

@@ -93,6 +93,10 @@ pub trait Machine {
     /// a session event. These are still delivered afterwards, so the machine must make them harmless here.
     fn on_skip(&mut self, _env: &mut Env<Self::Settings>, _only_request: bool) {}
 
+    /// `hovercraft-ctl snapshot restore` has replaced the state at the log entry `index`. This is called before any other
+    /// callback. The state is then migrated to `version`, if the backup has a lower one. A panic here stops the service.
+    fn on_backup_loaded(&mut self, _index: u64, _version: u16) {}
+
     /// Captures the state in the format of `version`, like [`Service::snapshot`](r2p2::service::Service::snapshot).
     /// The runtime adds the version, the settings, the timers, the streams and the sessions.
     fn snapshot(&self, version: u16) -> Box<dyn Snapshot>;

@@ -20,8 +20,11 @@ use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 
+use self::checks::{needs, parse};
 use crate::snapshot::{self, Header};
-use crate::{CloseReason, Env, Machine, Settings};
+use crate::{CloseReason, Env, Machine};
+
+mod checks;
 
 /// A [`Machine`] with its version, settings, timers and sessions. It implements [`Service`].
 pub struct Runtime<M: Machine> {
@@ -47,6 +50,8 @@ pub struct Runtime<M: Machine> {
     undoable_at: Option<u64>,
     /// The index of the last change that this instance has undone, or 0.
     undone_at: u64,
+    /// The replay floor of the state that a backup has replaced, or 0.
+    replaced_floor: u64,
     /// The index of the last [`Event::Configure`] since the last restore, or 0.
     configured_at: u64,
 }
@@ -84,6 +89,7 @@ impl<M: Machine> Runtime<M> {
             has_configure_failed: false,
             undoable_at: None,
             undone_at: 0,
+            replaced_floor: 0,
             configured_at: 0,
         }
     }
@@ -273,21 +279,6 @@ impl<M: Machine> Runtime<M> {
     }
 }
 
-/// A panic of the parser rejects the settings. It happens on every node alike.
-fn parse<S: Settings>(version: u16, text: &str) -> Result<S, String> {
-    catch_unwind(|| S::parse(version, text))
-        .unwrap_or_else(|_| Err("the service panicked while parsing them".to_owned()))
-}
-
-/// Describes a version that the program lacks.
-fn needs(version: u16, support: &Support) -> String {
-    let (first, last) = (support.versions.start(), support.versions.end());
-    format!(
-        "needs version {version} of the service, but this program supports versions {first} to {last}. Start a \
-         program that supports version {version}"
-    )
-}
-
 impl<M: Machine> Service for Runtime<M> {
     #[inline]
     fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
@@ -402,6 +393,10 @@ impl<M: Machine> Service for Runtime<M> {
             Event::Renumbered { backup } if self.env.version > 0 => {
                 self.env.streams.skip_indexes(backup, context.index);
             }
+            Event::Loaded { version, replay_floor } => {
+                self.replaced_floor = replay_floor;
+                self.machine.on_backup_loaded(context.index, version);
+            }
             Event::Restored { cluster, backup } if self.env.version > 0 => {
                 self.begin(context);
                 self.env.streams.skip_indexes(backup, context.index);
@@ -451,7 +446,8 @@ impl<M: Machine> MachineInfo for Runtime<M> {
         status.next_timer_us = self.env.timers.next_us();
         status.has_sessions = !self.sessions.is_empty();
         // HC23a: a corrected program would not undo that entry.
-        status.replay_floor = self.machine.replay_floor().max(self.undone_at);
+        status.replay_floor =
+            self.machine.replay_floor().max(self.undone_at).max(self.replaced_floor);
         status
     }
 

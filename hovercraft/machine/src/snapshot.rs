@@ -14,14 +14,11 @@ use hovercraft_streams::cow_map::CowMap;
 use hovercraft_streams::{StreamPieces, Streams};
 use planted::Bug;
 use r2p2::request_id::ClientAddress;
-use r2p2::service::events::SETTINGS_MAX;
+use r2p2::service::events::{MACHINE_MAGIC as MAGIC, SETTINGS_MAX};
 use r2p2::service::{NextPiece, Pieces, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
 
 use crate::TIMERS_MAX;
 use crate::timers::{Position, Timers};
-
-/// The second half is random, so that no service's own snapshot begins with these bytes.
-const MAGIC: [u8; 16] = *b"HCMACHIN\x9d\x41\xe7\x0c\xb2\x58\xfa\x36";
 
 /// A machine that has never used streams keeps the first format.
 const WITHOUT_STREAMS: u16 = 1;

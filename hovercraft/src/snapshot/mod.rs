@@ -59,7 +59,7 @@ pub use beginning::Beginning;
 pub use build::{ApplicationPart, Built, NetworkPart, Unwanted, build, build_unverified};
 pub use fetch::Part;
 pub use inspect::{Front, Summary, front, inspect, verify};
-pub use load::{adopt, load};
+pub use load::{adopt, load, service_version};
 pub use serve::BLOCK_LEN;
 pub use take::{Start, Taken};
 

@@ -15,6 +15,11 @@ use crate::signed::KeyId;
 /// The longest settings text, in bytes.
 pub const SETTINGS_MAX: usize = 4 << 10;
 
+/// The beginning of a state machine's snapshot. Its format and its version follow, in two bytes each. The second half is
+/// random, so that no service's own snapshot begins with these bytes.
+#[doc(hidden)]
+pub const MACHINE_MAGIC: [u8; 16] = *b"HCMACHIN\x9d\x41\xe7\x0c\xb2\x58\xfa\x36";
+
 /// An input other than a request. Except for [`Self::Caller`], every node handles it at the same log index.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -69,9 +74,16 @@ pub enum Event<'a> {
     /// The [`Self::Configure`] that follows in the same entry keeps the old version and settings, if the service panics
     /// there and survives.
     Undoable,
-    /// An operator restores a backup into the running cluster. `restore` and [`Self::Restored`] follow in this entry.
-    /// A node replaces the instance here, so that `restore` starts from an empty state.
+    /// An operator restores a backup into the running cluster. `restore`, [`Self::Loaded`] and [`Self::Restored`]
+    /// follow in this entry. A node replaces the instance here, so that `restore` starts from an empty state.
     Restoring,
+    /// `restore` has loaded that backup. This precedes all other events of the new state.
+    Loaded {
+        /// The version in force, to which the state is migrated next.
+        version: u16,
+        /// The [`MachineStatus::replay_floor`] of the replaced state. Its entries are still in the log.
+        replay_floor: u64,
+    },
     /// The state is now that of a backup, and all sessions have ended.
     Restored {
         /// The ID of the cluster, which has not changed.

@@ -135,6 +135,11 @@ impl HostHashes {
         self.contradiction.take_if(|it| it.cluster != cluster);
     }
 
+    /// The same for a restore into the running cluster, whose ID stays.
+    pub(crate) fn accept(&mut self) {
+        self.contradiction = None;
+    }
+
     /// Returns `None` unless the request is a [`question`].
     pub(crate) fn answer(&self, request: &[u8]) -> Option<bool> {
         let (hashes, rest) = request.strip_prefix(QUESTION)?.as_chunks();
@@ -198,5 +203,7 @@ mod tests {
         assert_eq!(copy.answer(&question(&[7])), Some(false));
         copy.enter_cluster(2);
         assert_eq!((copy.salt(), copy.answer(&question(&[7]))), (0, Some(true)));
+        hashes.accept();
+        assert_eq!((hashes.salt(), hashes.newest()), (0, copy.newest()));
     }
 }

@@ -8,10 +8,11 @@ use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot
 use server_host::Input;
 use tracing::error;
 
-use crate::host_reads::Stamp;
+use crate::host_reads::{HostHashes, Stamp};
 use crate::operations::NEEDS_OPERATOR;
 use crate::proxies::server_id;
 use crate::restart::OutsideData;
+use crate::steps::STEPS_FROM;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
     Attach, Attached, Batch, Code, FOR_OPERATORS, Launch, Phase, Record, Request, RestartOptions,
@@ -337,6 +338,14 @@ impl Machine for Server {
             }
         }
         self.settle(env);
+    }
+
+    fn on_backup_loaded(&mut self, index: u64, version: u16) {
+        self.proxies.change_host_hashes(HostHashes::accept);
+        // The snapshots of earlier versions lack the steps.
+        if let Some(supervisor) = self.supervisor.as_mut().filter(|_| version >= STEPS_FROM) {
+            supervisor.state.steps.forget_before(index);
+        }
     }
 
     fn output_hash(&self) -> Option<u64> {

@@ -22,6 +22,9 @@ pub const STEPS_FROM: u16 = 3;
 /// The aborts that a snapshot lists, for a node that has missed them.
 const KEPT_MAX: usize = 1_024;
 
+/// A step number that marks a restore in the list of aborts. The list says nothing about earlier steps.
+const RESTORE_MARK: u16 = u16::MAX;
+
 /// The first pause between two questions about a step that has ended. It doubles up to [`HOLD_AFTER`].
 const PAUSE_MIN: Duration = Duration::from_micros(250);
 
@@ -91,11 +94,20 @@ impl Steps {
         is_kept.then(|| instance.step())
     }
 
+    /// Drops the history of a backup that the entry `index` restores. It lacks the aborts since the backup.
+    pub(crate) fn forget_before(&mut self, index: u64) {
+        self.last = (index.saturating_sub(1), RESTORE_MARK);
+        self.aborted = [self.last].into();
+    }
+
     /// Tells the node what this state, which comes from a snapshot, shows of the verdicts.
     pub(crate) fn report(&self, arbiter: &dyn Arbiter) {
-        let is_complete = self.aborts == self.aborted.len() as u64;
-        let first = self.aborted.front().copied().filter(|_| !is_complete).unwrap_or_default();
-        arbiter.learn(first..=self.last, &Vec::from(self.aborted.clone()));
+        let is_complete = self.aborts == self.aborted.len() as u64 && self.aborted.len() < KEPT_MAX;
+        let first = self.aborted.front().filter(|it| !is_complete || it.1 == RESTORE_MARK);
+        arbiter.learn(
+            first.copied().unwrap_or_default()..=self.last,
+            &Vec::from(self.aborted.clone()),
+        );
     }
 
     pub(crate) fn put(&self, to: &mut Vec<u8>) {
@@ -243,5 +255,18 @@ mod tests {
             Steps::take(&mut &bytes[..]).unwrap().report(&script);
         }
         assert_eq!(*script.learned.lock().unwrap(), [((0, 0)..=(9, 1), 2), ((4, 0)..=(9, 1), 2)]);
+    }
+
+    #[test]
+    fn a_restored_state_vouches_for_no_step_before_the_restore() {
+        for aborts in [0, 1, 2] {
+            let (script, mut bytes) = (Script::default(), Vec::new());
+            let mut steps = Steps { last: (9, 1), aborts, ..Steps::default() };
+            steps.forget_before(20);
+            steps.last = (30, 0);
+            steps.put(&mut bytes);
+            Steps::take(&mut &bytes[..]).unwrap().report(&script);
+            assert_eq!(script.learned.lock().unwrap()[0].0, (19, RESTORE_MARK)..=(30, 0));
+        }
     }
 }

@@ -12,10 +12,11 @@ use r2p2::service::Context;
 use raft_core::ids::LogIndex;
 
 use super::routes::Routes;
-use crate::admin_client::restore::{PATIENCE, digest};
+use crate::admin_client::restore::{PATIENCE, digest, lack_of_memory};
 use crate::control_plane::handle::unavailable;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion, RestoreView};
 use crate::http::{Answer, Request, Status, json};
+use crate::os::memory::Memory;
 use crate::service::trial::NotPassed;
 
 /// The commands below `/restore/`.
@@ -27,9 +28,12 @@ impl Routes {
     /// Answers `/restore`, or one of [`STEPS`].
     pub(super) fn restore(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         let Some(step) = request.path.strip_prefix("/restore/") else {
-            return Ok(json(&self.view_restore()?.status));
+            return Ok(json(&self.status_with_memory()?));
         };
-        self.authorize(request)?;
+        // A body is read only after `admit_body`, which has used up the challenge.
+        if request.body.is_empty() {
+            self.authorize(request)?;
+        }
         let number = |name| {
             let number = request.field(name).and_then(|it| it.parse::<u64>().ok());
             number.ok_or_else(|| {
@@ -40,10 +44,14 @@ impl Routes {
         let request_step = |operation| self.request_step(&operation, end);
         let index = match step {
             "begin" => {
-                request_step(Operation::Begin { id, hash: number("hash")?, len: number("len")? })?
+                let (hash, len) = (number("hash")?, number("len")?);
+                if let Some(needed) = self.status_with_memory()?.lacks_memory(len) {
+                    return Err(conflict(&lack_of_memory("the leader", needed)));
+                }
+                request_step(Operation::Begin { id, hash, len })?
             }
             "upload" => self.upload(request, (id, number("offset")?), end)?,
-            "check" => return self.check_upload(id, !request.has("skip-trial")),
+            "check" => return self.check_upload(id, request.has("skip-trial")),
             "hold" => request_step(Operation::Hold { id })?,
             "commit" => {
                 let saved = Some(number("saved")?).filter(|&index| index > 0);
@@ -67,6 +75,12 @@ impl Routes {
 
     fn view_restore(&self) -> Result<RestoreView, Answer> {
         self.handle.ask_network(NetworkQuestion::Restores).map_err(unavailable)
+    }
+
+    fn status_with_memory(&self) -> Result<hovercraft_health::restore::Status, Answer> {
+        let mut status = self.view_restore()?.status;
+        status.available_memory = Memory::now().map(|it| it.available);
+        Ok(status)
     }
 
     /// Returns the index at which the step is in force.
@@ -105,7 +119,7 @@ impl Routes {
     }
 
     /// Checks the bytes that the cluster has received, and lets a spare instance of the service restore them.
-    fn check_upload(&self, id: u64, tries: bool) -> Result<Answer, Answer> {
+    fn check_upload(&self, id: u64, may_skip: bool) -> Result<Answer, Answer> {
         let status = self.view_restore()?.status;
         let upload = self.handle.ask_network(NetworkQuestion::Upload).map_err(unavailable)?;
         let upload = upload.filter(|upload| upload.id == id);
@@ -122,20 +136,25 @@ impl Routes {
         if status.is_behind(&summary) {
             return Err(conflict(&Refusal::BackupAhead.to_string()));
         }
-        if !tries {
-            return Ok(Answer::text(Status::Ok, "accepted"));
+        let plan = self.handle.plan();
+        // Redis and the service `server` store the date as an offset from the log time.
+        if summary.head.cluster_id != status.cluster_id && plan.trials().is_isolated() {
+            return Err(conflict(
+                "the backup comes from another cluster, so the server's date would jump ahead. Bootstrap a new \
+                 cluster from it with `--restore` (docs/operations/manual-procedures.md)",
+            ));
         }
         let service = self.handle.ask_application(ApplicationQuestion::Service);
         let machine = service.map_err(unavailable)?.machine;
         let in_force = machine.as_ref().map(|it| (it.version, it.settings.as_str()));
         let context = Context { index: status.decided + 1, log_time_us: status.log_time_us };
-        let plan = self.handle.plan();
         match plan.trials().try_backup(&upload.backup, (status.cluster_id, context), in_force) {
             Ok(()) => Ok(Answer::text(Status::Ok, "passed")),
             Err(NotPassed::Failed(why)) => Err(conflict(&format!(
                 "the service {} cannot restore this backup: {why}. Check that the file comes from the same service",
                 plan.group.service
             ))),
+            Err(NotPassed::Skipped(_)) if may_skip => Ok(Answer::text(Status::Ok, "accepted")),
             Err(NotPassed::Skipped(why)) => Err(conflict(&format!(
                 "the backup cannot be tried: {why}. Add --skip-trial to restore it untried"
             ))),

@@ -102,6 +102,10 @@ impl Respond for Routes {
         Some(&self.handle.plan().credentials)
     }
 
+    fn admit_body(&self, request: &Request<'_>) -> Result<(), Answer> {
+        self.authorize(request)
+    }
+
     fn gateway(&self) -> Option<&dyn Upgrade> {
         Some(&self.gateway)
     }

@@ -53,6 +53,11 @@ impl Respond for Stage {
         Some(&self.credentials)
     }
 
+    fn admit_body(&self, request: &Request<'_>) -> Result<(), Answer> {
+        let starting = || Answer::text(Status::ServiceUnavailable, &self.progress().to_string());
+        self.routes.get().ok_or_else(starting)?.admit_body(request)
+    }
+
     fn gateway(&self) -> Option<&dyn Upgrade> {
         self.routes.get()?.gateway()
     }

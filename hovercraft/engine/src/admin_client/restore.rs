@@ -11,7 +11,7 @@ use hovercraft_http::Request;
 
 use super::auth::authorized;
 use super::transport::convert;
-use super::{AdminError, get, hex};
+use super::{AdminError, get, hex, size};
 
 /// The most bytes of a backup in one request.
 pub const PIECE_MAX: usize = 1 << 20;
@@ -25,6 +25,16 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// A request's MAC covers only its target, so the target has this hash of the body.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     hex::digits(&hovercraft_types::kdf::derive::<32>(bytes, "upload digest", &[]))
+}
+
+/// The refusal for the result of [`Status::lacks_memory`].
+#[must_use]
+pub fn lack_of_memory(node: &str, needed: u64) -> String {
+    format!(
+        "{node} has less than the {} of available memory that this backup needs. Free some memory, or bootstrap a \
+         new cluster from it with `--restore` (docs/operations/manual-procedures.md)",
+        size(needed)
+    )
 }
 
 /// Sends `GET /restore`.

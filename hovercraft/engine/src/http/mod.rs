@@ -28,6 +28,15 @@ pub trait Respond: Send + Sync + 'static {
     /// The response cannot be written.
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()>;
 
+    /// Authorizes a request before its body is read, so that a client without a key cannot occupy a worker.
+    ///
+    /// # Errors
+    ///
+    /// The refusal.
+    fn admit_body(&self, _request: &Request<'_>) -> Result<(), Answer> {
+        Err(Answer::text(Status::ContentTooLarge, "requests must not have a body"))
+    }
+
     /// The keys and the certificate for TLS. Without them, the endpoint serves only clear text.
     fn credentials(&self) -> Option<&Credentials> {
         None
@@ -234,14 +243,18 @@ fn exchange(stream: &mut Stream, head: &[u8], routes: &impl Respond) -> io::Resu
             return stream.write_all(&response);
         }
         Ok(Ok(mut request)) => {
-            if let Some(len) = body::permitted_len(&request) {
+            request.is_encrypted = stream.is_encrypted();
+            if let Some(len) = body::permitted_len(&request).filter(|&len| len > 0) {
+                if let Err(refused) = routes.admit_body(&request) {
+                    let guarded = Guarded::new(stream, routes.credentials(), request.path);
+                    return write(&mut BufWriter::new(guarded), &refused);
+                }
                 request.body = body::read(stream, len)?;
             }
             stream.socket().set_write_timeout(Some(write_timeout_of(request.path)))?;
             if request.path == "/log" {
                 tune(stream.socket())?;
             }
-            let request = Request { is_encrypted: stream.is_encrypted(), ..request };
             let guarded = Guarded::new(stream, routes.credentials(), request.path);
             let mut out = BufWriter::with_capacity(64 << 10, guarded);
             routes.answer(&request, &mut out)?;

@@ -304,6 +304,36 @@ fn hc26d_an_embedded_node_writes_a_snapshot_at_the_replay_floor() {
 }
 
 #[test]
+fn hc26d_a_restore_keeps_the_replay_floor() {
+    let site = survivors().start();
+    replace(&site, 5);
+    site.ctl_until("snapshot save backup --skip-compare", Output::is_success);
+    undo_a_change(&site);
+    site.ctl("snapshot restore backup --yes --skip-save").succeeds();
+    let follower = site.followers()[0];
+    site.set_program(follower, program_of("surviving").env(CORRECTED, "1"));
+    site.restart(follower);
+    site.wait_until_ready(follower);
+    site.ctl_until("compare", Output::is_success);
+    assert_eq!(site.wait_for_metric(follower, "service_version", |it| it > 0.0), 1.0);
+}
+
+#[test]
+fn hc31_a_backup_of_a_higher_version_is_refused_without_a_trial() {
+    let site = with_balance(program_of("surviving").env("HOVERCRAFT_SKIP_TRIAL_RESTORES", "1"), 1);
+    let other = with_balance(program_of("surviving"), 1);
+    other.ctl("upgrade --with-settings").succeeds();
+    other.ctl_until("snapshot save backup --skip-compare", Output::is_success);
+    let file = other.path("backup");
+    let line = format!("snapshot restore {} --yes --skip-save --skip-trial", file.display());
+    let refused = wait_for("a log that is ahead of the backup", || {
+        replace(&site, 1);
+        Some(site.ctl(&line)).filter(|it| !it.stderr.contains("is ahead"))
+    });
+    refused.exits(1).warns("the backup has version 2");
+}
+
+#[test]
 fn hc23a_the_first_version_is_not_undoable() {
     let site = survivors().nodes(1).settings("0").start();
     assert_eq!(replace(&site, 1), 0);

@@ -1,5 +1,7 @@
 //! `hovercraft-ctl snapshot restore`, as recovery.md describes it (design HC31).
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Command;
 
 use hovercraft_client::{Listen, ListenError, Notification, Sources, Start};
@@ -12,6 +14,10 @@ use crate::support::*;
 /// Like a cluster from `init`.
 fn secure(count: u8) -> Builder {
     nodes(count).steady().on_disk().config(EARLY_SNAPSHOTS).encryption(Encryption::Required)
+}
+
+fn without_trials() -> Program {
+    Program::from(NODE).env("HOVERCRAFT_SKIP_TRIAL_RESTORES", "1")
 }
 
 fn save(cluster: &TestCluster, file: &str) {
@@ -117,6 +123,7 @@ fn a_refusal_changes_nothing() {
         Some(cluster.ctl(&foreign)).filter(|it| !it.stderr.contains("is ahead"))
     });
     tried.exits(1).warns("ANOTHER CLUSTER").warns("the service kv cannot restore this backup");
+    cluster.ctl(&format!("{foreign} --skip-trial")).exits(1).warns("cannot restore this backup");
     increment(&mut client, b"counter", 200);
     save(cluster, "ahead");
     let ahead = format!("snapshot restore {} --yes", cluster.path("ahead").display());
@@ -134,9 +141,29 @@ fn a_refusal_changes_nothing() {
 }
 
 #[test]
+fn an_upload_without_a_key_is_refused_before_its_body() {
+    let cluster = &nodes(1).start();
+    cluster.leader();
+    let head = "POST /restore/upload HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";
+    let (mut stream, mut start) = (TcpStream::connect(cluster.admin(1)).unwrap(), [0; 12]);
+    stream.write_all(head.as_bytes()).unwrap();
+    stream.read_exact(&mut start).unwrap();
+    assert_eq!(str::from_utf8(&start), Ok("HTTP/1.1 401"));
+}
+
+#[test]
+fn an_upload_that_exceeds_the_memory_does_not_begin() {
+    let cluster = &nodes(1).without_key().start();
+    put(&mut cluster.client(), b"key", b"old");
+    let begin = hovercraft::restore::Operation::Begin { id: 1, hash: 1, len: 1 << 50 };
+    let sent =
+        hovercraft_engine::admin_client::restore::send(cluster.admin(1), PATIENCE, None, &begin);
+    assert!(sent.unwrap_err().to_string().contains("available memory"));
+}
+
+#[test]
 fn the_advised_options_work() {
-    let program = Program::from(NODE).env("HOVERCRAFT_SKIP_TRIAL_RESTORES", "1");
-    let cluster = &secure(1).program_of(1, program).start();
+    let cluster = &secure(1).program_of(1, without_trials()).start();
     put(&mut cluster.client(), b"key", b"old");
     save(cluster, "backup");
     cluster.ctl("snapshot restore backup --yes").exits(1).warns("--skip-trial");
@@ -157,7 +184,8 @@ fn the_advised_options_work() {
 
 #[test]
 fn an_untried_file_that_stops_the_service_leaves_the_saved_state() {
-    let (cluster, other) = (&secure(1).start(), &secure(1).service("synthetic").start());
+    let cluster = &secure(1).program_of(1, without_trials()).start();
+    let other = &secure(1).service("synthetic").start();
     save(other, "backup");
     let (mut client, file) = (cluster.client(), other.path("backup"));
     let line = format!("snapshot restore {} --yes --skip-trial --save-dir .", file.display());
@@ -257,6 +285,14 @@ fn the_service_redis_is_restored() {
     save(cluster, "backup");
     let saved = restore(cluster, "backup");
     restore(cluster, saved["saved_as"].as_str().unwrap());
+    let other = &secure(1).service("redis").start();
+    save(other, "backup");
+    let foreign = format!("snapshot restore {} --yes --skip-save", other.path("backup").display());
+    let refused = wait_for("a log that is ahead of the backup", || {
+        let _ = cluster.client().call(Kind::Write, b"");
+        Some(cluster.ctl(&foreign)).filter(|it| !it.stderr.contains("is ahead"))
+    });
+    refused.exits(1).warns("date would jump");
     cluster.ctl_until("compare", Output::is_success);
     cluster.ctl_until("health", Output::is_success);
 }

@@ -1,17 +1,32 @@
 //! The trial of an uploaded backup, before it replaces the state (design HC31).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use hovercraft::restore::Backup;
-use hovercraft::snapshot::{SnapshotError, adopt, load};
+use hovercraft::snapshot::{SnapshotError, adopt, load, service_version};
 use r2p2::service::Context;
 
 use super::{NotPassed, RESERVE, STACK_BYTES, Trials, spare};
 use crate::os::{ffi, memory};
 use crate::service::machine::ServiceView;
 
+/// A higher version would come into force, and stop the members that lack it.
+fn check_version(version: u16, in_force: Option<(u16, &str)>) -> Result<(), NotPassed> {
+    in_force.filter(|it| it.0 < version).map_or(Ok(()), |(lower, _)| {
+        Err(NotPassed::Failed(format!(
+            "the backup has version {version} of the service, and the cluster runs version {lower}. Run \
+             `hovercraft-ctl upgrade` first"
+        )))
+    })
+}
+
 impl Trials {
+    /// Whether the service keeps its state in a server's processes.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.execution.trials.lock().isolated.is_some()
+    }
+
     /// Does in a spare instance what the restore's entry would do. `in_force` is a machine's version and settings.
     /// A failure is one of the file, so it is not recorded as a fault of this node.
     pub(crate) fn try_backup(
@@ -20,6 +35,7 @@ impl Trials {
         (cluster, context): (u64, Context),
         in_force: Option<(u16, &str)>,
     ) -> Result<(), NotPassed> {
+        check_version(service_version(backup), in_force)?;
         self.why_no_restores().map(NotPassed::Skipped).map_or(Ok(()), Err)?;
         let _slot = self.take_slot()?;
         let make = self.execution.trials.factory();
@@ -29,23 +45,18 @@ impl Trials {
         self.check_resources(reserve, backup.received())?;
         let body = || {
             ffi::lower_priority();
-            let obstacle = Arc::default();
+            let obstacle = Arc::<OnceLock<String>>::default();
             let mut service = spare::instance(make.as_ref(), isolated.as_deref(), &obstacle)?;
             let head = load(&mut *service, backup).map_err(|error| {
                 let reason = service.machine_info().and_then(|it| it.restore_error());
-                let failed = reason.map_or_else(|| error.to_string(), str::to_owned);
-                obstacle.get().cloned().map_or(NotPassed::Failed(failed), NotPassed::Skipped)
+                // The live instance would meet the same obstacle, and end the node.
+                let reason = obstacle.get().map(String::as_str).or(reason);
+                NotPassed::Failed(reason.map_or_else(|| error.to_string(), str::to_owned))
             })?;
-            let version = service.machine_info().map_or(0, |it| it.status().version);
-            if let Some((lower, _)) = in_force.filter(|it| it.0 < version) {
-                return Err(NotPassed::Failed(format!(
-                    "the backup has version {version} of the service, and the cluster runs version {lower}. Run \
-                     `hovercraft-ctl upgrade` first"
-                )));
-            }
+            check_version(service.machine_info().map_or(0, |it| it.status().version), in_force)?;
             // An isolated instance can only restore.
             if isolated.is_none() {
-                adopt(&mut *service, &context, (cluster, &head), in_force);
+                adopt(&mut *service, &context, (cluster, &head), in_force, 0);
                 if ServiceView::of(&*service, context.index).has_configure_panicked() {
                     let why =
                         "the service panicked at the change to the version and settings in force";

@@ -16,7 +16,7 @@ use hovercraft::restore::Operation;
 use hovercraft::snapshot::Summary;
 use hovercraft_config::Mode;
 use hovercraft_engine::admin_client::auth::command_into;
-use hovercraft_engine::admin_client::restore::{PIECE_MAX, send, status};
+use hovercraft_engine::admin_client::restore::{PIECE_MAX, lack_of_memory, send, status};
 use hovercraft_engine::admin_client::survey::survey;
 use hovercraft_engine::admin_client::{ask_all, size};
 use hovercraft_engine::storage::backup::destination::Destination;
@@ -54,7 +54,7 @@ pub(in crate::ctl) struct RestoreArgs {
     /// Do not save the present state. The restore cannot be undone then
     #[arg(long, conflicts_with = "save_dir")]
     skip_save: bool,
-    /// Do not try the backup first. If the service cannot load it, the service stops on every node
+    /// Continue if the leader cannot run a trial. If the service cannot load the backup, it stops on every node
     #[arg(long)]
     skip_trial: bool,
     /// Restore FILE although the last restore, at this log index, had the same file
@@ -240,7 +240,22 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// Every member holds the upload. One that does not respond is left out.
+    fn check_memory(&self) -> Result<(), Failure> {
+        let cli = self.cli;
+        let group = survey(cli.group, cli.timeout).group(cli.group);
+        let statuses = ask_all(&group, |member| status(member.admin, cli.timeout));
+        for (member, status) in group.members.iter().zip(statuses) {
+            if let Some(needed) = status.ok().and_then(|it| it.lacks_memory(self.backup.bytes)) {
+                let node = format!("node {}", member.id.number());
+                return Err((REFUSED, lack_of_memory(&node, needed)));
+            }
+        }
+        Ok(())
+    }
+
     fn confirm(&mut self, status: &Status) -> Result<(), Failure> {
+        self.check_memory()?;
         let (args, head) = (self.args, &self.backup.head);
         if !args.skip_save {
             self.hold_saved_file(0)?;
@@ -291,7 +306,7 @@ impl<'a> Run<'a> {
         let (cli, skips) = (self.cli, self.args.skip_trial);
         let path =
             format!("/restore/check?id={}{}", self.id, if skips { "&skip-trial" } else { "" });
-        eprintln!("{} the backup on the leader", if skips { "checking" } else { "trying" });
+        eprintln!("trying the backup on the leader");
         command_into(leader, cli.timeout, cli.keys.as_ref(), &path, self.end, &mut io::sink())?;
         self.restore.on_checked();
         Ok(())
