@@ -48,7 +48,7 @@ use serde::Serialize;
 use tracing::error;
 
 use self::retention::RetentionStatus;
-pub(crate) use self::start::{Options, plan, run};
+pub(crate) use self::start::{Options, closed_list, plan, run};
 use crate::access::{Access, InForce};
 use crate::admin::keys::KeyUser;
 use crate::data_path::questions;

@@ -93,7 +93,7 @@ pub(crate) fn plan(
 /// An access list that admits no client. An observer takes the client keys from the log, and so needs none of their
 /// files. Those that it has only let clients probe it over TLS before that.
 #[expect(clippy::expect_used, reason = "one key is within every limit")]
-fn closed_list() -> AccessList {
+pub(crate) fn closed_list() -> AccessList {
     let nobody = KeyGrant {
         name: "nobody".to_owned(),
         key: ClientKey::new(rand::random()),

@@ -33,8 +33,8 @@ pub(crate) fn check(plan: &Plan, replica: &Replica) -> Result<(), StartFailure> 
     }
     warn!(
         field = error.field,
-        "a client key file is missing, so only the access list in the data directory applies. `--restore`, `recover` \
-         or a start with an empty data directory would fail. Restore the file, or remove its entry from cluster.ron"
+        "a client key file is missing, so only the access list in the data directory applies. `--restore` or \
+         a start with an empty data directory would fail. Restore the file, or remove its entry from cluster.ron"
     );
     Ok(())
 }

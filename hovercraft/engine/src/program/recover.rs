@@ -18,6 +18,7 @@ use stdio::eprintln;
 
 use self::target::{History, Target, Until};
 use super::starting;
+use crate::observer::closed_list;
 use crate::observer::retained::{self, Retained};
 use crate::plan::{KeysIn, Plan, WithoutClientKeys};
 use crate::service::execution::{self, AnyService, Execution, Watched};
@@ -269,7 +270,9 @@ impl Recovery {
             )
         })?;
         let id = any_member.id.number();
-        let (clients, keys) = (WithoutClientKeys::Fail, KeysIn::Other(Some(&self.chosen().path)));
+        // The backup takes its access list from the log.
+        let clients = WithoutClientKeys::Use(closed_list());
+        let keys = KeysIn::Other(Some(&self.chosen().path));
         let plan = Plan::create(cluster, Some(&owner.group), Some(id), clients, keys);
         let mut plan = plan.map_err(|error| error.to_string())?;
         (plan.replica.me, plan.replica.incarnation) = (owner.member, identity.incarnation);
@@ -414,6 +417,13 @@ impl Recovery {
             lines.push(format!(
                 "LEFT OUT {what} client access list, so a restore cannot detect the keys that it revoked. Check \
                  `clients` in the nodes' files"
+            ));
+        }
+        if end >= last && self.chosen().opened.survey.identity.owner.mode == OBSERVER_MODE {
+            lines.push(format!(
+                "A RESTORE DISCARDS the writes after index {}, where this observer has stopped. If the cluster is \
+                 running, stop its writers, start the observer until it has caught up, and run this command again",
+                end.to_wire()
             ));
         }
         lines.push(if end < last {

@@ -99,7 +99,7 @@ fn compare(cli: &Context<'_>, seen: &Survey) -> Option<Vec<String>> {
     let mut notes = Vec::from_iter(revoked.map(|Grant { who, .. }| {
         format!(
             "the client key {who} is revoked. Remove its entry from {file} and the nodes' copies before you delete its \
-             file, because a restore, `recover` and a node without stored data need every listed file"
+             file, because a node needs every listed file when it starts without stored data"
         )
     }));
     let is_added = |one: &Grant| record.keys.iter().any(|it| it.added && it.who == one.who);

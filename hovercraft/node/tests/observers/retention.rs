@@ -113,6 +113,11 @@ fn a_delete_is_undone_after_snapshots_and_a_restart() {
     assert_eq!(Response::parse(&later.body), Ok(Response::Absent));
     drop(client);
 
+    // An observer's machine has no client keys.
+    cluster.variant("observer.ron", &[("write.key", "absent.key")]);
+    recover(cluster, &format!("--config observer.ron --skip {deleted}"))
+        .succeeds()
+        .says("A RESTORE DISCARDS the writes after index");
     assert!(recovered_index(cluster, &format!("--skip {deleted}")) >= last);
     let mut client = restore(cluster);
     assert_value(&mut client, b"key", b"precious");

@@ -159,9 +159,9 @@ pub(super) fn revoke(
         return Ok(format!("{}\n", json!({"who": name, "key": id})));
     }
     Ok(format!(
-        "Key {name} ({id}) is revoked. Save a new backup, because earlier ones still admit it.\n\
-         If a cluster.ron lists the key, remove that entry before you delete the key's file. A restore, `recover` and \
-         a node without stored data need every listed file.\n"
+        "Key {name} ({id}) is revoked. Save a new backup, because `--restore` with an earlier one admits it again.\n\
+         If a cluster.ron lists the key, remove that entry before you delete the key's file. A node needs every \
+         listed file when it starts without stored data.\n"
     ))
 }
 
