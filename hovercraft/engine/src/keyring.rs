@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{Cluster, ConfigError, Problem};
+use hovercraft_health::noticed::RotationRecord;
 use hovercraft_health::rotation::{Keyring, Reload};
 
 use self::file::SecretFile;
@@ -30,6 +31,12 @@ pub(crate) struct KeyStore {
     key_file: PathBuf,
     /// `None` without a data directory.
     stored: Option<PathBuf>,
+}
+
+/// Where a retired key is kept, beside the key file. Only a restore of an earlier backup reads it.
+#[must_use]
+pub fn retired_path(key_file: &Path, key: KeyCheck) -> PathBuf {
+    key_file.with_added_extension(format!("retired-{key}"))
 }
 
 /// An error about the setting `key_file`.
@@ -71,6 +78,17 @@ impl KeyStore {
     /// S2.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Keyring> {
         self.keyring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It is `None` during a change, so that a hung disk delays no health check.
+    pub(crate) fn record(&self, cluster: &Cluster) -> Option<RotationRecord> {
+        let keyring = self.keyring.try_lock().ok()?.clone();
+        let mut record = RotationRecord::default();
+        record.target = keyring.target().map(|key| key.to_string());
+        record.retired = keyring.retired().iter().map(KeyCheck::to_string).collect();
+        record.is_file_outdated =
+            !record.retired.is_empty() && !matches!(outdated(cluster, &keyring), Ok(None));
+        Some(record)
     }
 
     /// The key file, if this node would have to write it and cannot.

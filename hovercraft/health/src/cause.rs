@@ -63,6 +63,10 @@ pub enum Cause {
         data: SocketAddr,
         admin: SocketAddr,
     },
+    /// It sends with a key that another member has retired.
+    RetiredKey {
+        sends: String,
+    },
     /// No other node accepts its key. `is_first` says that no other node has any key.
     LoneKey {
         sends: Option<String>,
@@ -228,7 +232,7 @@ impl Cause {
             Self::RolledBack => Check::RolledBack,
             Self::NotListed { is_empty: true, .. } => Check::Born,
             Self::NotListed { is_empty: false, .. } => Check::Member,
-            Self::LoneKey { .. } | Self::RefusesKey { .. } => Check::Key,
+            Self::RetiredKey { .. } | Self::LoneKey { .. } | Self::RefusesKey { .. } => Check::Key,
             Self::RequiresEncryption { .. } | Self::SendsClearText { .. } => Check::Encryption,
             Self::OldRelease => Check::Release,
             Self::MissingVersion { .. } => Check::ServiceVersion,

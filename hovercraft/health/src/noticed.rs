@@ -91,6 +91,20 @@ pub struct Noticed {
     pub reordered_restore: bool,
     /// How the state from `--restore` differs from its file.
     pub changed_backup: Option<String>,
+    /// What `keys rotate` has left on this node. Earlier releases do not send it.
+    #[serde(default)]
+    pub rotation: RotationRecord,
+}
+
+/// A node's record of key rotations. It names keys by their check values.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RotationRecord {
+    /// The new key of an unfinished rotation.
+    pub target: Option<String>,
+    pub retired: Vec<String>,
+    /// Whether the node ignores its key file.
+    pub is_file_outdated: bool,
 }
 
 impl Noticed {

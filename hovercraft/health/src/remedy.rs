@@ -48,6 +48,7 @@ pub enum Remedy {
     CompareKeys,
     CompareStates,
     CopyKeys,
+    FinishRotation,
     AddFirstKey,
     PreferEncryption,
     CopyEncryption,

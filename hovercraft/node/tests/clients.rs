@@ -203,7 +203,12 @@ fn hc16g_a_restore_names_each_difference_and_refuses_a_revoked_key() {
     use_as_app("next");
     list_clients(cluster, &current[..1], "");
     write_keys(cluster, &[7]);
-    refused("backup").warns("cannot be compared").warns("as the second line");
+    refused("backup").warns("cannot be compared").warns("if a rotation has outdated it");
+    let retired = format!("cluster.key.retired-{}", hovercraft::wire::KeyCheck::of(&[9; 32]));
+    refused("backup").warns(&retired);
+    fs::write(cluster.path(&retired), "09".repeat(32)).unwrap();
+    restores("", r#"key "reports" is only in the backup"#);
+    fs::remove_file(cluster.path(&retired)).unwrap();
     write_keys(cluster, &[7, 9]);
     restores("", r#"key "reports" is only in the backup"#);
 }

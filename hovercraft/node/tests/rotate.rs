@@ -149,6 +149,10 @@ fn hc13_an_observer_that_is_down_gets_the_key_later_or_is_removed() {
     with_new_key(&removal).succeeds();
     cluster.ctl(&rotate).succeeds().prints("finishing the rotation").prints("HOVERCRAFT_KEY=");
     with_new_key("observers list").succeeds();
+    cluster.ctl("snapshot save backup").exits(1).warns("key");
+    with_new_key("health").prints("the key file is outdated on node 1");
+    with_new_key(&format!("{ROTATE} --output newer.key")).succeeds();
+    with_new_key("observers list").exits(1);
     set_mode(cluster, "etc", 0o700);
 }
 
@@ -226,6 +230,7 @@ fn hc13_the_rotation_of_another_operator_is_aborted_or_finished() {
     increment_once(&mut cluster.client(), b"n");
     take_steps(cluster, 5, &[(Action::Accept, 1)]);
     take_steps(cluster, 6, &[(Action::Accept, 2)]);
+    cluster.ctl("health").prints("is not complete");
     cluster.ctl(ROTATE).exits(1).warns("keys rotate --abort").warns("Nothing was changed");
     cluster.ctl(&format!("{ROTATE} --abort")).succeeds();
     assert_eq!(keys_in(cluster, "cluster.key"), ClusterKeys::new(OLD, None));

@@ -121,6 +121,9 @@ impl Notices {
         noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();
         noticed.certificate_seconds_left = handle.plan().credentials.certificate_seconds_left();
         noticed.certificate_problem = handle.plan().credentials.certificate_problem();
+        let rotation = handle.plan().key_store.as_ref();
+        noticed.rotation =
+            rotation.and_then(|it| it.record(&handle.plan().cluster)).unwrap_or_default();
         noticed.snapshot_fault = handle.plan().execution.snapshots.open();
         noticed.reordered_restore = handle.plan().has_reordered_restore();
         noticed.changed_backup = handle.plan().execution.changed_backup.get().cloned();

@@ -53,6 +53,9 @@ impl Display for Cause {
             Self::NotListed { .. } => {
                 f.write_str("it runs with its own state, but is not a member")
             }
+            Self::RetiredKey { sends } => {
+                write!(f, "wrong key: it sends with key {sends}, which a rotation has retired")
+            }
             Self::LoneKey { sends: Some(key), .. } => {
                 write!(f, "wrong key: it sends with key {key}, which no other node accepts")
             }

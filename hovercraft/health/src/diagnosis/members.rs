@@ -106,7 +106,16 @@ fn narrow_path(facts: &Facts, member: &MemberFacts) -> Option<Cause> {
 
 fn lone_key(facts: &Facts, id: u8) -> Option<Cause> {
     let keyed = |it: &MemberFacts| Some(KeyedNode::new(it.id, it.status()?.keys.clone()));
-    let nodes = Vec::from_iter(facts.members.iter().filter_map(keyed));
+    let retired = |node: &KeyedNode| {
+        let sends = &node.keys.as_ref()?.sends;
+        facts.noticed().any(|(_, it)| it.rotation.retired.contains(sends)).then(|| sends.clone())
+    };
+    let mut nodes = Vec::from_iter(facts.members.iter().filter_map(keyed));
+    if let Some(sends) = nodes.iter().find(|it| it.id == id).and_then(retired) {
+        return Some(Cause::RetiredKey { sends });
+    }
+    // A node with a retired key is no evidence against another one.
+    nodes.retain(|it| retired(it).is_none());
     with_wrong_key(&nodes).into_iter().find_map(|(wrong, cause)| (wrong == id).then_some(cause))
 }
 

@@ -32,7 +32,27 @@ pub(super) fn all(analysis: &Analysis<'_>) -> Vec<String> {
     notes.extend(facts.members.iter().filter_map(snapshot_progress));
     notes.extend(facts.noticed().find_map(|(_, noticed)| noticed.changed_backup.clone()));
     notes.extend(encryption::notes(facts));
+    notes.extend(key_rotation(facts));
     notes
+}
+
+/// An unfinished rotation, or else the key files that a finished one has outdated.
+fn key_rotation(facts: &Facts) -> Option<String> {
+    if let Some(key) = facts.noticed().find_map(|(_, it)| it.rotation.target.as_ref()) {
+        return Some(format!(
+            "the rotation to cluster key {key} is not complete. Unless `hovercraft-ctl keys rotate` is still running, \
+             run it again"
+        ));
+    }
+    let outdated = facts.noticed().filter(|(_, it)| it.rotation.is_file_outdated);
+    let outdated = Vec::from_iter(outdated.map(|(id, _)| id));
+    (!outdated.is_empty()).then(|| {
+        format!(
+            "the key file is outdated on {}. Replace it with the file that `hovercraft-ctl keys rotate` has written. \
+             A start with an empty data directory would use the retired key",
+            names(&outdated)
+        )
+    })
 }
 
 /// A recent bootstrap may follow an unnoticed restart of all nodes.

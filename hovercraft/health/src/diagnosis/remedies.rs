@@ -68,6 +68,7 @@ impl<'a> Situation<'a> {
             Cause::RolledBack if self.has_leader => Remedy::AwaitRepair,
             Cause::RolledBack => Remedy::StartOtherVoters,
             Cause::NotListed { is_empty, data, admin } => Remedy::Add { id, is_empty, data, admin },
+            Cause::RetiredKey { .. } => Remedy::FinishRotation,
             _ if matches!(cause.check(), Check::Key | Check::Encryption)
                 && self.is_irreplaceable(member) =>
             {

@@ -271,6 +271,18 @@ fn unicast_and_foreign_requests_are_noted_only_with_a_multicast_address() {
 }
 
 #[test]
+fn only_the_node_with_a_retired_key_is_blamed() {
+    let mut facts = led_by(None);
+    for (id, key) in [(1, "old"), (2, "new"), (3, "old")] {
+        status_of(&mut facts, id).keys = Some(keys(key));
+    }
+    assert!(!remedies(&facts, 2).is_empty());
+    noticed(&mut facts, 2).rotation.retired = vec!["old".to_owned()];
+    assert_eq!(remedies(&facts, 1), [Remedy::FinishRotation]);
+    assert_eq!(remedies(&facts, 2), []);
+}
+
+#[test]
 fn a_wrong_key_costs_neither_the_data_nor_the_quorum() {
     let remedy = |role: &str, others: Option<&str>| {
         let mut facts = led_by(None);

@@ -140,8 +140,12 @@ impl Remedy {
             }
             Self::CompareStates => "Run `hovercraft-ctl compare`",
             Self::CopyKeys => {
-                "Stop the node, copy the key file of the others to it, and start it again with their cluster.ron. If \
-                 it then asks for its old key, keep that as the second line until it has caught up"
+                "Stop the node, copy the key file of the others to it, and start it again with their cluster.ron. After \
+                 `keys rotate`, copy the file that this command has written instead. If the node then asks for its old \
+                 key, keep that as the second line until it has caught up"
+            }
+            Self::FinishRotation => {
+                "Run `hovercraft-ctl keys rotate` again, with the machine and the options of the last run"
             }
             Self::AddFirstKey => FIRST_KEY,
             Self::PreferEncryption => {

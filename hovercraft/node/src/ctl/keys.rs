@@ -117,7 +117,7 @@ fn observers_behind(observers: &Observers, sends: &str) -> Option<String> {
     }
     (!behind.is_empty()).then(|| {
         format!(
-            "all members send with {sends}, unlike {}. Drop no key yet. Copy the members' key file to each such \
+            "all members send with {sends}, unlike {}. Drop no key yet. Copy the current key file to each such \
              observer, and send it SIGHUP. Restart one that has no `key_file`. For one that no longer exists, run \
              `hovercraft-ctl observers remove`",
             behind.join(" and ")

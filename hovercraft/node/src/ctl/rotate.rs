@@ -12,7 +12,8 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, KEY_VARIABLE, KeyFile};
-use hovercraft_engine::admin_client::rotation::tell;
+use hovercraft_engine::admin_client::ask_each;
+use hovercraft_engine::admin_client::rotation::{report, tell};
 use hovercraft_health::rotation::{Action, Awaited, Obstacle, Step, next, retired};
 use serde_json::json;
 use stdio::eprintln;
@@ -70,7 +71,8 @@ pub(super) fn run(
     if !group.is_none_or(is_all) {
         return fail((WRONG, "all groups of a file share its key, so omit --group".to_owned()));
     }
-    let files = match Files::open(cluster, args.output.as_deref(), args.abort) {
+    let named = named_key_file(cluster, timeout);
+    let files = match Files::open(cluster, named, args.output.as_deref(), args.abort) {
         Ok(files) => files,
         Err(failure) => return fail(failure),
     };
@@ -85,6 +87,16 @@ pub(super) fn run(
     }
     let end = Instant::now() + args.timeouts.or(Duration::from_secs(60));
     run.perform(end).unwrap_or_else(|failure| fail(run.give_up(failure)))
+}
+
+/// The file in `HOVERCRAFT_KEY`, if a member takes it for the cluster key. The variable can also name a client's key.
+fn named_key_file(cluster: &Cluster, timeout: Duration) -> Option<PathBuf> {
+    cluster.key_path()?;
+    let path = PathBuf::from(std::env::var_os(KEY_VARIABLE)?);
+    let keys = KeyFile::load(&path).ok()?.0.keys();
+    let members = Vec::from_iter(cluster.groups.iter().flat_map(|group| &group.members));
+    let answers = ask_each(&members, |member| Ok(report(member.admin, timeout, &keys).is_ok()));
+    answers.into_iter().flatten().any(|is_accepted| is_accepted).then_some(path)
 }
 
 /// The keys of a file that has two, as that of an unfinished rotation does. A client's file has only one.

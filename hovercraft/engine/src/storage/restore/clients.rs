@@ -5,10 +5,13 @@ use core::time::Duration;
 
 use hovercraft::access::{AccessList, AddressGrant, ClientKey, KeyGrant, Right};
 use hovercraft::snapshot::Beginning;
+use hovercraft::wire::KeyCheck;
+use hovercraft_config::KeyFile;
 use tracing::warn;
 
 use crate::admin_client::ask_each;
 use crate::admin_client::auth::get_under;
+use crate::keyring::retired_path;
 use crate::plan::Plan;
 
 /// How long another member may take to say that it is ready.
@@ -94,6 +97,18 @@ impl Differences {
     }
 }
 
+fn cluster_key(origin: &Beginning) -> KeyCheck {
+    origin.head().point.configuration.data.wrapped_hash_key.under
+}
+
+/// Decrypts the backup's list with the node's keys, or with a retired one. The new cluster never accepts the latter.
+fn saved_list(origin: &Beginning, plan: &Plan) -> Option<AccessList> {
+    origin.access(&plan.credentials.keys()?).or_else(|| {
+        let path = retired_path(&plan.cluster.key_path()?, cluster_key(origin));
+        origin.access(&KeyFile::load(&path).ok()?.0.keys())
+    })
+}
+
 /// Applies the backup's additions and revocations to the plan's list. The error is the reason to refuse a bootstrap.
 pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
     let sealed = origin.sealed_access().unwrap_or_default();
@@ -106,7 +121,7 @@ pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String>
         }
         return Ok(());
     }
-    let saved = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let saved = saved_list(origin, plan);
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
     let list = saved.replayed_on(&plan.access, !plan.restore_changed_clients).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
@@ -128,7 +143,7 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     let outline = origin.sealed_access().and_then(AccessList::outline);
     let (sealed, addresses) =
         outline.ok_or("the backup's client access list is malformed. Use another file")?;
-    let list = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let list = saved_list(origin, plan);
     let added = Vec::from_iter(sealed.iter().filter(|it| it.is_added).map(|it| it.name.clone()));
     let saved: Vec<_> = match &list {
         Some(list) => list.keys().iter().map(SavedKey::from).collect(),
@@ -145,9 +160,12 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
         let remedy = if list.is_some() || saved.is_empty() {
             "Correct `clients` in cluster.ron, and the key files".to_owned()
         } else {
-            let key = origin.head().point.configuration.data.wrapped_hash_key.under;
+            let (key, file) = (cluster_key(origin), plan.cluster.key_path().unwrap_or_default());
             format!(
-                "To compare the secrets, add the backup's cluster key {key} as the second line of `key_file`"
+                "The secrets are encrypted with cluster key {key}, which {} lacks. Replace that file if a rotation has \
+                 outdated it. If the backup is older than a rotation, put its key into {}",
+                file.display(),
+                retired_path(&file, key).display()
             )
         };
         let why = format!(

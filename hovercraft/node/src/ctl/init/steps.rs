@@ -203,6 +203,9 @@ pub(super) fn join(
             what += &format!(" Copy {names} {source} into a directory there.");
         }
     }
+    if !keys.is_empty() {
+        what += " After `keys rotate`, take the cluster key from the file that this command has written.";
+    }
     what += &format!(
         " If it has a {CLUSTER_FILE} from earlier, delete that and move its data directory aside. A node must never \
          start with an old file, and the commands replace none."

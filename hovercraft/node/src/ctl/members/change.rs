@@ -295,7 +295,7 @@ impl<'a> Change<'a> {
         self.progress.trouble(match (what, mismatch) {
             (_, Some(why)) => format!(
                 "not done yet: node {id} has not joined, because {why}. Restart it with the cluster.ron and the key \
-                 files of the others. {then}"
+                 files of the others. After `keys rotate`, use the key file that this command has written. {then}"
             ),
             ("add", None) if self.is_part => format!(
                 "not done yet: node {id} runs, but has not joined. Check its log, and that UDP passes in both \

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::{Cluster, KeyFile};
 use hovercraft_engine::keyring::file::{self, SecretFile};
+use hovercraft_engine::keyring::retired_path;
 use hovercraft_health::rotation::{Action, Change, Goal, Keyring};
 use stdio::eprintln;
 
@@ -44,8 +45,10 @@ fn failure(path: &Path) -> impl Fn(io::Error) -> Failure {
 
 impl Files {
     /// Reads the files, and makes a new key unless a rotation is unfinished. It writes nothing.
+    /// `named` takes the place of `key_file`.
     pub(super) fn open(
         cluster: &Cluster,
+        named: Option<PathBuf>,
         output: Option<&Path>,
         is_abort: bool,
     ) -> Result<Self, Failure> {
@@ -53,7 +56,7 @@ impl Files {
             let why = "the cluster has no key yet. See docs/operations/encryption.md#encrypting-a-running-cluster";
             (REFUSED, why.to_owned())
         };
-        let configured = cluster.key_path().ok_or_else(no_key)?;
+        let configured = named.or_else(|| cluster.key_path()).ok_or_else(no_key)?;
         let path = output.unwrap_or(&configured);
         let key_file = SecretFile::at(path).map_err(failure(path))?;
         if !key_file.is_writable() {
@@ -128,8 +131,7 @@ impl Files {
     }
 
     fn retired_file(&self, key: &[u8; 32]) -> SecretFile {
-        let extension = format!("retired-{}", KeyCheck::of(key));
-        SecretFile::new(&self.key_file.path().with_added_extension(extension))
+        SecretFile::new(&retired_path(self.key_file.path(), KeyCheck::of(key)))
     }
 
     /// F4.

@@ -261,7 +261,7 @@ impl<'a> Run<'a> {
             self.hold_saved_file(0)?;
         }
         eprintln!(
-            "{} ({}) has the state at index {}. Saved: {}",
+            "{} ({}) has the state at index {}. File written: {}",
             args.file.display(),
             size(self.backup.bytes),
             head.point.index.to_wire(),

@@ -110,6 +110,9 @@ impl Sources {
         };
         ordered.retain(|one| node.is_none_or(|node| one.id == node));
         if ordered.is_empty() {
+            if let Some(why) = seen.denial() {
+                return Err((REFUSED, why.to_string()));
+            }
             let why = match node {
                 Some(node) => {
                     format!("node {node} does not respond. Omit --node to use any other member")
