@@ -127,7 +127,9 @@ impl Feed {
         let stream = self.open_stream(mirror).filter(|_| self.position.generation > 0);
         let unsent = stream.and_then(|stream| stream.get(self.position.number + 1));
         let unsent = unsent.filter(|_| !Bug::ProgressAheadOfEvents.is_planted());
-        let index = unsent.map_or(mirror.applied, |event| event.index.saturating_sub(1)); // F2
+        // F2. A cursor with a skipped index would end the next feed (F3).
+        let index = unsent
+            .map_or(mirror.applied, |it| mirror.streams.last_up_to(it.index.saturating_sub(1)));
         Record::Progress(self.position, index.min(mirror.applied)).write(out);
     }
 

@@ -21,9 +21,14 @@ impl Streams {
 
     /// Whether only another history can have reached this index. The end of a range is where this one continues.
     pub(crate) fn is_skipped(&self, index: u64) -> bool {
+        self.last_up_to(index) < index
+    }
+
+    /// This index, or the one before its range if it was skipped.
+    pub(crate) fn last_up_to(&self, index: u64) -> u64 {
         let next = self.open.get(STREAM).and_then(|stream| stream.get(stream.first_after(index)));
         let after = next.filter(|event| event.key == KEY).and_then(|it| it.body.try_into().ok());
-        after.is_some_and(|after| u64::from_be_bytes(after) < index)
+        after.map_or(index, |after| index.min(u64::from_be_bytes(after)))
     }
 }
 

@@ -199,6 +199,8 @@ fn hc27_seeds_with_rare_stalls_pass() {
         964_014_837,
         // One client keeps the leader's unordered set full.
         964_005_816,
+        // After a restore, a progress report names a skipped index.
+        965_000_312,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }
