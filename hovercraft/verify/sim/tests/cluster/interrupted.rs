@@ -84,6 +84,8 @@ fn request(cluster: &mut Cluster, command: &Command, mark: &mut LogIndex) -> boo
         *mark = replica.status().last;
     }
     assert!(matches!(answer, Ok(_) | Err(AccessError::Cluster(_))), "{answer:?}");
+    // A node ends its turn at once. The checks would otherwise date the new entry at the next event.
+    cluster.step_nodes().unwrap();
     answer == Ok(true)
 }
 
