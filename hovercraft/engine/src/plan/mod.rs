@@ -11,6 +11,7 @@ pub mod start_error;
 pub mod words;
 
 use core::net::{IpAddr, SocketAddr};
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -64,7 +65,7 @@ pub struct Plan {
     /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
     /// Why that list is empty, if a client key file is missing.
-    pub(crate) missing_key: Option<Arc<ConfigError>>,
+    pub(crate) missing_key: Option<Arc<AssertUnwindSafe<ConfigError>>>,
     /// The keys in force, and the certificate of the admin port.
     pub(crate) credentials: Arc<Credentials>,
     /// `None` without a key file.
@@ -206,7 +207,7 @@ impl Plan {
             (Err(error), WithoutClientKeys::CheckData)
                 if missing_key::may_be_harmless(&error, &cluster, (&group, member)) =>
             {
-                (Default::default(), Some(Arc::new(error)))
+                (Default::default(), Some(Arc::new(AssertUnwindSafe(error))))
             }
             (Err(_), WithoutClientKeys::Use(list)) => ((list, Vec::new()), None),
             (loaded, _) => (loaded?, None),

@@ -15,8 +15,8 @@ pub(crate) enum StartFailure {
     #[error("{}: {why}", file.display())]
     Service { file: PathBuf, why: String },
     /// The configuration is invalid for this data directory.
-    #[error(transparent)]
-    Config(std::sync::Arc<hovercraft_config::ConfigError>),
+    #[error("{}", .0.0)]
+    Config(std::sync::Arc<std::panic::AssertUnwindSafe<hovercraft_config::ConfigError>>),
     #[error(transparent)]
     Node(StartError),
 }

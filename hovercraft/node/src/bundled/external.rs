@@ -35,7 +35,7 @@ fn make_redis() -> Redis {
         return Redis::start_or_end();
     }
     Redis::start_spare(Arc::default())
-        .unwrap_or_else(|error| resume_unwind(Box::new(NoInstance(error.to_string()))))
+        .unwrap_or_else(|error| resume_unwind(Box::new(NoInstance::new(error.to_string()))))
 }
 
 fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {

@@ -29,7 +29,14 @@ thread_local! {
 
 /// Why a backup's instance of the service cannot start. Its constructor unwinds with this instead of ending the node.
 #[derive(Debug)]
-pub struct NoInstance(pub String);
+pub struct NoInstance(String);
+
+impl NoInstance {
+    #[must_use]
+    pub fn new(why: String) -> Self {
+        Self(why)
+    }
+}
 
 /// Whether an instance of the service that this thread creates is only for a backup.
 #[must_use]
