@@ -104,6 +104,8 @@ pub struct Store {
     spare: SpareBoxes<Origin>,
     /// Expired retries of reads. The leader drops those on purpose, so they indicate no overload (HC5a).
     pub(crate) retries_expired: u64,
+    /// Second copies that a change of the hash key has dropped (HC8).
+    pub(crate) duplicates: u64,
     /// Totals.
     pub counters: StoreCounters,
 }
@@ -127,6 +129,7 @@ impl Store {
             applied: LogIndex::ZERO,
             burst: 1,
             retries_expired: 0,
+            duplicates: 0,
             counters: StoreCounters::default(),
         };
         store.list_more_slots();

@@ -22,6 +22,7 @@ impl Store {
                 continue;
             }
             if slot.last_entry > self.released || self.find(&key).is_some() {
+                self.duplicates += 1;
                 self.drop_waiting(at, pool);
                 continue;
             }

@@ -176,4 +176,5 @@ fn j2_no_waiting_body_keeps_its_earlier_hash() {
     let found = [1, 2, 3, 4, 13].map(|hash| store.find(&key(hash)));
     assert_eq!(found, [Some(retained), Some(logged), None, None, Some(waiting)]);
     assert_eq!((store.unordered(), store.next_waiting(None)), (1, Some(waiting)));
+    assert_eq!(store.duplicates, 2);
 }

@@ -205,6 +205,7 @@ pub(super) const COUNTERS: &[Family] = &[
     ]),
     family("recovery_chunks_sent", "Chunks of request bodies sent to other nodes", &[net("chunks_sent", &[])]),
     family("unordered_expired", "Requests that expired before they were ordered", &[net("unordered_expired", &[])]),
+    family("unordered_duplicates", "Waiting copies of a request that were dropped as duplicates when the hash key changed", &[net("unordered_duplicates", &[])]),
     family("unordered_dropped", "Requests dropped because the set of unordered requests was full", &[net("unordered_full", &[])]),
     family("repetitions", "Duplicate requests received, by how they were answered", &[
         net("repetitions_noted", &[("answered", "at_apply")]),

@@ -135,6 +135,7 @@ impl Replica {
             ("impossible_messages", core.impossible),
             ("stale_messages", core.stale),
             ("read_retries_expired", self.store.retries_expired),
+            ("unordered_duplicates", self.store.duplicates),
             ("copies_dropped", intake.copies_dropped),
             ("shared_sessions", self.dispatch.shared_sessions()),
             ("early_entries_skipped", self.dispatch.early_entries()),

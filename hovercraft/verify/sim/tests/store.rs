@@ -201,6 +201,8 @@ fn hc27_seeds_with_rare_stalls_pass() {
         964_005_816,
         // After a restore, a progress report names a skipped index.
         965_000_312,
+        // A change of the hash key drops second copies of requests.
+        966_006_034,
     ] {
         assert_eq!(simulation().run(seed).found, Ok(()), "seed {seed}");
     }

@@ -1,5 +1,5 @@
 //! HC6d and HC8: what is ordered was sent by a client, whole; a plain client's not later than its age allows. What waits on a follower
-//! leaves for the log, or by its age, and for no other reason.
+//! leaves for the log, by its age or as a second copy, and for no other reason.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +59,8 @@ impl Waiting {
     /// A leader also drops what the tables know; a follower does not, whomever it follows.
     fn survives(&mut self, view: &View<'_>) -> Found {
         let totals = view.replica.totals();
-        let is_expiry = |name| matches!(name, "unordered_expired" | "read_retries_expired");
-        let expired = totals.filter(|&(name, _)| is_expiry(name)).map(|(_, n)| n);
+        let reasons = ["unordered_expired", "read_retries_expired", "unordered_duplicates"];
+        let expired = totals.filter(|(name, _)| reasons.contains(name)).map(|(_, n)| n);
         let now = (view.replica.gauges().unordered, expired.sum(), view.leads);
         let before = self.before.insert(view.place, now).unwrap_or(now);
         let bound = view.news.last.saturating_sub(view.news.from - 1);
