@@ -21,6 +21,7 @@ mod checkpoint;
 mod cpu;
 mod cpu_time;
 mod format;
+pub mod image;
 mod instance;
 mod manifest;
 mod messages;
