@@ -14,7 +14,9 @@ use tracing::{info, warn};
 use crate::checkpoint::{Checkpoint, Pending};
 use crate::process::{Process, RUNTIME, Watch, WorkDirectory};
 use crate::protocol::{self as p, Record, put, records, word};
-use crate::{Cpu, Error, Input, Interrupter, Options, Origin, Output, Program, Step, restore};
+use crate::{
+    Cpu, Error, Input, Interrupter, Options, Origin, Output, Program, Rules, Step, restore,
+};
 
 mod abort;
 
@@ -76,6 +78,7 @@ impl Instance {
         origin.cpu.check_host()?;
         let mut instance = Self::new(spawn(options)?, origin.cpu.clone(), options);
         instance.is_trial = is_trial;
+        origin.image.iter().for_each(|image| instance.options.use_image(image));
         instance.launch_first(program, origin)?;
         Ok(instance)
     }
@@ -157,6 +160,9 @@ impl Instance {
         program.environment.iter().for_each(|it| put(out, p::ENVIRONMENT, 0, 0, it.as_bytes()));
         program.ports.iter().for_each(|&port| put(out, p::PORT, port.into(), 0, &[]));
         put(out, p::DATA_DIRECTORY, source, 0, program.data_path().as_bytes());
+        if program.platform.rules == Rules::Image {
+            program.scratch_paths().for_each(|it| put(out, p::SCRATCH, 0, 0, it.as_bytes()));
+        }
         out.extend_from_slice(layout);
         put(out, p::CPU, self.cpu.features, self.cpu.is_native.into(), &[]);
         put(out, p::HASHES, self.step.output_hash, self.step.call_hash, &[]);
@@ -207,7 +213,7 @@ impl Instance {
 
     /// Ends the server if it still runs, and loads it again. All its connections are gone.
     ///
-    /// With [`Keep::Everything`] the server keeps its CPU, whatever the origin says.
+    /// With [`Keep::Everything`] the server keeps its CPU and its image, whatever the origin says.
     ///
     /// # Errors
     ///

@@ -26,6 +26,7 @@ mod instance;
 mod manifest;
 mod messages;
 mod platform;
+mod probe;
 mod process;
 #[path = "../../runtime/src/protocol.rs"]
 mod protocol;
@@ -53,6 +54,9 @@ pub const WINDOW: u64 = protocol::WINDOW;
 /// The directories whose files no server expects to survive a reboot.
 pub const VOLATILE: [&str; 4] = ["/dev", "/proc", "/run", "/sys"];
 
+/// The directories that every server on an image can write, besides its data directory.
+const SCRATCH: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
+
 /// A server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -67,13 +71,21 @@ pub struct Program {
     pub data: Option<String>,
     /// The rules of its system calls, and its limits.
     pub platform: Platform,
+    /// The absolute paths of further writable directories under [`Rules::Image`].
+    pub scratch: Vec<String>,
 }
 
 impl Program {
     /// A server with the default environment and an empty data directory.
     #[must_use]
     pub fn new(command: Vec<String>, ports: Vec<u16>) -> Self {
-        Self { command, environment: Vec::new(), ports, data: None, platform: Platform::default() }
+        let (environment, platform, scratch) = Default::default();
+        Self { command, environment, ports, data: None, platform, scratch }
+    }
+
+    /// All directories besides the data directory that the server can write under [`Rules::Image`].
+    pub fn scratch_paths(&self) -> impl Iterator<Item = &str> {
+        SCRATCH.into_iter().chain(self.scratch.iter().map(String::as_str))
     }
 
     /// The path of the data directory, as the server sees it.
@@ -97,13 +109,17 @@ pub struct Origin {
     pub cpu: Cpu,
     /// What the data directory keeps. With `None`, the runtime imports it as release 0.2.0 does, whose logs need that.
     pub keeps: Option<Attributes>,
+    /// The server's root directory. It replaces [`Options::host`] from this start on, and needs [`Rules::Image`].
+    pub image: Option<image::Image>,
+    /// The content of the data directory at a first start on an image. Without it, that directory is empty.
+    pub data: Option<image::Image>,
 }
 
 impl Origin {
     /// Creates a value that keeps no [`Attributes`].
     #[must_use]
     pub fn new(seed: [u8; 32], date_us: u64, log_time_us: u64, cpu: Cpu) -> Self {
-        Self { seed, date_us, log_time_us, cpu, keeps: None }
+        Self { seed, date_us, log_time_us, cpu, keeps: None, image: None, data: None }
     }
 }
 
@@ -126,6 +142,13 @@ pub struct Options {
     pub host: Option<Arc<Mutex<dyn Host>>>,
     /// Whether a restored instance gets the priority of the calling thread, and is killed first if memory runs out.
     pub is_spare: bool,
+}
+
+impl Options {
+    /// Makes an image answer the server's reads. A checkpoint does not contain the image of its server.
+    pub fn use_image(&mut self, image: &image::Image) {
+        self.host = Some(Arc::new(Mutex::new(image.clone())));
+    }
 }
 
 impl Default for Options {

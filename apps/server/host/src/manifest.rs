@@ -4,37 +4,15 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::time::{Duration, SystemTime};
-use std::{fs, io, thread};
+use std::{fs, io};
 
+use crate::probe::{await_listening, trial_origin};
 use crate::protocol::{self as p, put, records, word};
 use crate::tree::{self, FACT_LINKS, FACT_TIMES, FACT_TREE};
-use crate::{Answer, Attributes, Cpu, Error, Instance, Options, Origin, Program, Query, Recording};
-
-/// The longest trial start, on the server's clock and on the real one.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+use crate::{Answer, Attributes, Error, Instance, Options, Program, Query, Recording};
 
 /// The facts that a start can do without, and their names.
 const OPTIONAL: [(u64, &str); 2] = [(FACT_TIMES, "modification times"), (FACT_LINKS, "hard links")];
-
-/// With a fixed seed, equal machines see the same files.
-pub(crate) fn trial_origin(keeps: Option<Attributes>) -> Origin {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let origin = Origin::new([0; 32], now.as_secs() * 1_000_000, 0, Cpu::of_host());
-    Origin { keeps, ..origin }
-}
-
-/// Ends an instance after [`PATIENCE`], unless the result is dropped first.
-pub(crate) fn watch(instance: &Instance) -> Sender<()> {
-    let ((running, ended), interrupter) = (mpsc::channel(), instance.interrupter());
-    thread::spawn(move || {
-        if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
-            interrupter.interrupt();
-        }
-    });
-    running
-}
 
 /// The hash of a fact, from the answers of `ask`.
 fn fact(query: &Query, mut ask: impl FnMut(&Query) -> io::Result<Answer>) -> io::Result<u64> {
@@ -60,30 +38,21 @@ impl Manifest {
     }
 
     /// Runs a trial instance that was just loaded.
-    pub(crate) fn of_start(mut instance: Instance, program: &Program) -> Result<Self, Error> {
-        let _watch = watch(&instance);
+    pub(crate) fn of_start(instance: Instance, program: &Program) -> Result<Self, Error> {
         let mut facts = BTreeMap::new();
-        let problem = loop {
+        await_listening(instance, program, |instance| {
             // The files of an exported data directory have relative paths.
             let seen =
                 instance.records().filter(|it| it.kind == p::FACT && it.bytes.starts_with(b"/"));
             facts.extend(seen.map(|it| ((OsStr::from_bytes(it.bytes).into(), it.a), it.b)));
-            let step = instance.step();
-            match (step.exit, step.next_us.filter(|&next| Duration::from_micros(next) < PATIENCE)) {
-                (Some(exit), _) => {
-                    break format!("{exit} while it started. It must stay in the foreground");
-                }
-                _ if step.is_listening => return Ok(Self { revision: p::REVISION, facts }),
-                (None, Some(next_us)) => drop(instance.run(next_us)?),
-                (None, None) => {
-                    break format!("does not listen on the TCP ports {:?}", program.ports);
-                }
-            }
-        };
-        let name = program.command.first().map_or("", String::as_str);
-        let log: String = instance.last_lines().flat_map(|line| ["\n  ", line]).collect();
-        let log = if log.is_empty() { log } else { format!(". Its last messages:{log}") };
-        Err(Error::new(format!("the server `{name}` {problem}{log}")))
+        })?;
+        Ok(Self { revision: p::REVISION, facts })
+    }
+
+    /// The manifest of a server on an image. It has only the revision of this machine's runtime.
+    #[must_use]
+    pub fn without_files() -> Self {
+        Self { revision: p::REVISION, facts: BTreeMap::new() }
     }
 
     /// Checks that this machine has the same files and runtime revision.

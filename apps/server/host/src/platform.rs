@@ -56,6 +56,9 @@ pub enum Rules {
     /// As docs/internals/runtime.md describes.
     #[default]
     Corrected,
+    /// Like [`Self::Corrected`], for an [`Origin::image`](crate::Origin::image). Only the data directory and the
+    /// scratch directories are writable.
+    Image,
 }
 
 /// The machine that a server sees, apart from its CPU.
@@ -70,9 +73,12 @@ pub struct Platform {
 
 impl Platform {
     pub(crate) fn put(self, out: &mut Vec<u8>) {
-        if self.rules == Rules::Corrected {
-            put(out, p::RULES, p::RULES_CORRECTED, 0, &[]);
-            self.limits.put(out);
-        }
+        let rules = match self.rules {
+            Rules::Original => return,
+            Rules::Corrected => p::RULES_CORRECTED,
+            Rules::Image => p::RULES_IMAGE,
+        };
+        put(out, p::RULES, rules, 0, &[]);
+        self.limits.put(out);
     }
 }

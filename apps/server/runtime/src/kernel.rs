@@ -36,6 +36,7 @@ pub(crate) struct Program {
     /// The [`p::ATTRIBUTES`] and [`p::LINK`] records of the data directory, until it is imported.
     pub(crate) layout: Vec<u8>,
     pub(crate) adopts_files: bool,
+    pub(crate) scratch: Vec<Vec<u8>>,
 }
 
 /// What the runtime tells the node.
@@ -96,6 +97,8 @@ pub(crate) struct Kernel {
     pub(crate) is_cpu_native: bool,
     /// Whether the corrected rules are in force (D6).
     pub(crate) is_corrected: bool,
+    /// Whether the lower layer is a read-only image. That implies the corrected rules.
+    pub(crate) has_image: bool,
     pub(crate) limits: crate::limits::Limits,
     pub(crate) clock: Clock,
     pub(crate) random: Random,
@@ -218,7 +221,11 @@ impl Kernel {
                 (self.reply.has_calls, self.reply.has_facts) = (a != 0, b != 0);
                 self.reply.has_queries = bytes == [1];
             }
-            p::RULES => self.is_corrected = a == p::RULES_CORRECTED,
+            p::RULES => {
+                self.has_image = a == p::RULES_IMAGE;
+                self.is_corrected = self.has_image || a == p::RULES_CORRECTED;
+            }
+            p::SCRATCH => self.program.scratch.push(bytes.to_vec()),
             p::LIMITS if self.is_corrected => (self.limits.memory, self.limits.disk) = (a, b),
             p::SEED => self.random = Random::new(bytes),
             p::DATE => self.clock.set_date(a),

@@ -90,10 +90,14 @@ pub(crate) const PUT_RESULT: u8 = 41;
 /// Before `START`, `a` selects the rules of the system calls. Without it, they are those of release 0.2.0.
 pub(crate) const RULES: u8 = 43;
 pub(crate) const RULES_CORRECTED: u64 = 3;
+/// The corrected rules, on a read-only image. Only the data directory and each [`SCRATCH`] are writable.
+pub(crate) const RULES_IMAGE: u64 = 4;
 /// `a` and `b` are the limits on memory and on disk space in bytes, or 0. The original rules ignore it.
 pub(crate) const LIMITS: u8 = 44;
 /// The [`CLOSED`] that follows is a reset.
 pub(crate) const RESET: u8 = 45;
+/// Before `START` under [`RULES_IMAGE`], the absolute path of a writable directory. It is created if it is missing.
+pub(crate) const SCRATCH: u8 = 47;
 
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.

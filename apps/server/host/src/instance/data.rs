@@ -7,7 +7,7 @@ use std::{fs, mem};
 use super::{Instance, Keep, spawn};
 use crate::protocol::{self as p, put};
 use crate::stage::stage;
-use crate::{Error, Origin, Program, Query, tree};
+use crate::{Attributes, Error, Origin, Program, Query, tree};
 
 impl Instance {
     /// Creates or replaces a regular file in the data directory, whether or not the server runs. `names` lead from that
@@ -48,6 +48,9 @@ impl Instance {
 
     /// Loads the server for the first time.
     pub(super) fn launch_first(&mut self, program: &Program, origin: &Origin) -> Result<(), Error> {
+        if origin.image.is_some() {
+            return self.launch_on_image(program, origin);
+        }
         let Some((data, keeps)) = program.data.as_deref().zip(origin.keeps) else {
             let source = if program.data.is_some() { p::DATA_FROM_HOST } else { p::DATA_EMPTY };
             return self.launch(program, origin, source, &[]);
@@ -62,6 +65,16 @@ impl Instance {
                 Error::new(format!("cannot copy the data directory {data} to {to}: {error}"))
             },
         )?;
+        self.relaunch(program, origin, &layout)
+    }
+
+    fn launch_on_image(&mut self, program: &Program, origin: &Origin) -> Result<(), Error> {
+        let Some(data) = &origin.data else {
+            return self.launch(program, origin, p::DATA_EMPTY, &[]);
+        };
+        let ask = |query: &Query| Ok(data.answer(query));
+        let layout = stage(["/".as_ref(), &self.exported()], Attributes::ALL, origin.date_us, ask);
+        let layout = layout.map_err(|error| self.process.directory.describe(&error))?;
         self.relaunch(program, origin, &layout)
     }
 
@@ -109,6 +122,8 @@ impl Instance {
         fs::rename(self.exported(), to).map_err(describe)?;
         self.interrupter.attach(&process);
         (self.process, self.cpu) = (process, origin.cpu.clone());
+        // The export above has still read the old server's files.
+        origin.image.iter().for_each(|image| self.options.use_image(image));
         Ok(layout)
     }
 

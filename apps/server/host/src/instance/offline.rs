@@ -9,10 +9,11 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, syncfs, utimensat};
 
 use super::{Instance, Keep};
-use crate::manifest::{PATIENCE, trial_origin, watch};
+use crate::image::Image;
+use crate::probe::{PATIENCE, await_listening, trial_origin, watch};
 use crate::protocol::{self as p, records};
 use crate::tree::{below, walk};
-use crate::{Attributes, Error, Exit, Input, Limits, Manifest, Options, Program, Query};
+use crate::{Attributes, Error, Exit, Input, Limits, Manifest, Options, Origin, Program, Query};
 
 /// A server that was restored from a [`Checkpoint`](crate::Checkpoint). It logs nothing.
 #[derive(Debug)]
@@ -95,6 +96,23 @@ impl Offline {
         self.0.relaunch(program, &origin, &layout)?;
         let manifest = Manifest::of_start(self.0, program)?;
         Ok((program.data.iter().fold(manifest, |all, data| all.outside(data)), edited))
+    }
+
+    /// Like [`Image::probe`], for a restart on this server's data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Image::probe`].
+    pub fn probe_image(
+        mut self,
+        program: &Program,
+        keep: Keep,
+        image: &Image,
+    ) -> Result<(), Error> {
+        let origin = Origin { image: Some(image.clone()), ..trial_origin(Some(Attributes::ALL)) };
+        self.0.last_lines.clear();
+        self.0.restart(program, &origin, keep)?;
+        await_listening(self.0, program, |_| {})
     }
 
     /// Makes the data directory an ordinary, synced directory at `to`, which must not exist. It must be on the file

@@ -159,6 +159,9 @@ impl Kernel {
 
     pub(crate) fn access(&mut self, fd: u64, path: u64, mode: u64, flags: u64) -> Result {
         let id = self.inode_at(fd, path, flags)?;
+        if mode & 2 != 0 {
+            self.fs.check_writable(id)?;
+        }
         ensure(mode & 1 == 0 || self.fs[id].mode & 0o111 != 0, EACCES).map(|()| 0)
     }
 
@@ -167,6 +170,7 @@ impl Kernel {
             return Ok(0);
         }
         let id = self.inode_at(fd, path, 0)?;
+        self.fs.check_writable(id)?;
         self.fs[id].mode = self.fs[id].mode & S_IFMT | mode as u32 & 0o7777;
         self.renew_status(id);
         Ok(0)
@@ -203,6 +207,7 @@ impl Kernel {
     pub(crate) fn truncate(&mut self, id: InodeId, size: u64) -> Result {
         ensure(!self.is_corrected || !self.fs[id].is_directory(), EISDIR)?;
         ensure(self.fs[id].is_file() && size as i64 >= 0, EINVAL)?;
+        self.fs.check_writable(id)?;
         self.import(id)?;
         self.fs.account(id);
         self.reserve_disk(page_up(size).saturating_sub(self.fs[id].charge))?;

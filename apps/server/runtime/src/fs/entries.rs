@@ -67,6 +67,7 @@ impl Kernel {
         }
         let entry = self.entry(fd, path)?;
         let id = entry.place.inode.ok_or(ENOENT)?;
+        self.fs.check_writable(entry.place.parent)?;
         ensure(is_directory || !self.fs[id].is_directory(), EISDIR)?;
         ensure(entry.place.name != b"..", ENOTEMPTY)?;
         ensure(is_directory || !entry.has_slash, ENOTDIR).map(|()| entry.place)
@@ -91,7 +92,9 @@ impl Kernel {
     pub(super) fn check_opened(&self, id: InodeId, flags: u64) -> Result<()> {
         let is_directory = self.fs[id].is_directory();
         ensure(flags & O_TMPFILE == 0 || is_directory, ENOTDIR)?;
-        ensure(flags & (O_TMPFILE | O_TRUNC) != O_TRUNC || !is_directory, EISDIR)
+        ensure(flags & (O_TMPFILE | O_TRUNC) != O_TRUNC || !is_directory, EISDIR)?;
+        let changes_file = self.fs[id].is_file() && flags & (O_ACCMODE | O_TRUNC) != O_RDONLY;
+        if changes_file || flags & O_TMPFILE != 0 { self.fs.check_writable(id) } else { Ok(()) }
     }
 
     pub(crate) fn mknod(&mut self, fd: u64, path: u64, mode: u64) -> Result {
@@ -130,6 +133,7 @@ impl Kernel {
             if keeps { EEXIST } else { EBUSY },
         )?;
         let id = from.place.inode.filter(|_| self.fs[to.place.parent].links > 0).ok_or(ENOENT)?;
+        self.fs.check_writable(from.place.parent).and(self.fs.check_writable(to.place.parent))?;
         let (old, is_directory) = (to.place.inode, self.fs[id].is_directory());
         ensure(!keeps || old.is_none(), EEXIST)?;
         let arriving = if exchanges { old.ok_or(ENOENT)? } else { id };

@@ -172,7 +172,7 @@ impl Kernel {
             })
         })?;
         self.apply_attributes(top, &layout);
-        Ok(())
+        if self.has_image { self.protect_image(top) } else { Ok(()) }
     }
 
     /// Writes the data directory as an ordinary tree, from which another runtime starts.

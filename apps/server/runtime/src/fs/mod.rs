@@ -1,7 +1,7 @@
 //! The server's file system.
 //!
 //! Names, inode numbers, modes and times live in the heap, so they are equal on all nodes. The content of each regular
-//! file is in `files/{inode}` of the work directory. The host's tree shows through as a read-only lower layer.
+//! file is in `files/{inode}` of the work directory. An image or the host's tree shows through as a lower layer.
 //!
 //! The server owns every file, and there are no permission checks.
 
@@ -24,6 +24,7 @@ mod host;
 mod locks;
 mod names;
 mod paths;
+mod read_only;
 mod source;
 mod synthetic;
 mod times;
@@ -95,6 +96,8 @@ pub(crate) struct Inode {
     body: Body,
     /// The host does not have it in this form or place. For a directory, that holds for everything below it.
     is_changed: bool,
+    /// Only a server on an image has such inodes.
+    is_read_only: bool,
 }
 
 impl Inode {
@@ -172,6 +175,7 @@ impl FileSystem {
                 is_memory: false,
                 body,
                 is_changed: false,
+                is_read_only: false,
             },
         );
         id
@@ -254,6 +258,7 @@ impl Kernel {
         ensure(place.inode.is_none(), EEXIST)?;
         let is_open = self.fs[place.parent].links > 0 && place.parent != self.fs.descriptor_links;
         ensure(is_open, crate::abi::ENOENT)?;
+        self.fs.check_writable(place.parent)?;
         let now = self.clock.date();
         let id = make(&mut self.fs, now);
         (self.fs[id].is_changed, self.fs[id].status_changed) = (true, now);

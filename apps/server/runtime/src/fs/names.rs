@@ -7,7 +7,7 @@ use super::paths::Place;
 use super::{Body, InodeId, MISSING, ROOT};
 use crate::abi::{
     AT_FDCWD, AT_REMOVEDIR, EEXIST, EINVAL, EISDIR, ENOENT, ENOTDIR, ENOTEMPTY, EPERM, ERANGE,
-    Result, S_IFLNK, S_IFSOCK, ensure,
+    EXDEV, Result, S_IFLNK, S_IFSOCK, ensure,
 };
 use crate::descriptors::Kind;
 use crate::kernel::Kernel;
@@ -49,6 +49,9 @@ impl Kernel {
         ensure(self.is_corrected || !self.fs[id].is_directory(), EPERM)?;
         let place = self.vacancy(to_fd, &read_path(to)?, false)?;
         ensure(!self.fs[id].is_directory() && self.linked_description(id).is_none(), EPERM)?;
+        self.fs.check_writable(place.parent)?;
+        // As between two mounts. Programs then copy the file.
+        ensure(!self.fs[id].is_read_only, EXDEV)?;
         self.link_new(&place, |_, _| id).map(|_| 0)
     }
 

@@ -42,6 +42,7 @@ impl Kernel {
                     }
                     absent.insert(name.to_vec());
                 } else {
+                    self.fs[id].is_read_only = self.fs[parent].is_read_only; // W2
                     self.fs.cover(parent, name, id)?;
                 }
                 id

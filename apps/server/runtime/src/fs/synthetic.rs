@@ -24,6 +24,8 @@ const HIDDEN: [&str; 7] = [
     "/etc/shadow",
     "/etc/mtab",
 ];
+/// An image is equal on all nodes, and no other server uses it. It therefore shows these parts of the lists above.
+const SHOWN_FROM_IMAGE: [&str; 3] = ["/var/log", "/var/cache", "/etc/ld.so.cache"];
 const DEVICES: [(&str, Device); 6] = [
     ("/dev/null", Device::Null),
     ("/dev/zero", Device::Zero),
@@ -87,7 +89,9 @@ impl Kernel {
             now,
         );
         self.fs[root].links = 1;
-        for path in EMPTY_DIRECTORIES.into_iter().chain(SKELETONS) {
+        let has_image = self.has_image;
+        let is_replaced = |path: &&str| !(has_image && SHOWN_FROM_IMAGE.contains(path));
+        for path in EMPTY_DIRECTORIES.into_iter().chain(SKELETONS).filter(is_replaced) {
             let lower =
                 SKELETONS.contains(&path).then(|| Lower { path: path.into(), hides_files: true });
             let id = self.fs.create_directory(
@@ -97,7 +101,7 @@ impl Kernel {
             );
             self.put_at(path, id);
         }
-        HIDDEN.into_iter().for_each(|path| self.put_at(path, MISSING));
+        HIDDEN.into_iter().filter(is_replaced).for_each(|path| self.put_at(path, MISSING));
         TEXTS.into_iter().for_each(|(path, text)| self.put_text(path, text.as_bytes()));
         for (path, device) in DEVICES {
             let id = self.fs.create(S_IFCHR | 0o666, Body::Device(device), now);

@@ -21,6 +21,7 @@ impl Kernel {
     pub(crate) fn chown(&mut self, fd: u64, path: u64, flags: u64) -> Result {
         if path != 0 || self.base(fd) != Err(ENOTDIR) {
             let id = self.inode_at(fd, path, flags)?;
+            self.fs.check_writable(id)?;
             self.renew_status(id);
         }
         Ok(0)
@@ -42,6 +43,7 @@ impl Kernel {
             return Ok(0);
         }
         let id = self.inode_at(fd, path, flags)?;
+        self.fs.check_writable(id)?;
         let now = self.clock.date();
         let choose = |[seconds, fraction]: [u64; 2], old| match fraction {
             NOW if at == 0 || unit == 1 => Ok(now),
