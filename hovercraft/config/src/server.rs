@@ -47,6 +47,10 @@ pub struct Server {
     pub memory_max: Option<u64>,
     /// The most bytes that its files may have.
     pub disk_max: Option<u64>,
+    /// Whether the program may only start from an image, and never from the hosts' files.
+    pub needs_image: bool,
+    /// The absolute paths of further directories that a program on an image may write. A restart discards their files.
+    pub scratch: Vec<String>,
     /// Where this node keeps its copies of the program's files. It may differ between nodes.
     pub work_dir: Option<String>,
     /// The file from which the random seed is derived. The path may differ between nodes.
@@ -81,6 +85,10 @@ pub(crate) struct ServerFile {
     memory_max: Option<Size>,
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_max: Option<Size>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    needs_image: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    scratch: Vec<String>,
     work_dir: Option<String>,
     secret_file: Option<String>,
 }
@@ -102,6 +110,8 @@ impl From<&Server> for ServerFile {
             check: CHECKS.name(server.check),
             memory_max: server.memory_max.map(Size),
             disk_max: server.disk_max.map(Size),
+            needs_image: server.needs_image,
+            scratch: server.scratch.clone(),
             work_dir: server.work_dir.clone(),
             secret_file: server.secret_file.clone(),
         }
@@ -126,6 +136,11 @@ impl Server {
         }
         for (name, limit) in [("memory_max", self.memory_max), ("disk_max", self.disk_max)] {
             text.extend(limit.map(|bytes| format!(", {name}: \"{}\"", Size(bytes))));
+        }
+        text.extend(self.needs_image.then_some(", needs_image: true"));
+        if !self.scratch.is_empty() {
+            let paths: Vec<_> = self.scratch.iter().map(quoted).collect();
+            text += &format!(", scratch: [{}]", paths.join(", "));
         }
         format!("{text}, check: {})", CHECKS.name(self.check))
     }
@@ -181,6 +196,24 @@ impl Check<'_> {
         ];
         let bounds = Duration::from_secs(2)..=Duration::from_hours(24);
         span.map(|span| self.time(field, span, bounds, remedies)).transpose()
+    }
+
+    fn scratch(&self, field: &str, file: &ServerFile) -> Result<Vec<String>, ConfigError> {
+        for (place, text) in file.scratch.iter().enumerate() {
+            let path = Path::new(text);
+            let remedy = if !path.has_root() || text.contains('\0') {
+                "write an absolute path"
+            } else if path.parent().is_none() || path.iter().any(|name| name == "..") {
+                "name a directory below /, without `..`"
+            } else if path.starts_with(file.data.as_deref().unwrap_or("/data")) {
+                "`data` is writable already, and a restart keeps it; remove this path"
+            } else {
+                continue;
+            };
+            let problem = Problem::NotServed { found: format!("{text:?}"), remedy };
+            return Err(self.error(&format!("{field}[{place}]"), problem));
+        }
+        Ok(file.scratch.clone())
     }
 
     fn server_fields(&self, base: &str, file: &ServerFile) -> Result<Server, ConfigError> {
@@ -253,6 +286,8 @@ impl Check<'_> {
             environment: file.environment.clone(),
             abort_after: self.abort_after(&field("abort_after"), file.abort_after)?,
             check: self.choice(&field("check"), &file.check, &CHECKS)?,
+            needs_image: file.needs_image,
+            scratch: self.scratch(&field("scratch"), file)?,
             work_dir: file.work_dir.clone(),
             secret_file: file.secret_file.clone(),
             cluster_key_file: None,

@@ -149,6 +149,9 @@ impl Session {
         for warning in control.start()? {
             log!("warning: {warning}");
         }
+        if control.status()?.image.is_none() {
+            log!("warning: {}", server_service::HOST_FILES);
+        }
         drop(control);
         let group = builder.get_cluster().group(builder.get_group()).context("no such group")?;
         let (link, attached) = Link::open(builder, group)?;

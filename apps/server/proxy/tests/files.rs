@@ -14,21 +14,12 @@ use crate::support::*;
 /// The request with which tools of release 0.2.0 begin a trial. It ends with a token.
 const TRIAL: &[u8] = b"SRV\x01\x0212345678";
 
-#[track_caller]
-fn on_host(nodes: &TestCluster, script: &str) -> String {
-    run(nodes.command("sh", "-ec").arg(script)).succeeds().stdout.trim().to_owned()
-}
-
 /// A shell whose data directory is `files`, which `script` fills.
 fn with_data(commands: [&str; 2], fields: &str, script: &str) -> Shell {
     Shell::prepared(Shell::builder(commands).config(fields).steady(), |nodes| {
         nodes.edit("ports:", &format!("data: {:?}, ports:", nodes.path("files")));
         on_host(nodes, &format!("mkdir files; cd files; {script}"));
     })
-}
-
-fn server(nodes: &TestCluster, line: &str) -> Output {
-    nodes.ctl(&format!("--timeout 30s server {line}"))
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod aborts;
 mod files;
 mod host_files;
+mod images;
 mod restarts;
 mod starts;
 mod support;

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use hovercraft_node::Services;
+use hovercraft_testkit::os::Output;
 pub(crate) use hovercraft_testkit::os::{Process, run, wait_for, wait_until};
 use hovercraft_testkit::processes::{patient, run_as_node};
 use hovercraft_testkit::{Builder, Program};
@@ -38,6 +39,15 @@ pub(crate) fn wait_for_snapshots(nodes: &TestCluster) {
 
 pub(crate) fn control(nodes: &TestCluster) -> Control {
     Control::of(&patient(&nodes.config()).request_timeout(PATIENCE / 4)).unwrap()
+}
+
+#[track_caller]
+pub(crate) fn on_host(nodes: &TestCluster, script: &str) -> String {
+    run(nodes.command("sh", "-ec").arg(script)).succeeds().stdout.trim().to_owned()
+}
+
+pub(crate) fn server(nodes: &TestCluster, line: &str) -> Output {
+    nodes.ctl(&format!("--timeout 30s server {line}"))
 }
 
 pub(crate) fn spawn_proxy(nodes: &TestCluster, name: &str) -> Process {

@@ -1,25 +1,21 @@
 //! A blocking client that starts, restarts and inspects the server.
-//!
-//! Before a start, every member makes a trial start and describes its CPU and the files that the server reads. The
-//! start entry holds the files of a majority, and the CPU features that those members share.
 
+mod images;
+mod negotiation;
 mod operations;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Client, ClientBuilder, Kind, ListenError, Sources};
+use hovercraft_client::{Client, ClientBuilder, Kind, Sources};
 use server_host::Exit;
 
+use self::negotiation::Occasion;
+use crate::images::NEEDS_START;
 use crate::members::Members;
-use crate::restart::{KILLED, NOT_RESTARTED, OutsideData};
-use crate::wire::{
-    self, Code, Description, Intent, Launch, Phase, Request, RestartOptions, STATUS, Status, Take,
-};
+use crate::restart::{KILLED, OutsideData};
+use crate::wire::{Code, ImageNames, Intent, Phase, Request, RestartOptions, STATUS, Status, Take};
 use crate::{NAME, ServerSettings};
 
 /// The usual time between the stop signal and the kill.
@@ -30,13 +26,6 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long the server may take to start.
 const START_MAX: Duration = Duration::from_secs(300);
-
-/// How long a trial may take, including its copy of the data.
-const TRIAL_MAX: Duration = Duration::from_secs(3_600);
-
-/// A start copies the data like its trial, and a durable node also writes and checks a second copy. The nodes answer
-/// nothing meanwhile, so requests wait longer by this many times the trial's duration.
-const START_PER_TRIAL: u32 = 4;
 
 const NEEDS_UPGRADE: &str = "the server was not restarted. Before version 3, the service cannot check which files \
                              would be lost, and sends only SIGTERM. Run `hovercraft-ctl upgrade`. Or use `--discard /` \
@@ -88,9 +77,6 @@ fn result_of(reply: &[u8]) -> Result<Option<&[u8]>, ControlError> {
         (Code::Refused, text) => Err(failed(String::from_utf8_lossy(text))),
     }
 }
-
-/// A member's description and its ignored edits. The outer error means that it is unreachable.
-type Described = Result<Result<(Description, Vec<String>), ControlError>, ListenError>;
 
 /// A client of a group with the service `server`.
 #[derive(Debug)]
@@ -165,24 +151,27 @@ impl Control {
         reader.and_then(|mut it| it.read_at_least(0, request)).map_err(failed)
     }
 
-    /// Starts the server unless it has started before. Returns a warning for each member that is down or differs. A
-    /// member that differs exits when it executes the start.
+    /// Starts the server from the hosts' files, unless it has started before. Returns a warning for each member that is
+    /// down or differs. A member that differs exits when it executes the start.
     ///
     /// # Errors
     ///
-    /// No majority can run the same server.
+    /// No majority can run the same server, or it needs [an image](Self::start_on).
     pub fn start(&mut self) -> Result<Vec<String>, ControlError> {
         let (index, status) = self.indexed_status()?;
         if status.phase != Phase::NotStarted {
             return Ok(Vec::new());
         }
+        if status.needs_image == Some(true) {
+            return Err(failed(NEEDS_START));
+        }
         let intent = status.has_version_3().then(Intent::default);
-        let launched = self.negotiate((index, rand::random()), false, intent.as_ref()).and_then(
-            |(launch, warnings)| {
+        let launched = self
+            .negotiate((index, rand::random()), Occasion::FirstProxy, intent.as_ref())
+            .and_then(|(launch, warnings)| {
                 self.launch(&Request::launch(None, &launch))?;
                 Ok(warnings)
-            },
-        );
+            });
         // Another proxy may have been faster.
         launched
             .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
@@ -197,9 +186,9 @@ impl Control {
         self.restart_with(grace, &RestartOptions::default())
     }
 
-    /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
-    /// old server gets the stop signal, and is killed after `grace`. Returns a warning for that kill or a failed shutdown, for each
-    /// member that is down, and for edits in the hosts' copies of the data directory.
+    /// Restarts the server with the settings in force, and waits until it listens. It keeps its image, or else gets the
+    /// members' current files. The old server gets the stop signal, and is killed after `grace`. Returns a warning for
+    /// that kill or a failed shutdown, for each member that is down, and for edits in the hosts' copies of `data`.
     ///
     /// # Errors
     ///
@@ -210,14 +199,28 @@ impl Control {
         grace: Duration,
         options: &RestartOptions,
     ) -> Result<Vec<String>, ControlError> {
+        self.restart_naming(None, grace, options)
+    }
+
+    fn restart_naming(
+        &mut self,
+        images: Option<ImageNames>,
+        grace: Duration,
+        options: &RestartOptions,
+    ) -> Result<Vec<String>, ControlError> {
         let (index, old) = self.indexed_status()?;
+        if old.phase == Phase::NotStarted && old.needs_image == Some(true) {
+            return Err(failed(NEEDS_START));
+        }
+        let has_image = images.is_some() || old.image.is_some();
+        let occasion = if has_image { Occasion::Restart } else { Occasion::RestartOnHosts };
         let (has_options, grace_us) =
             (old.has_version_3(), grace.as_micros().try_into().unwrap_or(u64::MAX));
-        let intent = has_options.then(|| Intent { grace_us, options: options.clone() });
+        let intent = has_options.then(|| Intent { grace_us, options: options.clone(), images });
         let token = rand::random();
         let trial = (if has_options { self.permit_trial(token)? } else { index }, token);
-        let (starts, mut warnings) = if old.phase == Phase::NotStarted {
-            let (launch, warnings) = self.negotiate(trial, true, intent.as_ref())?;
+        let (starts, warnings) = if old.phase == Phase::NotStarted {
+            let (launch, warnings) = self.negotiate(trial, occasion, intent.as_ref())?;
             self.launch(&Request::launch(None, &launch))?;
             (0, warnings)
         } else {
@@ -226,7 +229,7 @@ impl Control {
             if needs_options && !has_options {
                 return Err(failed(NEEDS_UPGRADE));
             }
-            let (launch, warnings) = self.negotiate(trial, true, intent.as_ref())?;
+            let (launch, warnings) = self.negotiate(trial, occasion, intent.as_ref())?;
             let settings =
                 ServerSettings::from_text(&launch.description.settings).map_err(failed)?;
             if !has_options && old.needs_restart && settings.server.data.is_some() {
@@ -235,6 +238,19 @@ impl Control {
             let request = Request::restart(grace_us, &launch, has_options.then_some(options));
             (self.launch(&request)?, warnings)
         };
+        // The last exit of a server that was not running precedes the signal.
+        let signal = (old.phase == Phase::Listening).then_some(options.signal);
+        self.await_start(starts, grace, signal, warnings)
+    }
+
+    /// Waits until the server listens after more than `starts` starts. `signal` is the one that the old server got.
+    fn await_start(
+        &mut self,
+        starts: u64,
+        grace: Duration,
+        signal: Option<u8>,
+        mut warnings: Vec<String>,
+    ) -> Result<Vec<String>, ControlError> {
         let began = Instant::now();
         loop {
             let status =
@@ -248,9 +264,7 @@ impl Control {
                 )));
             }
             if is_new && status.phase == Phase::Listening {
-                // The last exit of a server that was not running precedes the signal.
-                let exit = status.last_exit.filter(|_| old.phase == Phase::Listening);
-                let failure = || exit.and_then(|exit| failed_shutdown(&exit, options.signal));
+                let failure = || failed_shutdown(&status.last_exit?, signal?);
                 warnings.extend(kill.map(str::to_owned).or_else(failure));
                 return Ok(warnings);
             }
@@ -271,12 +285,8 @@ impl Control {
         }
     }
 
-    fn call(
-        &mut self,
-        kind: Kind,
-        request: &[u8],
-    ) -> Result<hovercraft_client::Answer, ControlError> {
-        let client = match &mut self.client {
+    fn client(&mut self) -> Result<&mut Client, ControlError> {
+        let client = match self.client.take() {
             Some(client) => client,
             None => {
                 let builder = self
@@ -284,10 +294,18 @@ impl Control {
                     .clone()
                     .connect_timeout(self.builder.get_connect_timeout().saturating_add(self.slack))
                     .request_timeout(self.builder.get_request_timeout().saturating_add(self.slack));
-                self.client.insert(builder.connect().map_err(failed)?)
+                builder.connect().map_err(failed)?
             }
         };
-        client.call(kind, request).map_err(|error| {
+        Ok(self.client.insert(client))
+    }
+
+    fn call(
+        &mut self,
+        kind: Kind,
+        request: &[u8],
+    ) -> Result<hovercraft_client::Answer, ControlError> {
+        self.client()?.call(kind, request).map_err(|error| {
             let is_unknown = kind == Kind::Write && error.may_have_been_executed();
             if is_unknown { failed(format!("{error}. {MAY_BEGIN}")) } else { failed(error) }
         })
@@ -321,138 +339,6 @@ impl Control {
         let answer = self.call(Kind::Write, request)?;
         result_of(&answer.body)?.and_then(|mut body| body.u64()).ok_or_else(foreign)
     }
-
-    /// Describes all members at once, from a log index on. With `is_strict`, every member that answers must agree.
-    fn negotiate(
-        &mut self,
-        (index, token): (u64, u64),
-        is_strict: bool,
-        intent: Option<&Intent>,
-    ) -> Result<(Launch, Vec<String>), ControlError> {
-        // The trial can outlast the session.
-        self.close();
-        self.members.refresh(index);
-        let (members, began) = (self.members.addresses(), Instant::now());
-        let (majority, done) = (members.len() / 2 + 1, AtomicUsize::new(0));
-        let answers: Vec<OnceLock<Described>> = members.iter().map(|_| OnceLock::new()).collect();
-        let (builder, request) = (&self.builder, &Request::describe(token, intent));
-        thread::scope(|scope| {
-            for (&admin, answer) in members.iter().zip(&answers) {
-                let done = &done;
-                scope.spawn(move || {
-                    let described =
-                        describe(builder, admin, index, request, || done.load(Relaxed) >= majority);
-                    done.fetch_add(described.is_ok().into(), Relaxed);
-                    let _ = answer.set(described);
-                });
-            }
-        });
-        let answers: Vec<Described> =
-            answers.into_iter().filter_map(OnceLock::into_inner).collect();
-        self.slack = began.elapsed() * START_PER_TRIAL;
-        let mut refusals = answers.iter().flatten().filter_map(|it| it.as_ref().err());
-        if let Some(refusal) = refusals.find(|it| it.0.starts_with(NOT_RESTARTED)) {
-            return Err(refusal.clone());
-        }
-        let all = || answers.iter().flatten().flatten().map(|(description, _)| description);
-        let agreeing =
-            |one: &Description| all().filter(|it| it.difference(one).is_none()).collect::<Vec<_>>();
-        let agreed = all().map(agreeing).max_by_key(Vec::len).unwrap_or_default();
-        let (mut warnings, mut is_disputed) = (Vec::new(), false);
-        for (&admin, answer) in members.iter().zip(&answers) {
-            let trouble = match answer {
-                Ok(Ok((own, _))) => agreed
-                    .first()
-                    .and_then(|it| own.difference(it))
-                    .map(|why| format!("differs: {why}")),
-                Ok(Err(error)) => Some(format!("cannot run the server: {error}")),
-                Err(error) => Some(format!("does not answer: {error}")),
-            };
-            is_disputed |= trouble.is_some() && answer.is_ok();
-            warnings
-                .extend(trouble.map(|trouble| format!("{} {trouble}", self.members.name(admin))));
-        }
-        if agreed.len() < majority || (is_strict && is_disputed) {
-            let (verb, who, hint) = if is_strict {
-                (
-                    "restarted",
-                    "Every running node",
-                    " To change a file in `data`, use `hovercraft-ctl server put`.",
-                )
-            } else {
-                ("started", "A majority", "")
-            };
-            return Err(failed(format!(
-                "the server was not {verb}. {who} must be able to run it, with equal files.{hint}\n{}",
-                warnings.join("\n")
-            )));
-        }
-        let cpu = agreed.iter().fold(agreed[0].cpu.clone(), |cpu, it| cpu.common(&it.cpu));
-        let mut description = Description { cpu, ..agreed[0].clone() };
-        for name in
-            agreed.iter().flat_map(|it| description.manifest.drop_attributes_unlike(&it.manifest))
-        {
-            warnings.push(format!(
-                "the nodes' copies of `data` have different {name}, so the server does not get them. `rsync -aH` \
-                 copies them"
-            ));
-        }
-        warnings.extend(self.ignored_edits(&answers));
-        Ok((Launch { description, nonce: rand::random(), date_us: wire::date_us() }, warnings))
-    }
-
-    /// A warning for each set of files that members have reported.
-    fn ignored_edits(&self, answers: &[Described]) -> Vec<String> {
-        let mut nodes_by_files = BTreeMap::<_, Vec<_>>::new();
-        for (&admin, answer) in self.members.addresses().iter().zip(answers) {
-            if let Ok(Ok((_, files))) = answer
-                && !files.is_empty()
-            {
-                nodes_by_files.entry(files.join(", ")).or_default().push(self.members.name(admin));
-            }
-        }
-        let warn = |(files, nodes): (String, Vec<String>)| {
-            format!(
-                "the server keeps its own `data`, and ignores these later edits on the host of {}: {files}. Use \
-                 `hovercraft-ctl server put`",
-                nodes.join(", ")
-            )
-        };
-        nodes_by_files.into_iter().map(warn).collect()
-    }
-}
-
-/// A node of release 0.2.0 reports no edits.
-fn parse_described(mut body: &[u8]) -> Result<(Description, Vec<String>), ControlError> {
-    let description = Description::take(&mut body).ok_or_else(foreign)?;
-    Ok((description, OutsideData::take(&mut body).map(|it| it.lines()).unwrap_or_default()))
-}
-
-/// Asks one member until its trial start has ended. An unreachable one is given up once `has_majority` holds.
-fn describe(
-    builder: &ClientBuilder,
-    admin: SocketAddr,
-    index: u64,
-    request: &[u8],
-    has_majority: impl Fn() -> bool,
-) -> Described {
-    let (began, timeout) = (Instant::now(), builder.get_request_timeout());
-    let impatient = builder.clone().request_timeout(timeout / 5);
-    let mut reader = impatient.reader(&Sources::only(vec![admin]))?;
-    let mut heard_at = began;
-    while began.elapsed() < TRIAL_MAX {
-        match reader.read_at_least(index, request) {
-            Ok(answer) => match result_of(&answer.body).transpose() {
-                Some(body) => return Ok(body.and_then(parse_described)),
-                None => heard_at = Instant::now(),
-            },
-            Err(ListenError::Unavailable(_)) if !has_majority() && heard_at.elapsed() < timeout => {
-            }
-            Err(error) => return Err(error),
-        }
-        thread::sleep(POLL);
-    }
-    Ok(Err(failed(format!("its trial start did not end within {TRIAL_MAX:?}"))))
 }
 
 impl Drop for Control {

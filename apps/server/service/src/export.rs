@@ -14,9 +14,9 @@ use app_common::directory::Directory;
 use hovercraft_machine::io::SnapshotInput;
 use hovercraft_machine::{Machine, Runtime};
 use r2p2::service::{Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
-use server_host::{Answer, Exit, Host, Offline, Options, Query, VOLATILE};
+use server_host::{Answer, Exit, Host, Offline, Options, Query};
 
-use crate::operations::NOT_STARTED;
+use crate::images::NEEDS_START;
 use crate::restart::{OutsideData, UNKNOWN};
 use crate::supervisor::State;
 use crate::{Env, NAME, Server, ServerSettings, snapshot};
@@ -120,7 +120,7 @@ impl Export {
         }
         let mut warnings = Vec::new();
         if state.restarts.knows_files {
-            self.check_outside(&mut server, state.program.data_path())?;
+            self.check_outside(&mut server, &state)?;
         } else {
             warnings.push(format!(
                 "the export has none of the server's files outside `data`. {UNKNOWN}"
@@ -147,9 +147,10 @@ impl Export {
         Ok(warnings)
     }
 
-    fn check_outside(&self, server: &mut Offline, data: &str) -> Result<(), String> {
+    fn check_outside(&self, server: &mut Offline, state: &State) -> Result<(), String> {
+        let data = state.program.data_path();
         let omitted = self.options.omit.iter().map(String::as_str);
-        let except = Vec::from_iter(omitted.chain(VOLATILE).chain([data]));
+        let except = Vec::from_iter(omitted.chain(state.expendable()).chain([data]));
         let lost = server.changed_files(&except).map_err(|error| error.to_string())?;
         if lost.is_empty() {
             return Ok(());
@@ -196,8 +197,14 @@ impl Machine for Reader {
 
     fn restore(&mut self, version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let mut input = SnapshotInput::new(snapshot);
-        let (_, state) = snapshot::read_front(version, &mut input).ok_or_else(|| input.error())?;
-        let restored = state.ok_or_else(|| NOT_STARTED.to_owned()).and_then(|state| {
+        let (_, state, images) =
+            snapshot::read_front(version, &mut input).ok_or_else(|| input.error())?;
+        let restored = state.ok_or_else(|| NEEDS_START.to_owned()).and_then(|mut state| {
+            let images = images.restore(&mut input, &self.options.directory);
+            let images =
+                images.map_err(|error| format!("cannot store the server's image: {error}"))?;
+            (state.roots, _) = images.ok_or("the server's image in the snapshot is damaged")?;
+            state.roots.image().into_iter().for_each(|image| self.options.use_image(image));
             let server = Offline::restore(&mut input, &self.options, self.may_run);
             Ok((state, server.map_err(|error| error.to_string())?))
         });

@@ -18,6 +18,7 @@ mod compat;
 pub mod control;
 pub mod export;
 pub mod host_reads;
+mod images;
 mod journal;
 mod local;
 mod machine;
@@ -47,6 +48,11 @@ use server_host::Program;
 pub use steps::STEPS_FROM;
 pub use storage::Storage;
 
+/// The warning for a server that runs on the hosts' files.
+pub const HOST_FILES: &str = "the server reads each host's own files, so a difference between the hosts can stop it or \
+                              lose data. Move it to an image with `hovercraft-ctl server restart --image FILE` \
+                              (docs/operations/servers.md)";
+
 /// The service's name in cluster.ron.
 pub const NAME: &str = "server";
 
@@ -57,6 +63,7 @@ pub struct Server {
     /// `None` until the first start.
     supervisor: Option<supervisor::Supervisor>,
     proxies: proxies::Proxies,
+    uploads: images::Uploads,
     /// It is dropped last, because it holds the work directory.
     local: local::Local,
 }
@@ -75,6 +82,7 @@ impl Server {
         Self {
             supervisor: None,
             proxies: proxies::Proxies::default(),
+            uploads: images::Uploads::default(),
             local: local::Local::new(group, storage),
         }
     }
@@ -144,6 +152,7 @@ pub fn program(server: &hovercraft_config::Server) -> Program {
     program.environment =
         server.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
     program.data.clone_from(&server.data);
+    program.scratch.clone_from(&server.scratch);
     program.platform.limits = platform::limits(server);
     program
 }

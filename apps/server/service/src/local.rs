@@ -216,10 +216,9 @@ impl Local {
         let (program, settings) = (settings.next_program(), settings.text.clone());
         let (pending, directory) = (Pending::default(), self.directory());
         let (result, all_copies) = (Arc::clone(&pending), Arc::clone(&self.trial_copies));
-        let copies = temporary(&options.directory)
+        let copies = (trial.reads_host().then(|| temporary(&options.directory)).transpose())
             .map_err(|error| format!("cannot write to {}: {error}", options.directory.display()))?;
-        let host =
-            Arc::new(Mutex::new(TrialHost { copies: Some(copies), data: program.data.clone() }));
+        let host = Arc::new(Mutex::new(TrialHost { copies, data: program.data.clone() }));
         options.host = Some(Arc::<Mutex<TrialHost>>::clone(&host));
         let run = move || {
             let probed = trial.run(&program, &options).map_err(|error| error.to_string());

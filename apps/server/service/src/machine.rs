@@ -9,14 +9,15 @@ use server_host::Input;
 use tracing::error;
 
 use crate::host_reads::{HostHashes, Stamp};
+use crate::images::{HAS_STARTED, ImageFile, Uploads};
 use crate::operations::NEEDS_OPERATOR;
 use crate::proxies::server_id;
 use crate::restart::OutsideData;
 use crate::steps::STEPS_FROM;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
-    Attach, Attached, Batch, Code, FOR_OPERATORS, Launch, Phase, Record, Request, RestartOptions,
-    Status,
+    Attach, Attached, Batch, Code, FOR_OPERATORS, FREE_SPACE, IMAGES_FROM, Launch, Phase, Record,
+    Request, RestartOptions, Status,
 };
 use crate::{Env, Server, ServerSettings, platform, program, snapshot};
 
@@ -95,7 +96,9 @@ impl Server {
         launch: Launch,
     ) -> Result<[u8; 8], Refusal> {
         let starts = self.supervisor.as_ref().map_or(0, |it| it.state.starts);
+        let named = self.named(env, launch.images).map_err(Refusal::Because);
         match (&mut self.supervisor, restart) {
+            (Some(_), None) if launch.images.is_some() => return Err(HAS_STARTED.into()),
             (Some(_), None) => {}
             _ if launch.description.settings != env.settings().text => {
                 return Err("the settings changed during the trial start. Try again".into());
@@ -104,10 +107,16 @@ impl Server {
                 return Err("the date is invalid. Set this host's clock".into());
             }
             (None, Some(_)) => return Err(Refusal::Early),
-            (None, None) => self.supervisor = Some(Supervisor::start(env, &self.local, &launch)),
-            (Some(supervisor), Some((grace_us, options))) => supervisor
-                .stop(env, &self.local, grace_us, launch, options)
-                .map_err(Refusal::Because)?,
+            (None, None) => {
+                self.supervisor = Some(Supervisor::start(env, &self.local, &launch, named?));
+                self.uploads = Uploads::default();
+            }
+            (Some(supervisor), Some(how)) => {
+                supervisor
+                    .stop(env, &self.local, how, launch, named?.root)
+                    .map_err(Refusal::Because)?;
+                self.uploads = Uploads::default();
+            }
         }
         self.settle(env);
         Ok(starts.to_be_bytes())
@@ -202,7 +211,7 @@ impl Server {
     fn outside_data(&self) -> Result<Vec<u8>, Refusal> {
         let known = self.supervisor.as_ref().filter(|it| it.state.restarts.knows_files);
         let Supervisor { state, instance, .. } = known.ok_or(Refusal::Early)?;
-        let files = OutsideData::list(&mut instance.borrow_mut(), state.program.data_path());
+        let files = OutsideData::list(&mut instance.borrow_mut(), state);
         Ok(encoded(|to| files.put(to)))
     }
 
@@ -222,6 +231,8 @@ impl Server {
             log: self.local.log_lines(),
             notices: self.local.notices.iter().cloned().chain(contradiction).collect(),
             cancellation: (env.version() >= 3).then(String::new),
+            image: self.running_image().map(ImageFile::hash),
+            needs_image: (env.version() >= IMAGES_FROM).then(|| self.needs_image(env)),
             ..Status::default()
         };
         let Some(Supervisor { state, instance, .. }) = &self.supervisor else { return status };
@@ -249,8 +260,9 @@ impl Machine for Server {
     type Settings = ServerSettings;
 
     /// Version 2 postpones the timer when a request has run the server. Version 3 has [`RestartOptions`], and its
-    /// restarts lose no files without permission. It also stamps its frames ([`crate::host_reads`]).
-    const VERSIONS: RangeInclusive<u16> = 1..=3;
+    /// restarts lose no files without permission. It also stamps its frames ([`crate::host_reads`]). Version 4 has
+    /// images.
+    const VERSIONS: RangeInclusive<u16> = 1..=IMAGES_FROM;
     const OPERATOR_REQUESTS: &'static [(u16, &'static [u8])] = FOR_OPERATORS;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
@@ -296,6 +308,10 @@ impl Machine for Server {
             }
             Some(_) => return Err(ChangesState),
             None if request == OutsideData::REQUEST => self.outside_data(),
+            None if request == FREE_SPACE => self
+                .free_space()
+                .map(|bytes| bytes.to_be_bytes().to_vec())
+                .map_err(Refusal::Because),
             None => match self.proxies.host_hashes.answer(request) {
                 Some(has_all) => Ok(vec![has_all.into()]),
                 None => Err(FOREIGN.into()),

@@ -5,24 +5,26 @@ use std::path::Path;
 use server_host::Input;
 use tracing::info;
 
+use crate::images::NEEDS_START;
 use crate::restart::UNKNOWN;
 use crate::supervisor::Supervisor;
-use crate::wire::{Operation, Phase};
+use crate::wire::{IMAGES_FROM, Operation, Phase};
 use crate::{Env, Server, or_exit};
 
-pub(crate) const NOT_STARTED: &str = "the server has not started. Start hovercraft-proxy first";
+/// Earlier versions of the service have this text in their replies, which are replicated.
+const NOT_STARTED: &str = "the server has not started. Start hovercraft-proxy first";
 
 pub(crate) const NEEDS_OPERATOR: &str = "this command needs a client key with `may: operate`, also beside the cluster \
                                          key. List one in cluster.ron, run `hovercraft-ctl clients apply`, and name it \
                                          in HOVERCRAFT_KEY";
 
 /// The names that lead from the data directory to a file. The runtime's host checks each of them.
-fn names<'a>(path: &'a str, data: &str) -> Result<Vec<&'a str>, String> {
+fn names<'a>(path: &'a str, data: &str, elsewhere: &str) -> Result<Vec<&'a str>, String> {
     let mut names: Vec<_> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
     if path.starts_with('/') {
         if !Path::new(path).starts_with(data) {
             return Err(format!(
-                "{path:.300} is not within `data`, which is {data}. Change other files on the hosts"
+                "{path:.300} is not within `data`, which is {data}. Change other files {elsewhere}"
             ));
         }
         names.drain(..Path::new(data).components().count().saturating_sub(1));
@@ -60,8 +62,10 @@ impl Supervisor {
         if let Some(mode) = mode.filter(|&mode| mode > 0o777) {
             return Err(format!("the mode {mode:o} is above 777"));
         }
+        let elsewhere =
+            if self.state.roots.running.is_some() { "in the image" } else { "on the hosts" };
         let (names, date_us) =
-            (names(path, self.state.program.data_path())?, self.state.date_us(env));
+            (names(path, self.state.program.data_path(), elsewhere)?, self.state.date_us(env));
         or_exit(self.instance.get_mut().put_file(&names, mode, content, date_us))
     }
 }
@@ -78,6 +82,10 @@ impl Server {
                 self.local.permit_trial(token);
                 Ok(Vec::new())
             }
+            (&Operation::Upload { id, offset, bytes }, _) => {
+                self.upload(id, offset, bytes).map(|stored| stored.to_be_bytes().to_vec())
+            }
+            (_, None) if env.version() >= IMAGES_FROM => Err(NEEDS_START.to_owned()),
             (_, None) => Err(NOT_STARTED.to_owned()),
             (&Operation::Signal(signal), Some(supervisor)) => {
                 supervisor.signal(signal)?;
@@ -100,11 +108,11 @@ mod tests {
     #[test]
     fn a_path_is_relative_to_the_data_directory_or_within_it() {
         for path in ["a/b", "./a//b", "/srv/db/a/b", "//srv/./db/a/./b"] {
-            assert_eq!(names(path, "/srv/db/"), Ok(vec!["a", "b"]), "{path}");
+            assert_eq!(names(path, "/srv/db/", ""), Ok(vec!["a", "b"]), "{path}");
         }
         for path in ["", ".", "a/", "a/.", "/srv/db", "/srv/dbx/a", "/etc/passwd", "/srv/x/../db/a"]
         {
-            assert!(names(path, "/srv/db").is_err(), "{path}");
+            assert!(names(path, "/srv/db", "").is_err(), "{path}");
         }
     }
 }

@@ -6,6 +6,7 @@
 use server_host::{Input, Limits, Platform, Program, Rules};
 
 use crate::supervisor::Supervisor;
+use crate::wire::IMAGES_FROM;
 use crate::{Env, ServerSettings, program};
 
 pub(crate) fn limits(server: &hovercraft_config::Server) -> Limits {
@@ -18,6 +19,11 @@ impl ServerSettings {
         if version < 3 && limits(&self.server) != Limits::default() {
             return Err(
                 "memory_max and disk_max need version 3 of the service. Run `hovercraft-ctl upgrade` first".to_owned()
+            );
+        }
+        if version < IMAGES_FROM && (self.server.needs_image || !self.server.scratch.is_empty()) {
+            return Err(
+                "needs_image and scratch need version 4 of the service. Run `hovercraft-ctl upgrade` first".to_owned()
             );
         }
         Ok(Self { version, ..self })
@@ -70,5 +76,8 @@ mod tests {
         assert_eq!([rules(2, ""), rules(3, "")], [Ok(Rules::Original), Ok(Rules::Corrected)]);
         assert!(rules(2, r#", disk_max: "1GiB""#).unwrap_err().contains("hovercraft-ctl upgrade"));
         assert_eq!(rules(3, r#", disk_max: "1GiB""#), Ok(Rules::Corrected));
+        for field in [", needs_image: true", r#", scratch: ["/a"]"#] {
+            assert!(rules(3, field).unwrap_err().contains("version 4") && rules(4, field).is_ok());
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use server_host::{Instance, Keep, Program, VOLATILE};
 
 use crate::or_exit;
+use crate::supervisor::State;
 use crate::wire::{Put, RestartOptions, Take};
 
 /// The last exit of a server that did not follow its stop signal.
@@ -41,8 +42,9 @@ impl OutsideData {
         Self { paths, omitted: all.len().saturating_sub(SHOWN_MAX) as u64 }
     }
 
-    pub(crate) fn list(instance: &mut Instance, data: &str) -> Self {
-        Self::new(&or_exit(instance.changed_files(&[&VOLATILE[..], &[data]].concat())))
+    pub(crate) fn list(instance: &mut Instance, state: &State) -> Self {
+        let except = Vec::from_iter(state.expendable().chain([state.program.data_path()]));
+        Self::new(&or_exit(instance.changed_files(&except)))
     }
 
     /// The paths, and a last line that counts the omitted ones.
@@ -93,16 +95,22 @@ pub(crate) struct Restarts {
     pub(crate) imported_us: u64,
 }
 
-impl Restarts {
+impl State {
+    /// The directories whose files a restart or an export may lose without permission.
+    pub(crate) fn expendable(&self) -> impl Iterator<Item = &str> {
+        let scratch = self.program.scratch_paths().filter(|_| self.roots.running.is_some());
+        VOLATILE.into_iter().chain(scratch)
+    }
+
     /// What a restart keeps, or else what it would lose without permission.
     pub(crate) fn plan(
         &self,
         instance: &mut Instance,
-        [old, new]: [&Program; 2],
+        new: &Program,
         options: &RestartOptions,
     ) -> Result<Keep, String> {
-        let (old, new) = (old.data_path(), new.data_path());
-        if !self.knows_files {
+        let (old, new) = (self.program.data_path(), new.data_path());
+        if !self.restarts.knows_files {
             return plan_unknown([old, new], options);
         }
         let mut outside = |paths: &[&str]| or_exit(instance.changed_files(paths));
@@ -110,7 +118,7 @@ impl Restarts {
         let moves = old == new || (has_files(old) && !has_files(new));
         let (keep, kept) = if moves { (Keep::Data, old) } else { (Keep::NewData, new) };
         let discarded = || options.discard.iter().map(String::as_str);
-        let lost = outside(&discarded().chain(VOLATILE).chain([kept]).collect::<Vec<_>>());
+        let lost = outside(&discarded().chain(self.expendable()).chain([kept]).collect::<Vec<_>>());
         if !lost.is_empty() {
             let lost = OutsideData::new(&lost).lines().join("\n  ");
             return Err(format!(
@@ -129,7 +137,9 @@ impl Restarts {
         }
         Ok(keep)
     }
+}
 
+impl Restarts {
     pub(crate) fn put(&self, to: &mut Vec<u8>) {
         to.extend([self.knows_files, self.pending.is_some()].map(u8::from));
         self.pending.iter().for_each(|options| options.put(to));

@@ -1,7 +1,7 @@
 //! The machine's part of a snapshot (docs/internals/storage-format.md).
 //!
 //! ```text
-//! "HCSERVER" · format 2 · length 8 · proxies and supervisor · the checkpoint, if the server has started
+//! "HCSERVER" · format 2 · length 8 · proxies, supervisor and image headers · images · the checkpoint, if the server has started
 //! ```
 
 use std::io::{self, Cursor, Read};
@@ -15,15 +15,18 @@ use server_host::{Checkpoint, Instance};
 use tracing::error;
 
 use crate::Server;
+use crate::images::{Headers, Roots, Uploads};
 use crate::proxies::Proxies;
 use crate::storage::Own;
 use crate::supervisor::{State, Supervisor};
-use crate::wire::{Phase, Put, Take};
+use crate::wire::{IMAGES_FROM, Phase, Put, Take};
 
 const MAGIC: [u8; 10] = *b"HCSERVER\x00\x01";
 
 pub(crate) struct Image {
     front: Cursor<Vec<u8>>,
+    /// The bytes of the server's images. A comparison needs only their hashes, which `front` has.
+    images: Box<dyn Read + Send>,
     checkpoint: Option<Result<Checkpoint, server_host::Error>>,
     wants_digest: bool,
     /// The recordings to remove. The thread that reads the snapshot has the time for it.
@@ -57,12 +60,21 @@ impl Image {
                 .checkpoint()
                 .inspect(|it| server.local.pause.set(it.pause()))
         });
+        let (files, mut images) =
+            (server.image_files(), Box::new(io::empty()) as Box<dyn Read + Send>);
+        if version >= IMAGES_FROM {
+            Headers::of(files).put(&mut state);
+        }
+        for file in files.into_iter().flatten() {
+            images = Box::new(images.chain(file.reader()));
+        }
         let mut front = MAGIC.to_vec();
         front.put_u64(state.len() as u64);
         front.extend(state);
         let _directory = server.local.directory();
         Self {
             front: Cursor::new(front),
+            images,
             checkpoint,
             wants_digest: false,
             obsolete: obsolete(server),
@@ -83,7 +95,11 @@ impl Image {
                 self.front.get_mut().put_u64(hash);
             }
         }
-        match (self.front.read(buffer)?, &mut self.checkpoint) {
+        let len = match self.front.read(buffer)? {
+            0 if !self.wants_digest => self.images.read(buffer)?,
+            len => len,
+        };
+        match (len, &mut self.checkpoint) {
             (0, Some(Ok(checkpoint))) => checkpoint.read(buffer),
             (_, Some(Err(error))) => Err(error.clone().into()),
             (len, _) => Ok(len),
@@ -111,15 +127,19 @@ pub(crate) fn restore(
     snapshot: &mut dyn Snapshot,
 ) -> Result<(), RestoreError> {
     let mut input = SnapshotInput::new(snapshot);
-    let (proxies, state) = read_front(version, &mut input).ok_or_else(|| input.error())?;
+    let (proxies, state, images) = read_front(version, &mut input).ok_or_else(|| input.error())?;
     server.local.replay.get_mut().load();
     // The old server's memory is released first.
     (server.supervisor, server.proxies) = (None, proxies);
-    if let Some(state) = state {
-        let options = server.local.options().map_err(|why| {
+    server.uploads = Uploads::default();
+    let roots = restore_images(server, &images, &mut input).ok_or_else(|| input.error())?;
+    if let Some(mut state) = state {
+        let mut options = server.local.options().map_err(|why| {
             server.local.cannot_restore(why);
             input.error()
         })?;
+        roots.image().into_iter().for_each(|image| options.use_image(image));
+        state.roots = roots;
         match Instance::restore(&mut input, &options) {
             Ok(instance) => server.supervisor = Some(Supervisor::restored(state, instance)),
             // Asking the other nodes again would only cost them checkpoints.
@@ -141,10 +161,31 @@ pub(crate) fn restore(
     if matches!(input.read(&mut [0]), Ok(0)) { Ok(()) } else { Err(input.error()) }
 }
 
+/// Restores the uploads, and returns the server's images.
+fn restore_images(server: &mut Server, images: &Headers, input: &mut dyn Read) -> Option<Roots> {
+    if images.is_empty() {
+        return Some(Roots::default());
+    }
+    let local = &server.local;
+    let options = local.options().map_err(|why| local.cannot_restore(why)).ok()?;
+    match images.restore(input, &options.directory) {
+        Ok(Some((roots, uploads))) => {
+            server.uploads = uploads;
+            return Some(roots);
+        }
+        Ok(None) => error!("cannot restore the server's image: it is incomplete or damaged"),
+        Err(error) => {
+            let why = format!("cannot store an image in {}: {error}", options.directory.display());
+            if options.is_spare { local.cannot_restore(why) } else { error!("{why}") }
+        }
+    }
+    None
+}
+
 pub(crate) fn read_front(
     version: u16,
     input: &mut SnapshotInput<'_>,
-) -> Option<(Proxies, Option<State>)> {
+) -> Option<(Proxies, Option<State>, Headers)> {
     let (mut head, mut bytes) = ([0; MAGIC.len() + 8], Vec::new());
     input.read_exact(&mut head).ok()?;
     let len = head.strip_prefix(&MAGIC)?.u64()?;
@@ -152,5 +193,7 @@ pub(crate) fn read_front(
     let mut from = &bytes[..];
     let proxies = Proxies::take(version, &mut from)?;
     let state = if from.u8()? == 0 { None } else { Some(State::take(version, &mut from)?) };
-    from.is_empty().then_some((proxies, state))
+    let images =
+        if version >= IMAGES_FROM { Headers::take(&mut from)? } else { Headers::default() };
+    from.is_empty().then_some((proxies, state, images))
 }

@@ -8,9 +8,12 @@
 use core::cell::RefCell;
 use core::mem::take;
 
-use server_host::{Attributes, Cpu, Input, Instance, Keep, Origin, Output, Program};
+use server_host::{
+    Attributes, Cpu, Input, Instance, Keep, Manifest, Origin, Output, Program, Rules,
+};
 use tracing::{info, warn};
 
+use crate::images::{ImageFile, Named, Roots, hex};
 use crate::local::Local;
 use crate::proxies::Proxies;
 use crate::restart::{KILLED, NOT_RESTARTED, Restarts};
@@ -73,6 +76,8 @@ pub(crate) struct State {
     pub(crate) agreed_index: u64,
     pub(crate) restarts: Restarts,
     pub(crate) steps: Steps,
+    /// A snapshot has them apart from the other fields.
+    pub(crate) roots: Roots,
 }
 
 impl State {
@@ -81,11 +86,16 @@ impl State {
     }
 
     /// Checks that this node can run what the members agreed on, and exits otherwise (S1).
-    fn agreed(env: &Env, local: &Local, launch: &Launch) -> Self {
+    fn agreed(env: &Env, local: &Local, launch: &Launch, image: Option<ImageFile>) -> Self {
         let agreed = &launch.description;
         let check = || {
             agreed.cpu.check_host().map_err(|error| error.to_string())?;
-            local.use_files_of(env, launch)?;
+            match image {
+                Some(_) => {
+                    Manifest::without_files().difference(&agreed.manifest).map_or(Ok(()), Err)?
+                }
+                None => local.use_files_of(env, launch)?,
+            }
             let mut secrets = local.secrets()?.into_iter();
             let secret =
                 secrets.find(|it| it.fingerprint() == agreed.fingerprint).ok_or(DIFFERS)?;
@@ -116,6 +126,7 @@ impl State {
             agreed_index: env.index(),
             restarts: Restarts { knows_files: env.version() >= 3, ..Restarts::default() },
             steps: Steps::default(),
+            roots: Roots { running: image, next: None },
         }
     }
 
@@ -129,8 +140,20 @@ impl State {
         (self.started_index, self.started_us) = (env.index(), env.log_time_us());
         (self.starts, self.stage) = (self.starts + 1, Stage::Running);
         self.program.platform = env.settings().platform(self.restarts.knows_files);
-        info!(index = env.index(), command = ?self.program.command, "the server starts");
-        Origin::new(self.next_seed(&[]), self.date_us(env), env.log_time_us(), self.cpu.clone())
+        let image = self.roots.image().cloned();
+        if image.is_some() {
+            self.program.platform.rules = Rules::Image;
+        }
+        let hash = image.as_ref().map(|it| hex(&it.hash()));
+        info!(index = env.index(), command = ?self.program.command, image = hash, "the server starts");
+        let mut origin = Origin::new(
+            self.next_seed(&[]),
+            self.date_us(env),
+            env.log_time_us(),
+            self.cpu.clone(),
+        );
+        origin.image = image;
+        origin
     }
 
     pub(crate) fn put(&self, version: u16, to: &mut Vec<u8>) {
@@ -188,6 +211,7 @@ impl State {
             },
             restarts: if version >= 3 { Restarts::take(from)? } else { Restarts::default() },
             steps: if version >= 3 { Steps::take(from)? } else { Steps::default() },
+            roots: Roots::default(),
         })
     }
 }
@@ -202,11 +226,11 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(crate) fn start(env: &Env, local: &Local, launch: &Launch) -> Self {
-        let mut state = State::agreed(env, local, launch);
+    pub(crate) fn start(env: &Env, local: &Local, launch: &Launch, images: Named) -> Self {
+        let mut state = State::agreed(env, local, launch, images.root);
         state.restarts.imported_us = if env.version() >= 3 { launch.date_us } else { 0 };
         let mut origin = state.begin(env);
-        origin.keeps = launch.description.manifest.attributes();
+        (origin.keeps, origin.data) = (launch.description.manifest.attributes(), images.data);
         local.begin_step(env);
         let instance = or_exit(Instance::start(&state.program, &origin, &or_exit(local.options())));
         local.end_step(env, instance.step());
@@ -257,9 +281,9 @@ impl Supervisor {
         &mut self,
         env: &Env,
         local: &Local,
-        grace_us: u64,
+        (grace_us, options): (u64, RestartOptions),
         mut launch: Launch,
-        options: RestartOptions,
+        image: Option<ImageFile>,
     ) -> Result<(), String> {
         let signal = options.signal;
         if !(1..=64).contains(&signal) {
@@ -269,13 +293,15 @@ impl Supervisor {
         let is_signalled =
             self.state.restarts.pending.as_ref().is_some_and(|it| it.signal == signal);
         if env.version() >= 3 {
-            let (restarts, new) = (&mut self.state.restarts, program(&env.settings().server));
-            restarts
-                .plan(self.instance.get_mut(), [&self.state.program, &new], &options)
+            self.state
+                .plan(self.instance.get_mut(), &program(&env.settings().server), &options)
                 .map_err(|why| format!("{NOT_RESTARTED}{why}"))?;
+            let restarts = &mut self.state.restarts;
             (restarts.pending, restarts.cancellation) = (Some(options), String::new());
         }
-        if let Err(why) = local.prepare(env, &launch) {
+        let reads_hosts = image.is_none() && self.state.roots.running.is_none();
+        self.state.roots.next = image;
+        if reads_hosts && let Err(why) = local.prepare(env, &launch) {
             warn!("this node will stop at the server's restart, unless this is corrected: {why}");
         }
         let has_exited = matches!(self.state.stage, Stage::Waiting { .. });
@@ -424,18 +450,20 @@ impl Supervisor {
     /// Ends a grace period. The old program stays if it has meanwhile written files that must not be lost.
     fn switch_program(&mut self, env: &Env, local: &Local) -> Keep {
         let (state, instance) = (&mut self.state, self.instance.get_mut());
-        let Stage::Stopping { next, .. } = &mut state.stage else { return Keep::Everything };
+        let Stage::Stopping { next, .. } = &state.stage else { return Keep::Everything };
+        let (mut next, image) = (next.clone(), state.roots.next.take());
         if instance.step().exit.is_none() {
             KILLED.clone_into(&mut state.last_exit);
         }
         let planned = state.restarts.pending.take().map_or(Ok(Keep::Data), |options| {
             let new = program(&ServerSettings::from_text(&next.description.settings)?.server);
-            state.restarts.plan(instance, [&state.program, &new], &options)
+            state.plan(instance, &new, &options)
         });
         match planned {
             Ok(keep) => {
                 next.date_us = next.date_us.wrapping_add(env.log_time_us());
-                let mut agreed = State::agreed(env, local, next);
+                let image = image.or(state.roots.running.take());
+                let mut agreed = State::agreed(env, local, &next, image);
                 agreed.restarts.imported_us = state.restarts.imported_us;
                 let (last_exit, steps) = (take(&mut state.last_exit), take(&mut state.steps));
                 *state = State {

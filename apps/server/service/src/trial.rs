@@ -5,8 +5,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use server_host::{Checkpoint, Error, Keep, Manifest, Offline, Options, Program};
+use server_host::image::Image;
+use server_host::{Checkpoint, Error, Keep, Manifest, Offline, Options, Program, Rules};
 
+use crate::images::Named;
 use crate::restart::{NOT_RESTARTED, OutsideData};
 use crate::wire::Intent;
 use crate::{Env, Server, program};
@@ -15,9 +17,13 @@ const NO_PERMIT: &str = "no operator has permitted this trial. Run `hovercraft-c
                          later, with a client key that has `may: operate`. Repeat it if this node has just restarted";
 
 pub(crate) enum Trial {
-    /// A first start. Only version 3 of the service accepts one hash for the data directory.
+    /// A first start on the hosts' files. Only version 3 of the service accepts one hash for the data directory.
     Start {
         hashes_tree: bool,
+    },
+    StartOnImage {
+        root: Image,
+        data: Option<Image>,
     },
     Restart(Box<Rehearsal>),
 }
@@ -29,9 +35,26 @@ pub(crate) struct Rehearsal {
     keep: Keep,
     /// When the cluster took the data from the hosts.
     imported: SystemTime,
+    /// The images of the old server and of the new one.
+    images: [Option<Image>; 2],
+}
+
+fn on_image(program: &Program) -> Program {
+    let mut program = program.clone();
+    program.platform.rules = Rules::Image;
+    program
 }
 
 impl Trial {
+    /// Whether the new server reads the host's files.
+    pub(crate) fn reads_host(&self) -> bool {
+        match self {
+            Self::Start { .. } => true,
+            Self::StartOnImage { .. } => false,
+            Self::Restart(rehearsal) => rehearsal.images[1].is_none(),
+        }
+    }
+
     /// Returns the host files that the server needs, and the edits in the host's data directory that it ignores.
     pub(crate) fn run(
         self,
@@ -43,16 +66,28 @@ impl Trial {
                 (Manifest::probe_tree(program, options)?, Vec::new())
             }
             Self::Start { hashes_tree: false } => (Manifest::probe(program, options)?, Vec::new()),
+            Self::StartOnImage { root, data } => {
+                root.probe(&on_image(program), data.as_ref(), options)?;
+                (Manifest::without_files(), Vec::new())
+            }
             Self::Restart(rehearsal) => {
-                let Rehearsal { mut checkpoint, log_time_us, intent, keep, imported } = *rehearsal;
-                let mut copy = Offline::restore(&mut checkpoint, options, true)?;
+                let Rehearsal { mut checkpoint, log_time_us, intent, keep, imported, images } =
+                    *rehearsal;
+                let ([old, new], mut options) = (images, options.clone());
+                old.iter().for_each(|image| options.use_image(image));
+                let mut copy = Offline::restore(&mut checkpoint, &options, true)?;
                 drop(checkpoint);
                 copy.stop(
                     log_time_us,
                     intent.options.signal,
                     Duration::from_micros(intent.grace_us),
                 )?;
-                copy.probe_restart(program, keep, imported)?
+                if let Some(image) = new {
+                    copy.probe_image(&on_image(program), keep, &image)?;
+                    (Manifest::without_files(), Vec::new())
+                } else {
+                    copy.probe_restart(program, keep, imported)?
+                }
             }
         };
         let edited = Vec::from_iter(edited.iter().map(|path| path.display().to_string()));
@@ -68,17 +103,23 @@ impl Server {
         token: u64,
         intent: Option<Intent>,
     ) -> Result<Trial, String> {
-        let Some(supervisor) = &self.supervisor else {
-            return Ok(Trial::Start { hashes_tree: intent.is_some() });
-        };
-        if env.version() >= 3 && !self.local.use_permit(token) {
+        let names = intent.as_ref().and_then(|it| it.images);
+        let needs_permit = env.version() >= 3 && (self.supervisor.is_some() || names.is_some());
+        if needs_permit && !self.local.use_permit(token) {
             return Err(NO_PERMIT.to_owned());
         }
+        let prefix = if self.supervisor.is_some() { NOT_RESTARTED } else { "" };
+        let Named { root, data } =
+            self.named(env, names).map_err(|why| format!("{prefix}{why}"))?;
+        let root = root.and_then(|it| it.image().cloned());
+        let Some(supervisor) = &self.supervisor else {
+            let on_host = Trial::Start { hashes_tree: intent.is_some() };
+            return Ok(root.map_or(on_host, |root| Trial::StartOnImage { root, data }));
+        };
         let (state, intent) = (&supervisor.state, intent.unwrap_or_default());
         let instance = &mut *supervisor.instance.borrow_mut();
-        let programs = [&state.program, &program(&env.settings().server)];
-        let planned =
-            (env.version() >= 3).then(|| state.restarts.plan(instance, programs, &intent.options));
+        let (new, old_image) = (program(&env.settings().server), state.roots.image().cloned());
+        let planned = (env.version() >= 3).then(|| state.plan(instance, &new, &intent.options));
         let keep =
             planned.unwrap_or(Ok(Keep::Data)).map_err(|why| format!("{NOT_RESTARTED}{why}"))?;
         let last_start_us =
@@ -91,6 +132,7 @@ impl Server {
             intent,
             keep,
             imported: SystemTime::UNIX_EPOCH + Duration::from_micros(imported_us),
+            images: [old_image.clone(), root.or(old_image)],
         })))
     }
 }

@@ -13,12 +13,14 @@
 //! the reply to a batch, or as an event of the proxy's stream.
 
 mod codec;
+mod images;
 mod launch;
 mod operations;
 mod records;
 mod status;
 
 pub(crate) use codec::{Put, Take};
+pub(crate) use images::{FREE_SPACE, Hash, IMAGES_FROM, ImageNames, Purpose, UploadId};
 pub use launch::RestartOptions;
 pub(crate) use launch::{Description, Intent, Launch};
 pub(crate) use operations::{FOR_OPERATORS, Operation};
@@ -26,6 +28,10 @@ pub use records::Record;
 pub use status::{Phase, Status};
 
 const MAGIC: [u8; 4] = *b"SRV\x01";
+
+/// The kinds whose body is [`ImageNames`], followed by the kind and body of a start or restart, or of a trial.
+const LAUNCH_IMAGES: u8 = 18;
+const DESCRIBE_IMAGES: u8 = 19;
 
 /// The read that returns a [`Status`].
 pub const STATUS: &[u8] = b"SRV\x01\x01";
@@ -92,17 +98,28 @@ impl<'a> Request<'a> {
     /// Returns `None` unless the whole request is valid.
     pub(crate) fn parse(mut bytes: &'a [u8]) -> Option<Self> {
         (bytes.array()? == MAGIC).then_some(())?;
-        let request = match bytes.u8()? {
+        let outer = bytes.u8()?;
+        let has_images = matches!(outer, LAUNCH_IMAGES | DESCRIBE_IMAGES);
+        let images = if has_images { Some(ImageNames::take(&mut bytes)?) } else { None };
+        let kind = if has_images { bytes.u8()? } else { outer };
+        // The first kind decides which permission the request needs.
+        let is_allowed = matches!((outer, kind), (LAUNCH_IMAGES, 3 | 4) | (DESCRIBE_IMAGES, 15));
+        (is_allowed || !has_images).then_some(())?;
+        let request = match kind {
             1 => Self::Status,
             2 => Self::Describe { token: bytes.u64()?, intent: None },
-            15 => Self::Describe { token: bytes.u64()?, intent: Some(Intent::take(&mut bytes)?) },
-            kind @ (operations::SIGNAL | operations::PUT | operations::PERMIT_TRIAL) => {
-                Self::Operation(Operation::take(kind, &mut bytes)?)
-            }
-            3 => Self::Start(Launch::take(&mut bytes)?),
+            15 => Self::Describe {
+                token: bytes.u64()?,
+                intent: Some(Intent { images, ..Intent::take(&mut bytes)? }),
+            },
+            operations::SIGNAL
+            | operations::PUT
+            | operations::PERMIT_TRIAL
+            | operations::UPLOAD => Self::Operation(Operation::take(kind, &mut bytes)?),
+            3 => Self::Start(Launch { images, ..Launch::take(&mut bytes)? }),
             4 => Self::Restart {
                 grace_us: bytes.u64()?,
-                launch: Launch::take(&mut bytes)?,
+                launch: Launch { images, ..Launch::take(&mut bytes)? },
                 options: if bytes.is_empty() {
                     None
                 } else {
@@ -133,15 +150,31 @@ impl<'a> Request<'a> {
                     | Self::Operation(_)
             )
         };
-        Self::parse(bytes).filter(|it| version >= 3 || !is_new(it))
+        let has_images = matches!(
+            bytes.get(MAGIC.len()),
+            Some(&(operations::UPLOAD | LAUNCH_IMAGES | DESCRIBE_IMAGES))
+        );
+        Self::parse(bytes)
+            .filter(|it| (version >= 3 || !is_new(it)) && (version >= IMAGES_FROM || !has_images))
     }
 
     fn begin(kind: u8) -> Vec<u8> {
         [&MAGIC[..], &[kind]].concat()
     }
 
+    /// Begins a request of the kind `inner`, within one of the kind `outer` if it names images.
+    fn begin_naming(images: Option<ImageNames>, outer: u8, inner: u8) -> Vec<u8> {
+        let Some(images) = images else { return Self::begin(inner) };
+        let mut request = Self::begin(outer);
+        images.put(&mut request);
+        request.push(inner);
+        request
+    }
+
     pub(crate) fn describe(token: u64, intent: Option<&Intent>) -> Vec<u8> {
-        let mut request = Self::begin(if intent.is_some() { 15 } else { 2 });
+        let kind = if intent.is_some() { 15 } else { 2 };
+        let mut request =
+            Self::begin_naming(intent.and_then(|it| it.images), DESCRIBE_IMAGES, kind);
         request.put_u64(token);
         intent.into_iter().for_each(|intent| intent.put(&mut request));
         request
@@ -149,7 +182,8 @@ impl<'a> Request<'a> {
 
     /// A start, or a restart if there is a grace period.
     pub(crate) fn launch(grace_us: Option<u64>, launch: &Launch) -> Vec<u8> {
-        let mut request = Self::begin(if grace_us.is_some() { 4 } else { 3 });
+        let kind = if grace_us.is_some() { 4 } else { 3 };
+        let mut request = Self::begin_naming(launch.images, LAUNCH_IMAGES, kind);
         grace_us.into_iter().for_each(|grace_us| request.put_u64(grace_us));
         launch.put(&mut request);
         request

@@ -88,9 +88,16 @@ fn address_fields() -> impl Iterator<Item = Field> {
 fn server_fields() -> impl Iterator<Item = Field> {
     let mut file = whole().over(File::default());
     file.groups[0].server = Some(Default::default());
-    let unset = ["abort_after", "memory_max", "disk_max"].map(|name| Field {
+    let unset = [
+        ("abort_after", "None"),
+        ("memory_max", "None"),
+        ("disk_max", "None"),
+        ("needs_image", "false"),
+        ("scratch", "[]"),
+    ];
+    let unset = unset.map(|(name, value)| Field {
         path: format!("groups.server.{name}"),
-        value: "None".to_owned(),
+        value: value.to_owned(),
         line: 0,
     });
     let printed = fields(&file.to_ron()).into_iter();

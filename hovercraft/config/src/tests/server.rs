@@ -16,12 +16,13 @@ fn refused(section: &str, wanted: &str) {
 #[test]
 fn the_replicated_fields_are_the_groups_settings() {
     let section = r#"command: ["sh", "-c", "echo \"é\" 'a'\n"], ports: [80, 443], data: "/srv",
-        environment: {"B": "2", "A": ""}, check: before, work_dir: "/w", secret_file: "/s", disk_max: "2048MiB""#;
+        environment: {"B": "2", "A": ""}, check: before, work_dir: "/w", secret_file: "/s", disk_max: "2048MiB",
+        scratch: ["/a", "/b"], needs_image: true"#;
     let cluster = with(&format!("service: server, server: ({section})")).unwrap();
     let group = &cluster.groups[0];
     let text = concat!(
         r#"(command: ["sh", "-c", "echo \"\u{e9}\" \'a\'\n"], ports: [80, 443], data: "/srv", "#,
-        r#"environment: {"A": "", "B": "2"}, disk_max: "2GiB", check: before)"#
+        r#"environment: {"A": "", "B": "2"}, disk_max: "2GiB", needs_image: true, scratch: ["/a", "/b"], check: before)"#
     );
     assert_eq!(group.settings.as_deref(), Some(text));
     let server = group.server.clone().unwrap();
@@ -34,7 +35,7 @@ fn the_replicated_fields_are_the_groups_settings() {
 #[test]
 fn unset_fields_that_an_earlier_release_refuses_are_not_printed() {
     let text = with(r#"service: server, server: (command: ["a"], ports: [1])"#).unwrap().to_ron();
-    for name in ["abort_after", "memory_max", "disk_max"] {
+    for name in ["abort_after", "memory_max", "disk_max", "needs_image", "scratch"] {
         assert!(!text.contains(name), "{text}");
     }
 }
@@ -78,6 +79,17 @@ fn mistakes_name_their_remedy() {
         r#"command: ["a"], ports: [1], memory_max: "4KiB""#,
         "5:71: groups[0].server.memory_max = 4KiB must be at least 16MiB; no server starts with less. Write a unit, as in \"4GiB\"",
     );
+    for (path, remedy) in [
+        ("log", "write an absolute path"),
+        ("/", "name a directory below /, without `..`"),
+        ("/a/..", "name a directory below /, without `..`"),
+        ("/data/log", "`data` is writable already, and a restart keeps it; remove this path"),
+    ] {
+        refused(
+            &format!(r#"command: ["a"], ports: [1], scratch: [{path:?}]"#),
+            &format!("5:69: groups[0].server.scratch[0] = {path:?} is not supported: {remedy}"),
+        );
+    }
     assert_eq!(
         with(r#"server: (command: ["a"], ports: [1])"#).unwrap_err().to_string(),
         "lab/cluster.ron:5:13: groups[0].server = a section for the service kv is not supported: set `service: server`, or remove the section"

@@ -8,10 +8,12 @@ pub(super) mod export;
 mod instances;
 mod operations;
 mod outcome;
+mod start;
 pub(super) mod trial;
 mod usage;
 
 use core::time::Duration;
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use hovercraft_client::Client;
@@ -19,9 +21,9 @@ use hovercraft_config::{Cluster, Member, Span};
 use hovercraft_engine::admin_client::ask_each;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use serde_json::{Value, json};
-use server_service::OutsideData;
 use server_service::control::Control;
 use server_service::wire::{RestartOptions, Status};
+use server_service::{HOST_FILES, OutsideData};
 use stdio::eprintln;
 
 use super::service::Failure;
@@ -31,13 +33,28 @@ use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, WRONG, aligned, 
 pub(super) enum ServerCommand {
     /// Show the server's state on each member, its last exit, its files outside `data`, and the end of its log
     Status,
-    /// Restart the server on all members, with their installed packages and the settings in force
+    /// Upload an image, and start the server on it for the first time
+    ///
+    /// Each member first makes a trial start. The server does not start if that fails. The command returns when the
+    /// server listens. If it is interrupted, repeat it to resume the upload.
+    Start {
+        /// The server's root directory, from `hovercraft-ctl server image`
+        #[arg(long, value_name = "FILE")]
+        image: PathBuf,
+        /// A directory on this machine with the initial content of `data`. Default: no files
+        #[arg(long, value_name = "DIRECTORY")]
+        data: Option<PathBuf>,
+    },
+    /// Restart the server on all members, with the settings in force and optionally a new image
     ///
     /// All connections close, and only the server's data directory survives. Each member first tries the restart on a
-    /// copy of the server. Nothing changes if that fails, if a member has other files, or if the server has written
-    /// files elsewhere. The command returns when the new server listens. Once the old server has its signal, the
-    /// restart continues without the command.
+    /// copy of the server. Nothing changes if that fails. A server without an image also stays if a member has other
+    /// files, or if it has written files elsewhere. The command returns when the new server listens. Once the old
+    /// server has its signal, the restart continues without the command.
     Restart {
+        /// Upload this image, and restart on it. Default: the server's image, or else the members' installed packages
+        #[arg(long, value_name = "FILE")]
+        image: Option<PathBuf>,
         /// How long the old server may take to exit after the signal, before it is killed
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
         grace: Duration,
@@ -125,10 +142,11 @@ fn section(heading: &str, lines: &[String]) -> String {
 pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
     let done = Target::find(cli).and_then(|target| match command {
         ServerCommand::Status => Ok(status(cli, &target)),
-        ServerCommand::Restart { grace, signal, discard } => {
+        ServerCommand::Start { image, data } => start::first(cli, &target, image, data.as_deref()),
+        ServerCommand::Restart { image, grace, signal, discard } => {
             let mut options = RestartOptions::default();
             (options.signal, options.discard) = (*signal, discard.clone());
-            restart(cli, &target, *grace, &options)
+            start::again(cli, &target, image.as_deref(), *grace, &options)
         }
         ServerCommand::Put(args) => operations::put(cli, &target, args),
         ServerCommand::Signal { signal } => operations::signal(cli, &target, *signal),
@@ -202,22 +220,6 @@ impl Target {
     }
 }
 
-fn restart(
-    cli: &Context<'_>,
-    target: &Target,
-    grace: Duration,
-    options: &RestartOptions,
-) -> Result<u8, Failure> {
-    let restarted = target.operator(cli)?.restart_with(grace, options);
-    let warnings = restarted.map_err(|error| (REFUSED, error.to_string()))?;
-    Ok(succeed(
-        cli.json,
-        json!({"restarted": true}),
-        "the server was restarted, and listens",
-        warnings,
-    ))
-}
-
 /// A member's status, and the files outside `data` if they are known.
 type Report = (Status, Option<OutsideData>);
 type Row = (u8, Result<Report, String>);
@@ -261,6 +263,7 @@ fn json_of((node, answer): &Row) -> Value {
         "phase": status.phase.to_string(),
         "command": printable_lines(&status.command),
         "ports": status.ports,
+        "image": status.image.as_ref().map(start::hex),
         "check": if status.checks_before { "before" } else { "later" },
         "needs_restart": status.needs_restart,
         "starts": status.starts,
@@ -318,6 +321,7 @@ fn details((node, (status, outside)): (u8, &Report)) -> String {
     let (command, ports) = (printable(&status.command.join(" ")), &status.ports);
     let check = if status.checks_before { "before" } else { "later" };
     let mut text = format!("\ncommand:    {command}\nports:      {ports:?}\ncheck:      {check}\n");
+    text.extend(status.image.map(|hash| format!("image:      {}\n", start::hex(&hash))));
     if status.starts > 0 {
         text += &usage::lines(status.usage, status.limits);
         text += &format!("last start: at index {}\n", status.started_index);
@@ -327,6 +331,9 @@ fn details((node, (status, outside)): (u8, &Report)) -> String {
     }
     if status.needs_restart {
         text += "The settings in force differ. `hovercraft-ctl server restart` applies them.\n";
+    }
+    if status.starts > 0 && status.image.is_none() {
+        text += &format!("warning: {HOST_FILES}\n");
     }
     if let Some(files) = outside {
         text += &section(

@@ -42,9 +42,9 @@ fn finding(facts: &Facts) -> Option<Problem> {
 
 fn note(facts: &Facts) -> Option<String> {
     match newest(facts)? {
-        ServerReport { starts: 0, .. } => {
-            Some("the server has not started. The first hovercraft-proxy starts it".to_owned())
-        }
+        ServerReport { starts: 0, .. } => Some(
+            "the server has not started. Run `hovercraft-ctl server start --image FILE`".to_owned(),
+        ),
         ServerReport { is_listening: true, aborts: aborts @ 1.., crashes, .. } => Some(format!(
             "the server was restarted after a slow entry was aborted. Aborts so far: {aborts}, other crashes: {}. See \
              `hovercraft-ctl server status`",

@@ -34,7 +34,7 @@ impl Control {
             let max = self.request_max().saturating_sub(request.len() - content.len());
             return Err(failed(format!(
                 "the file is longer than {max} bytes, and does not fit in one request. Raise limits.request_max, up to \
-                 1440KiB. The server can read a longer file from the hosts, outside `data`"
+                 1440KiB. The server can read a longer file outside `data`, from its image or the hosts"
             )));
         }
         Ok(self.operate(&request)? == [1])

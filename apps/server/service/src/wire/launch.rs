@@ -2,7 +2,7 @@
 
 use server_host::{Cpu, Manifest};
 
-use super::{Put, Take};
+use super::{ImageNames, Put, Take};
 use crate::secret::{DIFFERS, derive};
 
 /// What a node would run.
@@ -51,6 +51,8 @@ pub(crate) struct Launch {
     pub(crate) description: Description,
     pub(crate) nonce: [u8; 32],
     pub(crate) date_us: u64,
+    /// Without them, a restart keeps the server's image. They precede the launch in a request, and are not stored with it.
+    pub(crate) images: Option<ImageNames>,
 }
 
 impl Launch {
@@ -66,7 +68,7 @@ impl Launch {
         let mut body = from.sized()?;
         (from.array()? == derive("checksum", &[body])).then_some(())?;
         let (nonce, date_us) = (body.array()?, body.u64()?);
-        Some(Self { description: Description::take(&mut body)?, nonce, date_us })
+        Some(Self { description: Description::take(&mut body)?, nonce, date_us, images: None })
     }
 }
 
@@ -109,16 +111,18 @@ impl RestartOptions {
     }
 }
 
-/// The restart that a trial rehearses. A first start ignores its content.
+/// The restart that a trial rehearses. A first start uses only its images.
 #[derive(Clone, Debug)]
 pub(crate) struct Intent {
     pub(crate) grace_us: u64,
     pub(crate) options: RestartOptions,
+    /// As [`Launch::images`].
+    pub(crate) images: Option<ImageNames>,
 }
 
 impl Default for Intent {
     fn default() -> Self {
-        Self { grace_us: 10_000_000, options: RestartOptions::default() }
+        Self { grace_us: 10_000_000, options: RestartOptions::default(), images: None }
     }
 }
 
@@ -129,6 +133,6 @@ impl Intent {
     }
 
     pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
-        Some(Self { grace_us: from.u64()?, options: RestartOptions::take(from)? })
+        Some(Self { grace_us: from.u64()?, options: RestartOptions::take(from)?, images: None })
     }
 }

@@ -10,7 +10,7 @@ use super::{Code, Put, Take};
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Phase {
-    /// No proxy has connected yet.
+    /// It waits for its first start.
     #[default]
     NotStarted,
     /// It runs, but does not listen on all its ports.
@@ -82,6 +82,10 @@ pub struct Status {
     pub limits: Limits,
     /// What the server uses. It is `None` unless the server has started under version 3, and has limits only then.
     pub usage: Option<Usage>,
+    /// The SHA-256 hash of the server's image. It is `None` before the first start, and on the hosts' files.
+    pub image: Option<[u8; 32]>,
+    /// Whether a start from the hosts' files is refused. It is `None` before version 4 of the service.
+    pub(crate) needs_image: Option<bool>,
 }
 
 impl Status {
@@ -108,13 +112,16 @@ impl Status {
         to.push(self.usage.is_some().into());
         let limits = [self.limits.memory, self.limits.disk].map(Option::unwrap_or_default);
         [usage.memory, usage.disk].into_iter().chain(limits).for_each(|bytes| to.put_u64(bytes));
+        let Some(needs_image) = self.needs_image else { return };
+        to.push(needs_image.into());
+        to.put_bytes(self.image.as_ref().map_or(&[], |hash| &hash[..]));
     }
 
     /// Parses a whole reply. Later releases may append fields.
     #[must_use]
     pub fn from_reply(reply: &[u8]) -> Option<Self> {
         let (Code::Done, mut from) = Code::split(reply)? else { return None };
-        Some(Self {
+        let status = Self {
             phase: *Phase::ALL.get(usize::from(from.u8()?))?,
             checks_before: from.u8()? != 0,
             needs_restart: from.u8()? != 0,
@@ -134,7 +141,11 @@ impl Status {
             cancellation: take_cancellation(&mut from),
             usage: take_usage(&mut from),
             limits: Limits::new(take_limit(&mut from), take_limit(&mut from)),
-        })
+            image: None,
+            needs_image: None,
+        };
+        let Some((needs_image, hash)) = from.u8().zip(from.sized()) else { return Some(status) };
+        Some(Self { image: hash.try_into().ok(), needs_image: Some(needs_image != 0), ..status })
     }
 }
 

@@ -145,7 +145,8 @@ fn own_program(service: &str, setup: Setup, dpdk: bool) -> Step {
 fn service_of(cluster: &Cluster, setup: Setup, dpdk: bool) -> Option<Step> {
     match cluster.groups[0].service.as_str() {
         "server" => Some(step(
-            "Install the server and any `secret_file` as on the members (docs/guide/servers.md).",
+            "Copy any `secret_file` from the members. A server without an image also needs their packages \
+             (docs/guide/servers.md).",
             [],
         )),
         service => (!BUNDLED.contains(&service)).then(|| own_program(service, setup, dpdk)),
