@@ -37,6 +37,7 @@ mod rolling;
 mod rotate;
 mod rotation;
 #[cfg(target_arch = "x86_64")]
+mod server_image;
 mod server_try;
 mod service_manager;
 mod slow_link;

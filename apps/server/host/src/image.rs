@@ -1,7 +1,7 @@
 //! A directory tree in one read-only file. See docs/operations/server-images.md.
 //!
-//! [`Image::pack`] writes such a file, and [`Image::open`] checks it. [`Image::answer`] then replaces
-//! [`Query::read_host`]. The module `index` describes the format.
+//! [`Recipe::write`] and [`Image::pack`] write such a file, and [`Image::open`] checks it. [`Image::answer`] then
+//! replaces [`Query::read_host`]. The module `index` describes the format.
 //!
 //! Invariants:
 //! - I1. The bytes of an image depend only on its tree.
@@ -28,6 +28,12 @@ use crate::{Answer, Host, Query};
 
 mod index;
 mod pack;
+mod packages;
+mod programs;
+mod recipe;
+mod secrets;
+
+pub use recipe::Recipe;
 
 /// An open image. Clones share one descriptor, so the file may be renamed or deleted.
 #[derive(Clone)]
@@ -78,9 +84,7 @@ impl Image {
     ///
     /// If `out` exists or cannot be written, or if a file is unreadable or changes meanwhile. Nothing is created then.
     pub fn pack(directory: impl AsRef<Path>, out: impl AsRef<Path>) -> io::Result<Self> {
-        let mut tree = pack::Tree::default();
-        tree.insert_below(directory.as_ref(), Path::new("/"), &mut |_| true)?;
-        tree.write(out.as_ref())?;
+        pack::Tree::of(directory.as_ref())?.write(out.as_ref())?;
         Self::open(out)
     }
 

@@ -4,6 +4,7 @@
 
 mod aborts;
 mod data;
+mod images;
 mod runtime_sources;
 
 use std::fs;

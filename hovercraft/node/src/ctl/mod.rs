@@ -93,7 +93,7 @@ Options may come before or after the command. With --json, a failure prints one 
 #[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = stdio::help::WIDTH)]
 struct Args {
     /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `init`, `snapshot show`,
-    /// `storage`, `server try` and `server export --from` do not need one
+    /// `storage`, `server image`, `server try` and `server export --from` do not need one
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
@@ -267,6 +267,10 @@ fn program(args: Args) -> ExitCode {
     }
     if let Command::Storage(command) = &args.command {
         return ExitCode::from(storage::run(command, args.json));
+    }
+    #[cfg(feature = "tools")]
+    if let Command::Server(server::ServerCommand::Image(image)) = &args.command {
+        return ExitCode::from(server::image::run(image, args.json));
     }
     #[cfg(feature = "tools")]
     if let Command::Server(server::ServerCommand::Try(trial)) = &args.command {

@@ -5,6 +5,7 @@
 mod abort;
 mod clients;
 pub(super) mod export;
+pub(super) mod image;
 mod instances;
 mod operations;
 mod outcome;
@@ -98,6 +99,12 @@ pub(super) enum ServerCommand {
     /// and then. The report names the first system call and the first output that differ.
     #[command(after_help = trial::EXAMPLE)]
     Try(trial::TryArgs),
+    /// Make the image that a server runs from, or list its files. It needs no cluster
+    ///
+    /// An image is one file with the server's programs, libraries and other read-only files. It leaves out
+    /// documentation and likely secrets. Every snapshot contains it, so keep it small.
+    #[command(after_help = image::EXAMPLES)]
+    Image(image::ImageArgs),
 }
 
 fn grace(text: &str) -> Result<Duration, String> {
@@ -154,8 +161,8 @@ pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
         ServerCommand::Abort { patience } => {
             abort::run(cli, &target, patience.or(abort::DEFAULT_TIMEOUT))
         }
-        // It ran before a cluster file was read.
-        ServerCommand::Try(_) => Ok(WRONG),
+        // They ran before a cluster file was read.
+        ServerCommand::Try(_) | ServerCommand::Image(_) => Ok(WRONG),
     });
     done.unwrap_or_else(fail)
 }

@@ -22,13 +22,21 @@ struct Source {
 }
 
 /// The entries of a future image.
-#[derive(Default)]
 pub(super) struct Tree {
     /// The keys are the paths in the image. Unlike a `PathBuf`, an `OsString` sorts by its bytes.
     entries: BTreeMap<OsString, Source>,
+    has_times: bool,
 }
 
 impl Tree {
+    pub(super) fn without_times() -> Self {
+        Self { entries: BTreeMap::new(), has_times: false }
+    }
+
+    pub(super) fn contains(&self, path: &Path) -> bool {
+        self.entries.contains_key(path.as_os_str())
+    }
+
     /// Adds the host's `source` as `path`, whose directory must be added too. Returns whether it is a directory.
     pub(super) fn insert(&mut self, source: &Path, path: &Path) -> io::Result<bool> {
         let metadata = fs::symlink_metadata(source).map_err(|it| failed("read", source, &it))?;
@@ -42,25 +50,21 @@ impl Tree {
         Ok(is_directory)
     }
 
-    /// Adds what is below the host's `directory` below `path`, as far as `is_wanted` accepts its path in the image.
-    pub(super) fn insert_below(
-        &mut self,
-        directory: &Path,
-        path: &Path,
-        is_wanted: &mut dyn FnMut(&Path) -> bool,
-    ) -> io::Result<()> {
-        let mut pending = vec![(directory.to_owned(), path.to_owned())];
+    /// All that is below a directory of the host.
+    pub(super) fn of(directory: &Path) -> io::Result<Self> {
+        let mut tree = Self { entries: BTreeMap::new(), has_times: true };
+        let mut pending = vec![(directory.to_owned(), PathBuf::from("/"))];
         while let Some((directory, path)) = pending.pop() {
             let unreadable = |error| failed("read the directory", &directory, &error);
             for entry in fs::read_dir(&directory).map_err(unreadable)? {
                 let name = entry.map_err(unreadable)?.file_name();
                 let (source, path) = (directory.join(&name), path.join(&name));
-                if is_wanted(&path) && self.insert(&source, &path)? {
+                if tree.insert(&source, &path)? {
                     pending.push((source, path));
                 }
             }
         }
-        Ok(())
+        Ok(tree)
     }
 
     /// Creates `out`, which appears complete or not at all.
@@ -82,7 +86,8 @@ impl Tree {
         let (mut index, mut first_names) = (Vec::new(), HashMap::new());
         for (path, source @ Source { metadata, .. }) in &self.entries {
             let (path, mode) = (path.as_bytes(), metadata.mode());
-            let modified = metadata.mtime().max(0).cast_unsigned().min(TIME_MAX);
+            let seconds = if self.has_times { metadata.mtime() } else { 0 };
+            let modified = seconds.max(0).cast_unsigned().min(TIME_MAX);
             let record = Record { mode, modified, size: 0, path, extra: &[] };
             let first = *first_names.entry((metadata.dev(), metadata.ino())).or_insert(path);
             if metadata.is_dir() {

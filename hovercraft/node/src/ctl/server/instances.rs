@@ -2,10 +2,14 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use server_host::{Call, Cpu, Error, Instance, Interrupter, Options, Origin, Output, Program};
+use server_host::image::Image;
+use server_host::{
+    Answer, Call, Cpu, Error, Host, Instance, Interrupter, Options, Origin, Output, Program, Query,
+};
 
 use super::clients::{Clients, Event};
 use super::outcome::{CallDifference, Outcome, OutputDifference};
@@ -41,6 +45,20 @@ impl Watchdog {
     }
 }
 
+/// The files of a server that runs from an image. Only its initial data comes from this machine.
+#[derive(Debug)]
+struct Files {
+    image: Image,
+    data: Option<String>,
+}
+
+impl Host for Files {
+    fn answer(&mut self, query: &Query) -> io::Result<Answer> {
+        let is_data = self.data.as_ref().is_some_and(|data| query.path().starts_with(data));
+        if is_data { query.read_host() } else { Ok(self.image.answer(query)) }
+    }
+}
+
 pub(super) struct Instances {
     /// The first one serves the clients. The last one is restored from its checkpoints.
     all: [Instance; 3],
@@ -50,12 +68,15 @@ pub(super) struct Instances {
 }
 
 impl Instances {
-    pub(super) fn start(program: &Program) -> Result<Self, Error> {
+    pub(super) fn start(program: &Program, image: Option<Image>) -> Result<Self, Error> {
         let mut origin =
             Origin::new(rand::random(), server_service::wire::date_us(), 0, Cpu::of_host());
         origin.keeps = Some(server_host::Attributes::ALL);
         let mut options = Options::default();
         options.trace = true;
+        if let Some(image) = image {
+            options.host = Some(Arc::new(Mutex::new(Files { image, data: program.data.clone() })));
+        }
         let start = || Instance::start(program, &origin, &options);
         Ok(Self {
             data: program.data_path().to_owned(),

@@ -6,6 +6,7 @@
 use core::time::Duration;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -14,6 +15,7 @@ use std::{fs, io, thread};
 
 use app_common::proxy::stop_flag;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process_group, setrlimit};
+use server_host::image::Image;
 use server_host::{Exit, Output, Program};
 use stdio::eprintln;
 
@@ -49,6 +51,9 @@ pub(in crate::ctl) struct TryArgs {
     /// The server's data directory, which is also its working directory. Each instance changes only its own copy
     #[arg(long, value_name = "DIRECTORY", value_parser = directory)]
     data: Option<String>,
+    /// Run the server from this image of `server image`, instead of this machine's files
+    #[arg(long, value_name = "FILE")]
+    image: Option<PathBuf>,
     /// A variable of the server's environment. Can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     env: Vec<String>,
@@ -109,7 +114,8 @@ pub(in crate::ctl) fn run(args: &TryArgs, json: bool) -> u8 {
 fn conduct(args: &TryArgs, program: &Program, json: bool) -> Result<Outcome, String> {
     let stop = stop_flag().map_err(|error| format!("cannot handle signals: {error}"))?;
     let shared = &Shared::default();
-    let instances = Instances::start(program).map_err(|error| error.to_string())?;
+    let image = args.image.as_ref().map(Image::open).transpose().map_err(|it| it.to_string())?;
+    let instances = Instances::start(program, image).map_err(|error| error.to_string())?;
     let trial =
         Trial { args, shared, instances, clients: Clients::default(), outcome: Outcome::default() };
     let (outcome, client) = thread::scope(|scope| {
