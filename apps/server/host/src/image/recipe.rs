@@ -12,8 +12,9 @@ use super::index::SYMLINKS_MAX;
 use super::pack::{Tree, refuse_existing};
 use super::{Image, failed, packages, programs, secrets};
 
-/// What servers use without depending on it: locales, time zones, names of ports, and links for older paths.
-const BASE: [&str; 6] = [
+/// What servers use without depending on it, such as locales and time zones.
+const BASE: [&str; 7] = [
+    "/etc/ld.so.cache",
     "/etc/protocols",
     "/etc/services",
     "/usr/lib/locale",
@@ -25,7 +26,7 @@ const BASE: [&str; 6] = [
 const SHELL: &str = "/bin/sh";
 
 /// The runtime has its own.
-const REPLACED: [&str; 5] = ["/dev", "/etc/ld.so.cache", "/etc/localtime", "/proc", "/sys"];
+const REPLACED: [&str; 4] = ["/dev", "/etc/localtime", "/proc", "/sys"];
 /// Documentation, translations and the package manager's files. Only [`Recipe::add`] includes them.
 const UNNEEDED: [&str; 11] = [
     "/usr/share/bug",
