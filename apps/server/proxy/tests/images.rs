@@ -8,6 +8,7 @@ use hovercraft_config::Cluster;
 use hovercraft_testkit::os::built;
 use hovercraft_testkit::processes::{OBSERVER, patient};
 use server_host::image::Image;
+use server_service::wire::Phase;
 
 use crate::host_files::{ON_DISK, Shell};
 use crate::support::*;
@@ -112,7 +113,7 @@ fn only_data_and_the_scratch_directories_are_writable() {
 }
 
 #[test]
-fn the_image_reaches_a_replay_a_new_node_an_observer_and_a_backup() {
+fn the_image_reaches_a_replay_a_new_node_an_observer_and_a_recovery() {
     let (nodes, proxy_process, address) = started(ON_DISK);
     let image = Image::open(nodes.path("one.image")).unwrap();
     on_host(&nodes, "rm -r one.image tree");
@@ -128,10 +129,11 @@ fn the_image_reaches_a_replay_a_new_node_an_observer_and_a_backup() {
     nodes.ctl_until("compare", |it| it.is_success());
     assert_eq!(on_host(&nodes, "ls data/*/server | grep -v -e : -e last-step || :"), "");
 
-    nodes.ctl("--timeout 30s snapshot save backup").succeeds();
     drop(proxy_process);
     nodes.kill_all();
     nodes.kill(OBSERVER);
+    let recover = "recover --config cluster.ron --output backup data/1 data/2";
+    run(&mut nodes.command(built("hovercraft-node"), recover)).succeeds();
     fs::remove_dir_all(nodes.path("data")).unwrap();
     nodes.start_all_with("--restore backup");
     let (_proxy, address) = proxy(&nodes, "restored");
@@ -170,7 +172,7 @@ fn a_pending_restart_keeps_its_image_in_a_snapshot() {
     let line = "--timeout 30s server restart --image two.image --grace 1h";
     let command = nodes.spawn("restart", &mut nodes.command(built("hovercraft-ctl"), line));
     let mut control = control(&nodes);
-    wait_until("the grace period", || control.status().unwrap().phase.to_string() == "stopping");
+    wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
     drop(command);
     nodes.ctl("--timeout 30s snapshot save backup").succeeds();
     assert_eq!(shell(address, "cat /srv/version"), "one");
@@ -180,6 +182,20 @@ fn a_pending_restart_keeps_its_image_in_a_snapshot() {
     nodes.leader();
     server(&nodes, "signal INT").succeeds();
     (1..=3).for_each(|id| await_image(&nodes, id, &two));
+}
+
+#[test]
+fn a_restart_fails_if_a_second_one_drops_its_image() {
+    let (nodes, _proxy, address) = started("");
+    make_image(&nodes, "two");
+    let line = "--timeout 30s server restart --image two.image --grace 1h";
+    let mut first = nodes.spawn("first", &mut nodes.command(built("hovercraft-ctl"), line));
+    let mut control = control(&nodes);
+    wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
+    server(&nodes, "restart --signal INT").succeeds();
+    assert_eq!(first.exit_code(), Some(1));
+    assert!(nodes.log("first").contains("another restart has replaced this one"));
+    assert_eq!(shell(address, "cat /srv/version"), "one");
 }
 
 #[test]

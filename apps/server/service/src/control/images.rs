@@ -115,7 +115,13 @@ impl Control {
             return Err(failed(NEEDS_START));
         }
         self.upload(&[Source::new(Purpose::Root, path, &image)])?;
-        self.restart_naming(Some(ImageNames { root: image.hash(), data: None }), grace, options)
+        let names = ImageNames { root: image.hash(), data: None };
+        let warnings = self.restart_naming(Some(names), grace, options)?;
+        let replaced = "another restart has replaced this one, and the server does not run on this image. See \
+                        `hovercraft-ctl server status`";
+        (self.status()?.image == Some(names.root))
+            .then_some(warnings)
+            .ok_or_else(|| failed(replaced))
     }
 
     /// It fails unless the service has images.
