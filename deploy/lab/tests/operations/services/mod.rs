@@ -73,6 +73,26 @@ fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
     site.crash_all();
 }
 
+/// Moves a running server of the earlier release to an image, as docs/operations/servers.md describes.
+fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
+    site.start_cluster(earlier, "--config outdated.ron");
+    (1..=3).for_each(|id| site.replace(id, new));
+    site.use_clients(new);
+    site.ctl("server image --output server.image --program memcached").succeeds();
+    // Release 0.2.0 does not know which files its server has written.
+    let restart = "server restart --image server.image --discard /";
+    site.ctl(restart).exits(1).warns("hovercraft-ctl upgrade");
+    site.ctl("upgrade").succeeds();
+    site.check();
+    site.ctl(restart).succeeds();
+    site.replace_empty(1, new);
+    site.compare();
+    assert!(site.ctl("server status --json").succeeds().json()[0]["image"].is_string());
+    site.ctl("server export moved").succeeds();
+    site.shell("test $(wc -l <moved/starts) = 2");
+    site.crash_all();
+}
+
 #[test]
 #[ignore = "deploy/tests/upgrade-services.sh runs it"]
 fn with_an_earlier_release() {
@@ -84,6 +104,10 @@ fn with_an_earlier_release() {
         site.open_stored(new);
         site.shell("rm -r stored; cp -a original stored");
         roll_under_load(&mut site, earlier, new);
+        if service == "server" {
+            site.shell("rm -r stored; cp -a original stored");
+            move_to_image(&mut site, earlier, new);
+        }
         site.shell("rm -r stored; mv original stored");
         roll(&mut site, earlier, new);
         // The directories now hold what both releases wrote.
