@@ -21,9 +21,9 @@ mod checkpoint;
 mod cpu;
 mod cpu_time;
 mod format;
+mod host_files;
 pub mod image;
 mod instance;
-mod manifest;
 mod messages;
 mod platform;
 mod probe;
@@ -31,7 +31,6 @@ mod process;
 #[path = "../../runtime/src/protocol.rs"]
 mod protocol;
 mod query;
-mod recording;
 mod restore;
 mod stage;
 mod tree;
@@ -39,13 +38,12 @@ mod tree;
 pub use checkpoint::{Checkpoint, Digest};
 pub use cpu::Cpu;
 pub use cpu_time::CpuMeter;
+pub use host_files::{Manifest, Recording};
 pub use instance::{Instance, Keep, Offline};
-pub use manifest::Manifest;
 pub use messages::{Call, Exit, Input, Output, Step};
 pub use platform::{Limits, Platform, Rules, Usage};
 pub use process::Interrupter;
 pub use query::{Answer, Host, Query};
-pub use recording::Recording;
 pub use tree::Attributes;
 
 /// The most bytes that a connection holds in each direction.

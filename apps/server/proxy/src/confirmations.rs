@@ -1,4 +1,5 @@
 //! Holds back output that depends on newly read host files, for `check: later`. See [`server_service::host_reads`].
+//! A server that has only ever run on images stamps no frame, so none of its output waits.
 //!
 //! Invariants:
 //! - C1. A stamped frame is released only if a majority of the voters has had its host hash. Their copies of the files

@@ -17,9 +17,10 @@ mod compat;
 #[cfg(feature = "client")]
 pub mod control;
 pub mod export;
+mod host_files;
+#[path = "host_files/host_reads.rs"]
 pub mod host_reads;
 mod images;
-mod journal;
 mod local;
 mod machine;
 #[cfg(feature = "client")]

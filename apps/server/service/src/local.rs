@@ -4,19 +4,19 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::panic::UnwindSafe;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fs, thread};
 
 use app_common::directory::Directory;
 use hovercraft_config::Group;
 use hovercraft_types::steps::Arbiter;
-use server_host::{Cpu, Options, Recording, Step};
+use server_host::{Cpu, Options, Step};
 
-use crate::journal::{Journal, TrialHost};
+use crate::host_files::HostFiles;
 use crate::replay::ReplayCheck;
 use crate::secret::Secret;
-use crate::storage::{Storage, temporary};
+use crate::storage::Storage;
 use crate::trial::Trial;
 use crate::wire::{Description, Launch};
 use crate::{Env, ServerSettings, or_exit};
@@ -34,11 +34,7 @@ const NOTICES_MAX: usize = 16;
 type Pending = Arc<OnceLock<Result<Vec<u8>, String>>>;
 
 /// Trial starts whose results are kept, for proxies that start at the same time.
-const TRIALS_MAX: usize = 8;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+pub(crate) const TRIALS_MAX: usize = 8;
 
 /// The parent of the work directories of this group's servers.
 #[doc(hidden)]
@@ -56,9 +52,7 @@ pub(crate) struct Local {
     trials: RefCell<VecDeque<(u64, Pending)>>,
     /// The tokens of the trials that an operator has permitted, and that have not begun.
     permits: RefCell<VecDeque<u64>>,
-    /// The host files of the trial starts since the last launch.
-    trial_copies: Arc<Mutex<Vec<Recording>>>,
-    journal: Arc<Mutex<Journal>>,
+    host_files: HostFiles,
     pub(crate) replay: RefCell<ReplayCheck>,
     pub(crate) storage: Storage,
     pub(crate) arbiter: Option<Arc<dyn Arbiter>>,
@@ -87,8 +81,7 @@ impl Local {
             directory: OnceCell::new(),
             trials: RefCell::default(),
             permits: RefCell::default(),
-            trial_copies: Arc::default(),
-            journal: Arc::new(Journal::new(storage.clone()).into()),
+            host_files: HostFiles::new(storage.clone()),
             replay: ReplayCheck::new(storage.clone()).into(),
             storage,
             arbiter: None,
@@ -124,7 +117,7 @@ impl Local {
         };
         let mut options = self.options.clone();
         directory.path().clone_into(&mut options.directory);
-        options.host = Some(Arc::<Mutex<Journal>>::clone(&self.journal));
+        options.host = Some(self.host_files.host());
         options.is_spare = self.obstacle.is_some();
         Ok(options)
     }
@@ -139,33 +132,28 @@ impl Local {
 
     /// Call this before the server is loaded or runs.
     pub(crate) fn begin_step(&self, env: &Env) {
-        lock(&self.journal).begin_step(env.index(), env.log_time_us());
+        self.host_files.begin_step(env);
     }
 
     /// Call this before the step's output is used. It exits if the step cannot be replayed, or is a wrong replay (S1).
     pub(crate) fn end_step(&self, env: &Env, step: Step) {
-        let saved = lock(&self.journal).end_step(step);
-        or_exit(
-            saved.map_err(|error| format!("cannot copy host files to the data directory: {error}")),
-        );
+        or_exit(self.host_files.end_step(step));
         or_exit(self.replay.borrow_mut().after(env.index(), step));
     }
 
     /// Whether the server has read from the host since the last call, or from a copy instead.
     pub(crate) fn take_host_read(&self) -> bool {
-        core::mem::take(&mut lock(&self.journal).was_asked)
+        self.host_files.take_read()
     }
 
     /// Secures the host files of a launch against later changes.
     pub(crate) fn prepare(&self, env: &Env, launch: &Launch) -> Result<(), String> {
-        let (work_dir, trials) = (self.options()?.directory, &mut lock(&self.trial_copies));
-        let prepared = lock(&self.journal).prepare(env.index(), launch, trials, &work_dir);
-        prepared.map_err(|error| error.to_string())
+        self.host_files.prepare(env, launch, &self.options()?.directory)
     }
 
     /// Makes the next server start from the host files of this launch.
     pub(crate) fn use_files_of(&self, env: &Env, launch: &Launch) -> Result<(), String> {
-        self.prepare(env, launch).map(|()| lock(&self.journal).start(env.index()))
+        self.prepare(env, launch).map(|()| self.host_files.start(env))
     }
 
     /// There is at least one.
@@ -215,17 +203,15 @@ impl Local {
         let (mut options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
         let (program, settings) = (settings.next_program(), settings.text.clone());
         let (pending, directory) = (Pending::default(), self.directory());
-        let (result, all_copies) = (Arc::clone(&pending), Arc::clone(&self.trial_copies));
-        let copies = (trial.reads_host().then(|| temporary(&options.directory)).transpose())
+        let result = Arc::clone(&pending);
+        let recorded =
+            trial.reads_host().then(|| self.host_files.record_trial(&program, &mut options));
+        let keep_copies = (recorded.transpose())
             .map_err(|error| format!("cannot write to {}: {error}", options.directory.display()))?;
-        let host = Arc::new(Mutex::new(TrialHost { copies, data: program.data.clone() }));
-        options.host = Some(Arc::<Mutex<TrialHost>>::clone(&host));
         let run = move || {
             let probed = trial.run(&program, &options).map_err(|error| error.to_string());
-            if let Some(copies) = lock(&host).copies.take().filter(|_| probed.is_ok()) {
-                let mut all = lock(&all_copies);
-                all.insert(0, copies);
-                all.truncate(TRIALS_MAX);
+            if let Some(keep_copies) = keep_copies.filter(|_| probed.is_ok()) {
+                keep_copies();
             }
             drop(directory);
             let _ = result.set(probed.map(|(manifest, edited)| {

@@ -46,12 +46,12 @@ fn on_image(program: &Program) -> Program {
 }
 
 impl Trial {
-    /// Whether the new server reads the host's files.
+    /// Whether the old server or the new one reads the host's files.
     pub(crate) fn reads_host(&self) -> bool {
         match self {
             Self::Start { .. } => true,
             Self::StartOnImage { .. } => false,
-            Self::Restart(rehearsal) => rehearsal.images[1].is_none(),
+            Self::Restart(rehearsal) => rehearsal.images[0].is_none(),
         }
     }
 

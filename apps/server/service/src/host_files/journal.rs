@@ -11,7 +11,8 @@ use std::path::Path;
 
 use server_host::{Answer, Host, Query, Recording, Step};
 
-use crate::storage::{Draft, Storage, temporary};
+use super::recordings::{Draft, temporary};
+use crate::storage::Storage;
 use crate::wire::Launch;
 
 #[derive(Debug, Default)]
