@@ -78,6 +78,8 @@ fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
     site.start_cluster(earlier, "--config outdated.ron");
     (1..=3).for_each(|id| site.replace(id, new));
     site.use_clients(new);
+    site.cluster.variant("operator.ron", &[("may: write", "may: operate")]);
+    site.ctl("--config operator.ron clients apply").succeeds();
     site.ctl("server image --output server.image --program memcached").succeeds();
     // Release 0.2.0 does not know which files its server has written.
     let restart = "server restart --image server.image --discard /";
@@ -101,13 +103,13 @@ fn with_an_earlier_release() {
         let mut site = Site::new(service, 3);
         site.store(earlier);
         site.shell("cp -a stored original");
+        if service == "server" {
+            move_to_image(&mut site, earlier, new);
+            site.shell("rm -r stored; cp -a original stored");
+        }
         site.open_stored(new);
         site.shell("rm -r stored; cp -a original stored");
         roll_under_load(&mut site, earlier, new);
-        if service == "server" {
-            site.shell("rm -r stored; cp -a original stored");
-            move_to_image(&mut site, earlier, new);
-        }
         site.shell("rm -r stored; mv original stored");
         roll(&mut site, earlier, new);
         // The directories now hold what both releases wrote.
