@@ -1,7 +1,7 @@
 //! The machine's part of a snapshot (docs/internals/storage-format.md).
 //!
 //! ```text
-//! "HCSERVER" · format 2 · length 8 · proxies, supervisor and image headers · images · the checkpoint, if the server has started
+//! "HCSERVER" · format 2 · length 8 · proxies, supervisor and image headers · images · the checkpoint, if any
 //! ```
 
 use std::io::{self, Cursor, Read};

@@ -51,7 +51,7 @@ pub(crate) struct Launch {
     pub(crate) description: Description,
     pub(crate) nonce: [u8; 32],
     pub(crate) date_us: u64,
-    /// Without them, a restart keeps the server's image. They precede the launch in a request, and are not stored with it.
+    /// Without them, a restart keeps the server's image. [`Self::put`] leaves them out.
     pub(crate) images: Option<ImageNames>,
 }
 
