@@ -13,8 +13,8 @@ Examples:
 
 /// A proxy that connects TCP clients to a cluster with `service: server` (experimental).
 ///
-/// Run one proxy next to each application. The first proxy starts the server. Connections survive the failure of nodes,
-/// but end with their proxy.
+/// Run one proxy next to each application. Start the server first, with `hovercraft-ctl server start`. Connections
+/// survive the failure of nodes, but end with their proxy.
 ///
 /// Exit status: 0 after SIGTERM or SIGINT, 1 if it cannot listen, reach the cluster or start the server, 2 for an
 /// invalid command line or configuration.

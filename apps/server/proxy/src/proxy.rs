@@ -46,7 +46,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Connects to the cluster, and starts the server if it has never run.
+    /// Connects to the cluster, and starts the server if it has never run and needs no image.
     ///
     /// `port` is the server's port. The default is the listener's port if the server has it, and otherwise its
     /// first one.
