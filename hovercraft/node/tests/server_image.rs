@@ -36,14 +36,20 @@ fn a_package_runs_from_its_image() {
     let is_mawk = fs::canonicalize("/usr/bin/awk").unwrap().ends_with("mawk");
     assert_eq!(has("/etc/alternatives/awk"), is_mawk);
 
-    let attempt = |server: &str| {
+    let attempt = |options: &[&str], script: &str| {
         let client = "bash -c 'exec 3<>/dev/tcp/$HOST/$PORT; echo version >&3; head -1 <&3'";
         let mut trial = Command::new(CTL);
-        trial.args(["server", "try", "--image", "image", "--listen", "127.0.0.1:0"]);
-        run(trial.current_dir(&directory).args(["--client", client, "--", server]))
+        trial.args(["server", "try", "--image", "image", "--listen", "127.0.0.1:0"]).args(options);
+        run(trial.current_dir(&directory).args(["--client", client, "--", "sh", "-ec", script]))
     };
-    attempt("memcached").succeeds().prints("VERSION");
-    attempt("bash").exits(1).says("status 127");
+    fs::create_dir(directory.path().join("data")).unwrap();
+    fs::write(directory.path().join("data/start"), "echo >/srv/file; exec memcached").unwrap();
+    attempt(&["--data", "data", "--scratch", "/srv"], ". ./start")
+        .succeeds()
+        .prints("VERSION")
+        .prints(r#"needs_image: true, scratch: ["/srv"])"#);
+    attempt(&[], "echo >/usr/file").exits(1).prints("Read-only file system");
+    attempt(&[], "bash").exits(1).prints("bash: not found");
 }
 
 /// The script stands for dpkg-query. Each package has the one file with its name.

@@ -2,14 +2,11 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use server_host::image::Image;
-use server_host::{
-    Answer, Call, Cpu, Error, Host, Instance, Interrupter, Options, Origin, Output, Program, Query,
-};
+use server_host::{Call, Cpu, Error, Instance, Interrupter, Options, Origin, Output, Program};
 
 use super::clients::{Clients, Event};
 use super::outcome::{CallDifference, Outcome, OutputDifference};
@@ -45,20 +42,6 @@ impl Watchdog {
     }
 }
 
-/// The files of a server that runs from an image. Only its initial data comes from this machine.
-#[derive(Debug)]
-struct Files {
-    image: Image,
-    data: Option<String>,
-}
-
-impl Host for Files {
-    fn answer(&mut self, query: &Query) -> io::Result<Answer> {
-        let is_data = self.data.as_ref().is_some_and(|data| query.path().starts_with(data));
-        if is_data { query.read_host() } else { Ok(self.image.answer(query)) }
-    }
-}
-
 pub(super) struct Instances {
     /// The first one serves the clients. The last one is restored from its checkpoints.
     all: [Instance; 3],
@@ -68,15 +51,15 @@ pub(super) struct Instances {
 }
 
 impl Instances {
-    pub(super) fn start(program: &Program, image: Option<Image>) -> Result<Self, Error> {
+    /// `images` are those of the root directory and of the initial data.
+    pub(super) fn start(program: &Program, images: [Option<Image>; 2]) -> Result<Self, Error> {
         let mut origin =
             Origin::new(rand::random(), server_service::wire::date_us(), 0, Cpu::of_host());
         origin.keeps = Some(server_host::Attributes::ALL);
         let mut options = Options::default();
         options.trace = true;
-        if let Some(image) = image {
-            options.host = Some(Arc::new(Mutex::new(Files { image, data: program.data.clone() })));
-        }
+        [origin.image, origin.data] = images;
+        origin.image.iter().for_each(|image| options.use_image(image));
         let start = || Instance::start(program, &origin, &options);
         Ok(Self {
             data: program.data_path().to_owned(),

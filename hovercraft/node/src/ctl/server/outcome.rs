@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use server_host::Program;
+use server_host::{Program, Rules};
 
 use super::section;
 
@@ -142,6 +142,10 @@ impl Outcome {
             let variables = program.environment.iter().filter_map(|it| it.split_once('='));
             let variables: std::collections::BTreeMap<_, _> = variables.collect();
             fields += &format!(", environment: {variables:?}");
+        }
+        fields.extend((program.platform.rules == Rules::Image).then_some(", needs_image: true"));
+        if !program.scratch.is_empty() {
+            fields += &format!(", scratch: {:?}", program.scratch);
         }
         format!(
             "The server was deterministic in this run. For cluster.ron:\n  server: ({fields})\n"

@@ -13,16 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 use std::{fs, io, thread};
 
+use app_common::directory::Directory;
 use app_common::proxy::stop_flag;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process_group, setrlimit};
 use server_host::image::Image;
-use server_host::{Exit, Output, Program};
+use server_host::{Exit, Output, Program, Rules};
 use stdio::eprintln;
 
 use super::clients::Clients;
 use super::instances::{Instances, Watchdog};
 use super::outcome::Outcome;
-use super::{printable, printable_lines};
+use super::{absolute, printable, printable_lines};
 use crate::ctl::{REFUSED, say, span};
 
 pub(super) const EXAMPLE: &str = "\
@@ -54,6 +55,9 @@ pub(in crate::ctl) struct TryArgs {
     /// Run the server from this image of `server image`, instead of this machine's files
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
+    /// A further directory that a server on an image may write. Can be repeated
+    #[arg(long, value_name = "PATH", value_parser = absolute, requires = "image")]
+    scratch: Vec<String>,
     /// A variable of the server's environment. Can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     env: Vec<String>,
@@ -96,6 +100,9 @@ struct Shared {
 pub(in crate::ctl) fn run(args: &TryArgs, json: bool) -> u8 {
     let mut program = Program::new(args.command.clone(), Vec::new());
     (program.environment, program.data) = (args.env.clone(), args.data.clone());
+    if args.image.is_some() {
+        (program.platform.rules, program.scratch) = (Rules::Image, args.scratch.clone());
+    }
     // Each client takes a descriptor.
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -111,11 +118,21 @@ pub(in crate::ctl) fn run(args: &TryArgs, json: bool) -> u8 {
     }
 }
 
+/// The root image and the initial data, as `server start` would upload them.
+fn images(args: &TryArgs) -> io::Result<[Option<Image>; 2]> {
+    let Some(root) = &args.image else { return Ok([None, None]) };
+    let pack = |data| {
+        let temporary = Directory::new(&std::env::temp_dir(), "hovercraft-data-")?;
+        Image::pack(data, temporary.path().join("data"))
+    };
+    Ok([Some(Image::open(root)?), args.data.as_ref().map(pack).transpose()?])
+}
+
 fn conduct(args: &TryArgs, program: &Program, json: bool) -> Result<Outcome, String> {
     let stop = stop_flag().map_err(|error| format!("cannot handle signals: {error}"))?;
     let shared = &Shared::default();
-    let image = args.image.as_ref().map(Image::open).transpose().map_err(|it| it.to_string())?;
-    let instances = Instances::start(program, image).map_err(|error| error.to_string())?;
+    let images = images(args).map_err(|error| error.to_string())?;
+    let instances = Instances::start(program, images).map_err(|error| error.to_string())?;
     let trial =
         Trial { args, shared, instances, clients: Clients::default(), outcome: Outcome::default() };
     let (outcome, client) = thread::scope(|scope| {
