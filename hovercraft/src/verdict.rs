@@ -3,7 +3,9 @@
 //! A verdict travels in the request number of a tick, so it needs no body and no message of its own.
 //!
 //! ```text
-//! bit 63: always set · 62: aborts · 61: renews sessions · 60 to 48: step · 47 to 0: log index
+//! verdict:      bit 63: set · 62: aborts · 61: renews sessions · 60 to 48: step · 47 to 0: log index
+//! with leases:  bits 63 and 62: 01 · 61 to 46: the lessees · 45 to 0: the last log index that is kept
+//! confirmation: bits 63 to 61: 001 · 60 to 48: step · 47 to 0: log index
 //! ```
 //!
 //! Invariants:
@@ -13,7 +15,7 @@
 use core::ops::RangeInclusive;
 
 use raft_core::entry::{Entry, Payload};
-use raft_core::ids::LogIndex;
+use raft_core::ids::{LogIndex, NodeSet};
 
 use crate::entry::{ENTRY_LEN, Request, ServiceEntry};
 use crate::wire;
@@ -22,6 +24,10 @@ const IS_VERDICT: u64 = 1 << 63;
 const ABORTS: u64 = 1 << 62;
 const RENEWS: u64 = 1 << 61;
 const INDEX_BITS: u32 = 48;
+
+const HAS_LEASES: u64 = 1 << 62;
+const LESSEES_SHIFT: u32 = 46;
+const IS_CONFIRMATION: u64 = 1 << 61;
 
 /// A step of the service. One entry can have several, which count from 0.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -52,9 +58,62 @@ impl Position {
         self.index
     }
 
+    pub(crate) fn step(self) -> u16 {
+        self.step
+    }
+
     pub(crate) fn is_end(self) -> bool {
         self.step == Self::LAST_STEP
     }
+
+    fn to_bits(self) -> u64 {
+        let index = self.index.to_wire();
+        assert!(index >> LESSEES_SHIFT == 0, "a service with steps is never renumbered");
+        u64::from(self.step) << INDEX_BITS | index
+    }
+
+    fn from_bits(number: u64) -> Self {
+        let [high, low, ..] = number.to_be_bytes();
+        let index = LogIndex::from_wire(number % (1 << INDEX_BITS));
+        Self::new(index, u16::from_be_bytes([high, low]) & Self::LAST_STEP)
+    }
+}
+
+/// The entries whose short steps a node may use without a verdict.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Lease {
+    pub(crate) after: LogIndex,
+    pub(crate) until_us: u64,
+}
+
+impl Lease {
+    pub(crate) const UNLIMITED: Self = Self { after: LogIndex::ZERO, until_us: u64::MAX };
+
+    /// Whether it covers the entry with this index and timestamp.
+    #[must_use]
+    pub fn covers(self, index: LogIndex, stamp_us: u64) -> bool {
+        index > self.after && stamp_us <= self.until_us
+    }
+}
+
+/// A tick that says that no node uses this step without a verdict. It decides nothing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation(pub(crate) Position);
+
+impl Confirmation {
+    pub(crate) fn to_number(self) -> u64 {
+        IS_CONFIRMATION | self.0.to_bits()
+    }
+
+    pub(crate) fn in_entry(entry: &Entry<Request>) -> Option<Self> {
+        let Payload::Command(request) = &entry.payload else { return None };
+        let number = tick_number(request)?;
+        (number / IS_CONFIRMATION == 1).then(|| Self(Position::from_bits(number)))
+    }
+}
+
+fn tick_number(request: &Request) -> Option<u64> {
+    (request.service_entry() == Some(ServiceEntry::Tick)).then_some(request.id.number)
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -63,29 +122,41 @@ pub(crate) struct Verdict {
     pub(crate) aborts: bool,
     /// The entry counts as a request of every open session.
     pub(crate) renews: bool,
+    /// The members that get a lease. Such a verdict keeps a whole entry, and renews no session.
+    pub(crate) lessees: NodeSet,
 }
 
 impl Verdict {
     pub(crate) fn keep(position: Position) -> Self {
-        Self { position, aborts: false, renews: false }
+        Self { position, aborts: false, renews: false, lessees: NodeSet::EMPTY }
     }
 
     pub(crate) fn to_number(self) -> u64 {
-        let Position { index, step } = self.position;
-        assert!(index.to_wire() >> INDEX_BITS == 0, "a service with steps is never renumbered");
+        let position = self.position.to_bits();
         let flags = if self.aborts { ABORTS } else { 0 } | if self.renews { RENEWS } else { 0 };
-        IS_VERDICT | flags | u64::from(step) << INDEX_BITS | index.to_wire()
+        if self.lessees.is_empty() {
+            return IS_VERDICT | flags | position;
+        }
+        assert!(flags == 0 && self.position.is_end(), "only an ordinary tick grants leases");
+        HAS_LEASES
+            | u64::from(self.lessees.to_wire()) << LESSEES_SHIFT
+            | self.position.index.to_wire()
     }
 
-    /// The number of an ordinary tick is its index, which lacks the highest bit.
+    /// The number of another service's tick is its index, which lacks the highest bits.
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
+        if number & IS_VERDICT != 0 {
+            let (aborts, renews) = (number & ABORTS != 0, number & RENEWS != 0);
+            return Some(Self { aborts, renews, ..Self::keep(Position::from_bits(number)) });
+        }
+        let [.., high, low] = (number >> LESSEES_SHIFT).to_be_bytes();
+        let lessees = NodeSet::from_wire(u16::from_be_bytes([high, low]));
+        let position = Position::end_of(LogIndex::from_wire(number % (1 << LESSEES_SHIFT)));
+        (number & HAS_LEASES != 0).then_some(Self { lessees, ..Self::keep(position) })
+    }
+
     pub(crate) fn of(request: &Request) -> Option<Self> {
-        let number = request.id.number;
-        let [high, low, ..] = number.to_be_bytes();
-        let index = LogIndex::from_wire(number % (1 << INDEX_BITS));
-        let position = Position::new(index, u16::from_be_bytes([high, low]) & Position::LAST_STEP);
-        (request.service_entry() == Some(ServiceEntry::Tick) && number & IS_VERDICT != 0).then_some(
-            Self { position, aborts: number & ABORTS != 0, renews: number & RENEWS != 0 },
-        )
+        Self::from_number(tick_number(request)?)
     }
 
     pub(crate) fn in_entry(entry: &Entry<Request>) -> Option<Self> {
@@ -115,9 +186,13 @@ impl Verdicts {
 
     /// Adds the verdict of a log's next entry, if it has one (V2).
     pub fn read(&mut self, entry: &[u8; ENTRY_LEN]) {
-        let verdict = wire::entries::read(entry).as_ref().and_then(Verdict::in_entry);
-        if let Some(Verdict { position, aborts, .. }) = verdict.filter(|it| it.position > self.last)
-        {
+        if let Some(verdict) = wire::entries::read(entry).as_ref().and_then(Verdict::in_entry) {
+            self.add(verdict);
+        }
+    }
+
+    pub(crate) fn add(&mut self, Verdict { position, aborts, .. }: Verdict) {
+        if position > self.last {
             self.last = position;
             self.aborted.extend(aborts.then_some(position));
         }

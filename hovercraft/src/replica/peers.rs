@@ -95,6 +95,11 @@ impl Peer {
         self.answers
     }
 
+    /// Whether it answers, and keeps up with the log (P1, P2).
+    pub(super) fn keeps_up(&self) -> bool {
+        self.answers && self.stores
+    }
+
     /// Whether an entry may name it as the replier. An entry names only an ID, so that must be unambiguous (HC3a).
     pub(super) fn may_reply(&self) -> bool {
         self.is_voter && !self.is_outgoing && !self.has_namesake && !self.is_leaving

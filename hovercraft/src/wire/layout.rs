@@ -155,6 +155,7 @@ pub(super) enum Kind {
     RolledBack = 35,
     RetryQuery = 36,
     RetryReply = 37,
+    Holds = 38,
 }
 
 const REQUEST: u8 = 5;
@@ -174,7 +175,7 @@ mod uses {
 }
 
 impl Kind {
-    const ALL: [Self; 37] = [
+    const ALL: [Self; 38] = [
         Self::RequestVote,
         Self::Vote,
         Self::Append,
@@ -212,6 +213,7 @@ impl Kind {
         Self::RolledBack,
         Self::RetryQuery,
         Self::RetryReply,
+        Self::Holds,
     ];
 
     /// The kind with this number.
@@ -243,6 +245,7 @@ impl Kind {
             Self::RolledBack => {
                 (ONE_WAY, 0, COUNT | TERM | PREVIOUS_INDEX | PREVIOUS_TERM | COMMIT | ROUND)
             }
+            Self::Holds => (ONE_WAY, 0, COUNT | PREVIOUS_INDEX),
             Self::Half => (ONE_WAY, LAST, ROUND),
             Self::RequestsWait => (ONE_WAY, 0, COUNT | TERM | ROUND),
             Self::Configure => (REQUEST, 0, COUNT | EPOCH | TERM | COMMIT | ROUND),

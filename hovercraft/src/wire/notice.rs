@@ -10,6 +10,7 @@ use super::parse::{open, read_head};
 use super::{
     Encoder, Head, MAC_LEN, MacKey, Occupancy, PACKET_MAX, Packet, RETRY_CHECKS, RetryQuery,
 };
+use crate::verdict::Position;
 
 /// The [`PROTOCOL`](super::PROTOCOL) level that introduced the first notices.
 pub(crate) const NOTICES: u16 = 4;
@@ -20,6 +21,8 @@ pub(crate) const PROGRESS: u16 = 6;
 pub(crate) const READS: u16 = 6;
 /// The level that introduced the message of design HC18b.
 const ROLLBACKS: u16 = 7;
+/// The level that introduced the message of design HC29d.
+const PROMISES: u16 = 8;
 
 /// A probe with this number or a higher one asks for a [`Notice::TimedEcho`]. Earlier releases use lower numbers.
 pub(crate) const TIMED_PROBES: u64 = 3 << 62;
@@ -84,6 +87,8 @@ pub enum Notice {
         /// When the probe arrived, in microseconds of the sender's monotonic clock. It is not zero.
         arrival_us: u64,
     },
+    /// To the leader: the sender has not used this step of its service, and will not without a verdict.
+    Holds(Position),
 }
 
 /// What a leader knows about the log of a follower that rejects entries which it has acknowledged.
@@ -134,6 +139,7 @@ impl Notice {
             Self::ReadQuery(_) | Self::ReadReply(_) => READS,
             Self::RetryQuery(_) | Self::RetryReply(..) => RETRY_CHECKS,
             Self::RolledBack(_) => ROLLBACKS,
+            Self::Holds(_) => PROMISES,
             Self::Counted { .. }
             | Self::Probe { .. }
             | Self::Echo { .. }
@@ -187,6 +193,10 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
             acknowledged_term: Term::from_wire(raw.previous_term.get()),
             required: LogIndex::from_wire(raw.commit.get()),
         }),
+        Kind::Holds => {
+            let index = LogIndex::from_wire(raw.previous_index.get());
+            Notice::Holds(Position::new(index, raw.count.get()))
+        }
         _ => return None,
     };
     let is_padded = matches!(notice, Notice::Probe { is_long: true, .. });
@@ -246,6 +256,10 @@ impl Encoder {
                 };
                 (Kind::RolledBack, raw)
             }
+            Notice::Holds(step) => {
+                let (count, previous_index) = (step.step().into(), step.index().to_wire().into());
+                (Kind::Holds, RawHead { count, previous_index, ..RawHead::default() })
+            }
             Notice::Relay(term, host) => {
                 (Kind::Relay, RawHead { round: U64::new(host), ..of_term(term) })
             }
@@ -279,6 +293,7 @@ mod tests {
             (Notice::TimedEcho { number: 9, arrival_us: 5 }, 0x61, 30, 71),
             (Notice::Relay(term, 5), 0x71, 31, 79),
             (Notice::RolledBack(rollback), 0x71, 35, 71),
+            (Notice::Holds(Position::new(required, 2)), 0x71, 38, 47),
         ] {
             let len = Encoder::new(None).notice(&mut packet, &head, notice);
             assert_eq!((len, packet[2], packet[9], packet[at]), (HEAD_LEN, r2p2, kind, 5));

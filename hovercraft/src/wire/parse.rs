@@ -251,6 +251,7 @@ fn read_message<'a>(
         | Kind::RetryQuery
         | Kind::RetryReply
         | Kind::RolledBack
+        | Kind::Holds
         | Kind::Half => return Err(WireError::Kind(raw.kind)),
         Kind::Aggregate => NodeMessage::Aggregate(read_aggregate(raw, tail)?),
         Kind::Configure => NodeMessage::Configure(Configure::parse(raw, tail)?),

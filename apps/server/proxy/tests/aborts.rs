@@ -3,19 +3,25 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use hovercraft_testkit::os::Output;
 use hovercraft_testkit::processes::OBSERVER;
 
 use crate::host_files::{ON_DISK, Shell};
 use crate::support::*;
 
-/// Leaves a committed line in `file`. Then one step adds another, creates /tmp/lost, and spins.
+/// One step that adds a line to `file`, creates /tmp/lost, and spins.
+const SPIN: &[u8] = b"echo lost >>file; echo >/tmp/lost; echo unsent; while :; do :; done\n";
+
+fn is_aborted(command: &Output) -> bool {
+    command.stdout.contains("was aborted") || command.stderr.contains("was aborted, but")
+}
+
+/// Leaves a committed line in `file`, and then sends [`SPIN`].
 fn spin(shell: &Shell) -> TcpStream {
     assert_eq!(shell.run("echo kept >file"), "");
     let mut client = connect(shell.address);
     assert_eq!(ask(&client, "echo ready\n", 1), "ready");
-    client
-        .write_all(b"echo lost >>file; echo >/tmp/lost; echo unsent; while :; do :; done\n")
-        .unwrap();
+    client.write_all(SPIN).unwrap();
     client
 }
 
@@ -48,6 +54,24 @@ fn hc29_the_limit_aborts_an_entry_also_for_a_replay_and_an_observer() {
 }
 
 #[test]
+fn hc29_only_a_forced_abort_goes_ahead_without_a_nodes_promise() {
+    let shell = Shell::prepared(Shell::builder([":"; 2]).config(ON_DISK).steady(), |_| {});
+    assert_eq!(shell.run("echo kept >file"), "");
+    let (mut client, behind) = (shell.quiesce(), shell.nodes.leader() % 3 + 1);
+    let server = shell.suspend(behind);
+    // That node stays in this entry, so the leader cannot know how fast it ends the next one.
+    assert_eq!(ask(&client, "echo earlier\n", 1), "earlier");
+    client.write_all(SPIN).unwrap();
+    let refusal = shell.nodes.ctl_until("server abort", |it| {
+        it.is_success() || it.stderr.contains(&format!("node {behind} has not ruled out"))
+    });
+    assert_eq!(refusal.code, Some(1));
+    shell.nodes.ctl_until("server abort --force", is_aborted);
+    drop(server);
+    assert_restarted(&shell, &client);
+}
+
+#[test]
 fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
     let shell = Shell::new([":"; 2], ON_DISK);
     let client = spin(&shell);
@@ -59,8 +83,6 @@ fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
     });
     shell.nodes.wait_for_log("proxy", "the server is busy with log entry");
     shell.power_cycle();
-    shell.nodes.ctl_until("server abort", |it| {
-        it.stdout.contains("was aborted") || it.stderr.contains("was aborted, but")
-    });
+    shell.nodes.ctl_until("server abort", is_aborted);
     assert_restarted(&shell, &client);
 }

@@ -1,7 +1,8 @@
 //! Runs the server's steps under the verdicts of the log (design HC29).
 //!
 //! Invariants:
-//! - T1. No result of a step that took longer than [`HOLD_AFTER`] leaves this module without a verdict.
+//! - T1. The result of a step leaves this module without a verdict only if the step took less than [`HOLD_AFTER`], the
+//!   node has a lease for it, and the arbiter was never consulted about it.
 //! - T2. An aborted step has the same result on a node that ended it, that was interrupted, and that never began it.
 
 use core::time::Duration;
@@ -9,7 +10,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 use std::{panic, thread};
 
-use hovercraft_types::steps::{Arbiter, HOLD_AFTER, Ruling, SlowStep, StepId};
+use hovercraft_types::steps::{Arbiter, HOLD_AFTER, LEASES_FROM, Ruling, SlowStep, StepId};
 use server_host::{CpuMeter, Instance, Interrupter, Step};
 use tracing::{info, warn};
 
@@ -60,6 +61,7 @@ impl Steps {
         let (index, number) = self.last;
         let mut slow = SlowStep::default();
         slow.id = (env.index(), if index == env.index() { number.saturating_add(1) } else { 0 });
+        slow.has_leases = env.version() >= LEASES_FROM;
         slow.limit = env.settings().server.abort_after;
         // Earlier snapshots lack it.
         if env.version() >= STEPS_FROM {
@@ -80,7 +82,8 @@ impl Steps {
                 ruling.is_some_and(|ruling| aborts(ruling, &server))
             };
             or_exit(instance.run_watched(env.log_time_us(), is_undoable, HOLD_AFTER, &mut look));
-            let ruling = watch.as_mut().map(|it| it.end(began.elapsed(), thread::sleep));
+            let ruling =
+                watch.as_mut().map(|it| it.end(began.elapsed(), env.log_time_us(), thread::sleep));
             let is_aborted = ruling.is_some_and(|ruling| aborts(ruling, &server));
             is_aborted.then(|| or_exit(instance.undo())).is_none()
         };
@@ -141,16 +144,18 @@ struct Watch<'a> {
     arbiter: &'a dyn Arbiter,
     slow: SlowStep,
     log_at: Duration,
+    /// Whether the node has promised to wait for the verdict.
+    is_held: bool,
 }
 
 impl<'a> Watch<'a> {
     fn new(arbiter: &'a dyn Arbiter, slow: SlowStep) -> Self {
-        Self { arbiter, slow, log_at: LOG_AFTER }
+        Self { arbiter, slow, log_at: LOG_AFTER, is_held: false }
     }
 
     /// The step still runs.
     fn look(&mut self, elapsed: Duration, cpu_time: Duration) -> Ruling {
-        (self.slow.elapsed, self.slow.cpu_time) = (elapsed, cpu_time);
+        (self.slow.elapsed, self.slow.cpu_time, self.is_held) = (elapsed, cpu_time, true);
         if elapsed >= self.log_at {
             self.log_at = 2 * elapsed;
             let advice = self.slow.obstacle.map_or_else(
@@ -169,10 +174,16 @@ impl<'a> Watch<'a> {
 
     /// The step has ended or was interrupted. This waits for its verdict if it needs one (T1).
     ///
-    /// The time decides, and not the number of looks. This thread may have been paused while the server ran.
-    fn end(&mut self, elapsed: Duration, mut sleep: impl FnMut(Duration)) -> Ruling {
+    /// The time counts even without a look. This thread may have been paused while the server ran.
+    fn end(
+        &mut self,
+        elapsed: Duration,
+        log_time_us: u64,
+        mut sleep: impl FnMut(Duration),
+    ) -> Ruling {
         (self.slow.elapsed, self.slow.has_ended) = (elapsed, true);
-        if elapsed < HOLD_AFTER {
+        let is_short = elapsed < HOLD_AFTER && !self.is_held;
+        if is_short && (!self.slow.has_leases || self.arbiter.may_use(self.slow.id, log_time_us)) {
             return Ruling::Keep;
         }
         let mut pause = PAUSE_MIN;
@@ -202,6 +213,8 @@ mod tests {
 
     use super::*;
 
+    const LEASED_US: u64 = 5;
+
     /// Gives its rulings from last to first, and records what it is told.
     #[derive(Debug, Default)]
     struct Script {
@@ -213,6 +226,10 @@ mod tests {
     impl Arbiter for Script {
         fn foresee(&self, _: StepId) -> Ruling {
             Ruling::Wait
+        }
+
+        fn may_use(&self, _: StepId, log_time_us: u64) -> bool {
+            log_time_us <= LEASED_US
         }
 
         fn consult(&self, step: &SlowStep) -> Ruling {
@@ -239,11 +256,27 @@ mod tests {
                 ..Script::default()
             };
             let (mut watch, mut pauses) = (Watch::new(&script, SlowStep::default()), 0);
-            assert_eq!(watch.end(HOLD_AFTER / 2, |_| pauses += 1), Ruling::Keep);
+            assert_eq!(watch.end(HOLD_AFTER / 2, 0, |_| pauses += 1), Ruling::Keep);
             assert_eq!((pauses, script.reports.lock().unwrap().len()), (0, 0));
-            assert_eq!(watch.end(HOLD_AFTER, |_| pauses += 1), verdict);
+            assert_eq!(watch.end(HOLD_AFTER, 0, |_| pauses += 1), verdict);
             assert!(pauses == 2 && script.reports.lock().unwrap().iter().all(|it| it.has_ended));
         }
+    }
+
+    #[test]
+    fn t1_a_short_step_waits_for_its_verdict_without_a_lease_or_after_a_promise() {
+        let end = |log_time_us, is_promised| {
+            let rulings = vec![Ruling::Abort, Ruling::Wait].into();
+            let (script, mut slow) = (Script { rulings, ..Script::default() }, SlowStep::default());
+            slow.has_leases = true;
+            let mut watch = Watch::new(&script, slow);
+            if is_promised {
+                watch.look(Duration::ZERO, Duration::ZERO);
+            }
+            watch.end(Duration::ZERO, log_time_us, |_| {})
+        };
+        assert_eq!(end(LEASED_US, false), Ruling::Keep);
+        assert_eq!([end(LEASED_US + 1, false), end(LEASED_US, true)], [Ruling::Abort; 2]);
     }
 
     #[test]

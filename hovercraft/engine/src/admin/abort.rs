@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft::replica::{Role, StepFate};
-use hovercraft_types::steps::ABORT_MIN;
+use hovercraft_types::steps::{ABORT_MIN, HOLD_AFTER};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
@@ -15,13 +15,15 @@ use crate::admin_client::responses::SlowEntry;
 use crate::control_plane::handle::{Handle, unavailable};
 use crate::http::metrics::describe;
 use crate::http::{Answer, Request, Status};
+use crate::service::steps::{AbortRequest, unconfirmed};
 
 /// How long a command waits for the verdict. The caller then retries.
 const WAIT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl Routes {
-    /// Aborts the slow step of the entry at `index`, and responds when this node has the verdict.
+    /// Aborts the slow step of the entry at `index`, and responds when this node has the verdict. With `force`, the
+    /// members need not confirm that they have not used the step.
     pub(super) fn abort(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
         let index = request.field("index").and_then(|it| it.parse().ok()).filter(|&it| it > 0);
@@ -32,6 +34,7 @@ impl Routes {
         if steps.first_version.get().is_none() {
             return refuse("this service cannot abort an entry");
         }
+        let wanted = AbortRequest { index, expires_at: end, is_forced: request.has("force") };
         loop {
             // The status comes first, because the entry is applied after its abort.
             let status = self.handle.view().map_err(unavailable)?.status;
@@ -53,19 +56,24 @@ impl Routes {
                 (Some(step), _) if step.cpu_time < ABORT_MIN => {
                     format!("it has used less than {ABORT_MIN:?} of CPU time")
                 }
+                (_, Some(StepFate::Unconfirmed(missing)))
+                    if !wanted.is_forced && Instant::now() >= end =>
+                {
+                    return refuse(&unconfirmed(missing));
+                }
                 _ => "the decision is not committed yet".to_owned(),
             };
             if Instant::now() >= end {
                 return Err(Answer::text(Status::ServiceUnavailable, &pending));
             }
-            steps.request_abort(index, end);
+            steps.request_abort(wanted);
             thread::sleep(PAUSE);
         }
     }
 }
 
 pub(super) fn slow_entry(handle: &Handle) -> Option<SlowEntry> {
-    let step = handle.plan().execution.steps.state().slow?;
+    let step = handle.plan().execution.steps.state().slow.filter(|it| it.elapsed >= HOLD_AFTER)?;
     let milliseconds = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
     let mut slow = SlowEntry::default();
     slow.index = step.id.0;
@@ -84,7 +92,7 @@ pub(super) fn encode(handle: &Handle, encoder: &mut DescriptorEncoder<'_>) -> fm
         return Ok(());
     }
     let help = "How long the server has been executing a slow entry, or 0";
-    let elapsed = steps.state().slow.unwrap_or_default().elapsed;
+    let elapsed = Duration::from_millis(slow_entry(handle).unwrap_or_default().elapsed_ms);
     describe(encoder, "service_server_slow_entry_seconds", help, MetricType::Gauge)?
         .encode_gauge(&elapsed.as_secs_f64())
 }

@@ -30,7 +30,7 @@ use super::destinations::Destinations;
 use super::link::{Mailbox, Shared, Turn};
 use super::progress;
 use super::questions::{
-    AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, RestoreView, View,
+    AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, RestoreView, View, decide,
 };
 use super::snapshot_io::SnapshotPort;
 use crate::access::{InForce, Publishing};
@@ -370,7 +370,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Restores(to) => _ = to.try_send(RestoreView::of(replica)),
         NetworkQuestion::Upload(to) => _ = to.try_send(replica.restores().1.upload.clone()),
         NetworkQuestion::Restore(it, to) => _ = to.try_send(replica.request_restore(now, &it)),
-        NetworkQuestion::Step(id, wish, to) => _ = to.try_send(replica.decide_step(now, id, wish)),
+        NetworkQuestion::Step(id, wish, to) => _ = to.try_send(decide(replica, now, id, wish)),
         NetworkQuestion::Verdicts(verdicts, to) => {
             replica.learn_verdicts(verdicts);
             let _ = to.try_send(());

@@ -16,7 +16,7 @@ use hovercraft::replica::{
 };
 use hovercraft::restore::{Operation, Upload};
 use hovercraft::snapshot::Taken;
-use hovercraft::verdict::{Position, Verdicts};
+use hovercraft::verdict::{Lease, Position, Verdicts};
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
 use hovercraft_health::of_replica::ProgressQuery;
 use r2p2::service::Snapshot;
@@ -63,8 +63,8 @@ pub(crate) enum NetworkQuestion {
     Upload(Sender<Option<Upload>>),
     /// Take a step of a restore. Replies with the index at which it is in force.
     Restore(Operation, Sender<Result<LogIndex, RestoreRefusal>>),
-    /// The service is in a slow step. Replies with what the log says about it.
-    Step(Position, StepWish, Sender<StepFate>),
+    /// The service holds a step. Replies with what the log says about it, and about the next ones.
+    Step(Position, StepWish, Sender<(StepFate, Verdicts)>),
     /// A snapshot that this node has fetched shows these verdicts. Acknowledged on receipt.
     Verdicts(Verdicts, Sender<()>),
     /// The node wants to stop. Replies whether it may.
@@ -143,6 +143,7 @@ pub(crate) struct View {
     pub(crate) suspicions: Suspicions,
     pub(crate) repair: RepairStatus,
     pub(crate) replay_floor: LogIndex,
+    pub(crate) lease: Option<Lease>,
 }
 
 impl View {
@@ -168,6 +169,7 @@ impl View {
             suspicions: replica.suspicions(now),
             repair: replica.repair_status(),
             replay_floor: replica.replay_floor(),
+            lease: replica.lease(),
         }
     }
 }
@@ -265,8 +267,18 @@ pub(crate) enum Wanted {
     No,
 }
 
+/// The reply to [`NetworkQuestion::Step`].
+pub(crate) fn decide(
+    replica: &mut Replica,
+    now: Duration,
+    step: Position,
+    wish: StepWish,
+) -> (StepFate, Verdicts) {
+    (replica.decide_step(now, step, wish), replica.verdicts_from(step))
+}
+
 impl Log for Asks<NetworkQuestion> {
-    fn decide(&self, step: Position, wish: StepWish) -> Option<StepFate> {
+    fn decide(&self, step: Position, wish: StepWish) -> Option<(StepFate, Verdicts)> {
         ask_about_step(self, |to| NetworkQuestion::Step(step, wish, to))
     }
 

@@ -264,6 +264,7 @@ impl Watch {
                     info!("the network thread responds again");
                 }
                 self.compare(&view);
+                view.lease.inspect(|&lease| handle.plan().execution.steps.set_lease(lease));
                 // `Upkeep` does both on every node and logs errors, but a comparison of states can delay it.
                 let _ = handle.mark_conflict(&view);
                 handle.follow_replay_floor(&view);

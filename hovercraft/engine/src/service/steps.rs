@@ -12,9 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
 use hovercraft::replica::{StepFate, StepWish};
-use hovercraft::verdict::{Position, Verdicts};
+use hovercraft::verdict::{Lease, Position, Verdicts};
 use hovercraft_types::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
-use raft_core::ids::LogIndex;
+use raft_core::ids::{LogIndex, NodeSet};
+use tracing::warn;
 
 use crate::access::InForce;
 
@@ -50,6 +51,29 @@ fn position((index, step): StepId) -> Position {
     Position::new(LogIndex::from_wire(index), step)
 }
 
+/// Why a step is not aborted, and the remedy. It follows the word "because".
+pub(crate) fn unconfirmed(missing: NodeSet) -> String {
+    let ids = Vec::from_iter(missing.iter().map(|id| id.number().to_string()));
+    let cause = match &ids[..] {
+        [] => "it began just after a node's restart, so the leader cannot rule out".to_owned(),
+        [id] => format!("node {id} has not ruled out"),
+        _ => format!("nodes {} have not ruled out", ids.join(", ")),
+    };
+    format!(
+        "{cause} that clients have its output. A node that was only slow or cut off does that when it is back, so try \
+         again. Otherwise `hovercraft-ctl server abort --force` accepts the risk (docs/operations/slow-entries.md)"
+    )
+}
+
+/// An operator's wish to abort.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AbortRequest {
+    pub(crate) index: u64,
+    pub(crate) expires_at: Instant,
+    /// Whether it needs no confirmation by the members.
+    pub(crate) is_forced: bool,
+}
+
 /// What the service, the admin endpoint and the disk threads share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct State {
@@ -59,8 +83,10 @@ pub(crate) struct State {
     pub(crate) fate: Option<StepFate>,
     /// The step's `elapsed` when its CPU time last rose, or when this node last tried to transfer leadership.
     advanced_at: Duration,
-    /// The entry that an operator wants aborted, and until when.
-    request: Option<(u64, Instant)>,
+    request: Option<AbortRequest>,
+    lease: Option<Lease>,
+    /// The last step whose missing confirmation was logged.
+    warned: StepId,
     /// The last entry in which this node has aborted a step.
     pub(crate) aborted: u64,
     /// The time that all kept steps have taken since this node started.
@@ -74,12 +100,14 @@ impl State {
         if self.slow.replace(*step).is_none_or(|old| step.cpu_time > old.cpu_time) {
             self.advanced_at = step.elapsed;
         }
-        let is_requested = self.request.is_some_and(|(index, end)| index == step.id.0 && now < end);
-        let is_unwanted = is_requested || step.limit.is_some_and(|limit| step.cpu_time >= limit);
+        let request = self.request.filter(|it| it.index == step.id.0 && now < it.expires_at);
+        let is_unwanted =
+            request.is_some() || step.limit.is_some_and(|limit| step.cpu_time >= limit);
         if step.has_ended {
             StepWish::Keep
         } else if is_unwanted && step.cpu_time >= ABORT_MIN {
-            StepWish::Abort
+            let needs_confirmation = step.has_leases && !request.is_some_and(|it| it.is_forced);
+            if needs_confirmation { StepWish::AbortIfConfirmed } else { StepWish::Abort }
         } else if step.elapsed >= self.advanced_at + STALLED_AFTER {
             self.advanced_at = step.elapsed;
             StepWish::HandOver
@@ -91,8 +119,8 @@ impl State {
 
 /// A running member's network half. Its methods return `None` if it has not answered within [`PATIENCE`].
 pub(crate) trait Log: Debug + Send + Sync {
-    /// What the log says about a slow step.
-    fn decide(&self, step: Position, wish: StepWish) -> Option<StepFate>;
+    /// What the log says about a held step, and about the next ones.
+    fn decide(&self, step: Position, wish: StepWish) -> Option<(StepFate, Verdicts)>;
 
     /// Passes the verdicts of a snapshot.
     fn learn(&self, verdicts: Verdicts) -> Option<()>;
@@ -108,6 +136,8 @@ pub(crate) struct Steps {
     /// A member's access list.
     pub(crate) access: OnceLock<Arc<InForce>>,
     state: Mutex<State>,
+    /// The verdicts that came with the last answer of the network half.
+    ahead: Mutex<Verdicts>,
 }
 
 // The released type `Plan` contains this and has both traits. A question to the log keeps no state across a panic.
@@ -123,9 +153,23 @@ impl Steps {
         *self.lock()
     }
 
-    /// Has a slow step of this entry aborted, if that becomes possible before `end`.
-    pub(crate) fn request_abort(&self, index: u64, end: Instant) {
-        self.lock().request = Some((index, end));
+    /// Has a slow step aborted, if that becomes possible before the request expires.
+    pub(crate) fn request_abort(&self, request: AbortRequest) {
+        self.lock().request = Some(request);
+    }
+
+    pub(crate) fn set_lease(&self, lease: Lease) {
+        self.lock().lease = Some(lease);
+    }
+
+    fn ahead(&self) -> MutexGuard<'_, Verdicts> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn ask(&self, id: StepId, wish: StepWish) -> Option<StepFate> {
+        let (fate, verdicts) = self.network.get()?.decide(position(id), wish)?;
+        *self.ahead() = verdicts;
+        Some(fate)
     }
 
     /// Ends a slow step without a verdict, because the network half stops.
@@ -149,6 +193,12 @@ impl Arbiter for Steps {
         }
     }
 
+    fn may_use(&self, id: StepId, log_time_us: u64) -> bool {
+        let step = position(id);
+        let is_leased = self.lock().lease.is_some_and(|it| it.covers(step.index(), log_time_us));
+        is_leased || self.ahead().is_aborted(step) == Some(false)
+    }
+
     fn consult(&self, step: &SlowStep) -> Ruling {
         let mut state = self.lock();
         let wish = state.wish(step, Instant::now());
@@ -158,10 +208,15 @@ impl Arbiter for Steps {
             Some(StepFate::Kept | StepFate::Aborted) => fate,
             _ if step.obstacle.is_some() => Some(StepFate::Kept),
             _ if is_stopping => None,
-            _ => self.network.get().and_then(|log| log.decide(position(step.id), wish)),
+            _ => self.ask(step.id, wish),
         };
         let mut state = self.lock();
         state.fate = fate;
+        if let Some(StepFate::Unconfirmed(missing)) = fate
+            && core::mem::replace(&mut state.warned, step.id) != step.id
+        {
+            warn!(index = step.id.0, "the entry is not aborted, because {}", unconfirmed(missing));
+        }
         match fate {
             Some(StepFate::Aborted) => {
                 state.aborted = step.id.0;
@@ -230,12 +285,26 @@ mod tests {
     #[test]
     fn hc29_a_request_waits_for_the_least_cpu_time_and_expires() {
         let now = Instant::now();
-        let state = &mut State { request: Some((7, now + SECOND)), ..State::default() };
+        let request = AbortRequest { index: 7, expires_at: now + SECOND, is_forced: false };
+        let state = &mut State { request: Some(request), ..State::default() };
         assert_eq!(state.wish(&step(9, 1, None), now), StepWish::Nothing);
         assert_eq!(state.wish(&step(9, 2, None), now), StepWish::Abort);
         assert_eq!(state.wish(&step(9, 2, None), now + SECOND), StepWish::Nothing);
-        state.request = Some((6, now + SECOND));
+        state.request = Some(AbortRequest { index: 6, ..request });
         assert_eq!(state.wish(&step(9, 2, None), now), StepWish::Nothing, "another entry");
+    }
+
+    #[test]
+    fn hc29_only_a_forced_request_needs_no_confirmation() {
+        let (now, mut slow) = (Instant::now(), step(9, 3, Some(3)));
+        slow.has_leases = true;
+        let request =
+            |index, is_forced| AbortRequest { index, expires_at: now + SECOND, is_forced };
+        let wishes =
+            [None, Some(request(7, false)), Some(request(6, true)), Some(request(7, true))]
+                .map(|request| State { request, ..State::default() }.wish(&slow, now));
+        assert_eq!(wishes[..3], [StepWish::AbortIfConfirmed; 3]);
+        assert_eq!(wishes[3], StepWish::Abort);
     }
 
     #[test]
@@ -254,6 +323,7 @@ mod tests {
         let replayed = replaying(verdicts, || [(7, 0), (7, 1), (8, 0)].map(|it| steps.foresee(it)));
         assert_eq!(replayed, [Ruling::Keep, Ruling::Abort, Ruling::Keep]);
         assert_eq!(steps.foresee((7, 1)), Ruling::Wait);
+        assert!(!steps.may_use((7, 1), 0), "it has no lease");
         assert_eq!(steps.consult(&step(1, 1, None)), Ruling::Wait);
         steps.stop();
         assert_eq!(steps.consult(&step(1, 1, None)), Ruling::Stop);

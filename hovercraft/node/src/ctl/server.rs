@@ -90,6 +90,9 @@ pub(super) enum ServerCommand {
     /// nothing is lost that it has written and acknowledged. The entry must have used 2 s of CPU time, and the command
     /// waits for that. It changes nothing if the entry ends first.
     Abort {
+        /// Abort even if a node cannot confirm that clients have no output of the entry. That can take back a reply
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         patience: Timeouts,
     },
@@ -158,8 +161,8 @@ pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
         ServerCommand::Put(args) => operations::put(cli, &target, args),
         ServerCommand::Signal { signal } => operations::signal(cli, &target, *signal),
         ServerCommand::Export(args) => export::from_cluster(cli, args),
-        ServerCommand::Abort { patience } => {
-            abort::run(cli, &target, patience.or(abort::DEFAULT_TIMEOUT))
+        ServerCommand::Abort { force, patience } => {
+            abort::run(cli, &target, *force, patience.or(abort::DEFAULT_TIMEOUT))
         }
         // They ran before a cluster file was read.
         ServerCommand::Try(_) | ServerCommand::Image(_) => Ok(WRONG),

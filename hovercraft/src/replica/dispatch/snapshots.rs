@@ -69,6 +69,7 @@ impl Replica {
         if !planted::is(Plant::R13) {
             self.dispatch.dispatched = install.index;
         }
+        self.miss_leases(install.stamp_us);
         self.command(Command::Install(Box::new(install)));
     }
 

@@ -74,7 +74,10 @@ impl Replica {
         body: &[u8],
     ) {
         let kind = match what {
-            ServiceEntry::Tick => EventKind::Tick,
+            ServiceEntry::Tick => {
+                self.note_leases((index, stamp_us), number);
+                EventKind::Tick
+            }
             ServiceEntry::Configure => {
                 EventKind::Configure { body: body.to_vec(), is_undoable: number & UNDOABLE != 0 }
             }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `configure.rs` | entries that set the version and the settings (HC23a) |
 //! | `events.rs` | commands for callers, sessions, ticks and configurations (HC23b) |
+//! | `leases.rs` | which members may use a step without a verdict (HC29d) |
 //! | `permissions.rs` | whether a caller may operate (HC16f) |
 //! | `steps.rs` | verdicts on slow steps, and the renewal of sessions during a backlog (HC29) |
 //! | `ticks.rs` | entries that advance log time for timers and sessions (HC23c) |
@@ -18,14 +19,17 @@ use raft_core::ids::{LogIndex, Term};
 
 use super::{Replica, Stage};
 use crate::entry::{ServiceEntry, UNDOABLE};
+use crate::verdict::Verdict;
 
 mod configure;
 mod events;
+mod leases;
 mod permissions;
 mod steps;
 mod ticks;
 
 pub use configure::ConfigureError;
+use leases::Leases;
 pub(super) use permissions::Callers;
 use steps::Steps;
 pub use steps::{StepFate, StepWish};
@@ -62,6 +66,7 @@ pub(super) struct Machine {
     /// When the next tick is due.
     tick_at: Instant,
     steps: Steps,
+    leases: Box<Leases>,
 }
 
 /// An entry that this node appended as leader.
@@ -94,6 +99,7 @@ impl Machine {
             ticked: Appended::default(),
             tick_at: Instant::MAX,
             steps: Steps::new(),
+            leases: Box::default(),
         }
     }
 
@@ -256,7 +262,8 @@ impl Replica {
             return self.dispatch_without_log(now, what, body);
         }
         if what == ServiceEntry::Tick && self.has_steps() {
-            return self.append_verdict(now, self.keep_applied());
+            let lessees = self.next_lessees();
+            return self.append_verdict(now, Verdict { lessees, ..self.keep_applied() });
         }
         if what == ServiceEntry::Configure
             && self.machine.can_undo_change()

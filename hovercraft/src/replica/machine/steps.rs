@@ -2,15 +2,17 @@
 //!
 //! Invariants:
 //! - E1. A node acts only on a committed verdict, or on what another member's snapshot shows.
-//! - E2. A leader aborts no step whose entry a member has applied.
+//! - E2. A leader aborts no step whose entry a member has applied. [`StepWish::AbortIfConfirmed`] also waits for the
+//!   promises of all members that may have used the step (`leases.rs`).
 //! - E3. An observer never gets an entry with an aborted step. It takes a snapshot instead.
 
 use core::time::Duration;
 
 use r2p2::Instant;
-use raft_core::ids::LogIndex;
+use raft_core::entry::Entry;
+use raft_core::ids::{LogIndex, NodeSet};
 
-use crate::entry::ServiceEntry;
+use crate::entry::{Request, ServiceEntry};
 use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::verdict::{Position, Verdict, Verdicts};
@@ -21,6 +23,9 @@ pub(super) const SETTLE_AFTER: Duration = Duration::from_millis(100);
 /// The checks for a backlog per `limits.session_expiry`. A backlog is found within two of them.
 const CHECKS: u32 = 8;
 
+/// The most entries whose verdicts one question collects.
+const READ_AHEAD: u64 = 16_384;
+
 /// What a node would like to happen to its slow step. Only the leader's wish has an effect.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -29,10 +34,18 @@ pub enum StepWish {
     Nothing,
     /// The step has ended on this node.
     Keep,
-    /// The step has computed for so long that no node can have ended it without a verdict.
+    /// Abort the step, on the assumption that no node has ended it without a verdict.
     Abort,
     /// The step does not advance on this node, so another member should decide it.
     HandOver,
+    /// Abort the step if the members confirm that none has used it.
+    AbortIfConfirmed,
+}
+
+impl StepWish {
+    fn is_abort(self) -> bool {
+        matches!(self, Self::Abort | Self::AbortIfConfirmed)
+    }
 }
 
 /// What is known about a slow step.
@@ -47,6 +60,8 @@ pub enum StepFate {
     Kept,
     /// The step must be undone.
     Aborted,
+    /// No verdict is committed, and these members may have used the step (E2). An empty set means any member.
+    Unconfirmed(NodeSet),
 }
 
 #[derive(Clone, Debug)]
@@ -93,10 +108,11 @@ impl Replica {
         self.machine.steps.learned = verdicts;
     }
 
-    /// The fate of the step that the service is executing. Call it repeatedly until there is a verdict.
+    /// The fate of the step that the service is executing. Call it repeatedly until there is a verdict. The first call
+    /// promises that the service waits for that.
     pub fn decide_step(&mut self, now: Instant, step: Position, wish: StepWish) -> StepFate {
         let is_aborted = if self.is_alone() {
-            let aborts = wish == StepWish::Abort && !step.is_end();
+            let aborts = wish.is_abort() && !step.is_end();
             (aborts || wish == StepWish::Keep).then_some(aborts)
         } else {
             let learned = self.machine.steps.learned.is_aborted(step);
@@ -110,16 +126,37 @@ impl Replica {
                 StepFate::Aborted
             }
             Some(false) => StepFate::Kept,
-            None if self.is_alone() || !self.leads() => StepFate::Undecided,
-            None => self.follow_wish(now, step, wish),
+            None if self.is_alone() => StepFate::Undecided,
+            None => {
+                self.promise(now, step);
+                if self.leads() { self.follow_wish(now, step, wish) } else { StepFate::Undecided }
+            }
         }
     }
 
-    /// Whether the first verdict up to `end` that reaches the step aborts it. The search ends at a gap in the log.
-    fn find_verdict(&self, step: Position, end: LogIndex) -> Option<bool> {
+    /// Committed verdicts on this step and the next ones. A node without a lease then need not ask about each.
+    #[must_use]
+    pub fn verdicts_from(&self, step: Position) -> Verdicts {
+        let end = self.core.commit().min(step.index().plus(READ_AHEAD));
+        let mut verdicts = Verdicts::new(step..=Position::default(), Vec::new());
+        self.entries_after(step, end).filter_map(Verdict::in_entry).for_each(|it| verdicts.add(it));
+        verdicts
+    }
+
+    /// The entries from the one after the step's up to `end`, or up to a gap in the log.
+    pub(super) fn entries_after(
+        &self,
+        step: Position,
+        end: LogIndex,
+    ) -> impl Iterator<Item = &Entry<Request>> {
         let indexes = (step.index().to_wire() + 1..=end.to_wire()).map(LogIndex::from_wire);
-        let entries = indexes.map_while(|index| self.core.entry(index));
-        entries.filter_map(Verdict::in_entry).find_map(|verdict| verdict.aborts_step(step))
+        indexes.map_while(|index| self.core.entry(index))
+    }
+
+    /// Whether the first verdict up to `end` that reaches the step aborts it.
+    fn find_verdict(&self, step: Position, end: LogIndex) -> Option<bool> {
+        let mut verdicts = self.entries_after(step, end).filter_map(Verdict::in_entry);
+        verdicts.find_map(|verdict| verdict.aborts_step(step))
     }
 
     fn follow_wish(&mut self, now: Instant, step: Position, wish: StepWish) -> StepFate {
@@ -129,11 +166,15 @@ impl Replica {
         // Until then, this leader has not heard a majority's applied indexes.
         let is_informed = self.core.first_of_term().is_some_and(|it| it <= self.core.commit());
         let has_ended = self.ordering.repliers().furthest() >= step.index();
-        let aborts = match wish {
-            StepWish::Keep => false,
-            StepWish::Abort if has_ended => return StepFate::EndedElsewhere,
-            StepWish::Abort if is_informed && !step.is_end() => true,
-            StepWish::HandOver if is_informed => {
+        // The confirmation comes before any wish to abort, so that later failures do not prevent one.
+        let may_abort = self.has_leases() && wish != StepWish::Keep && !step.is_end();
+        let confirmed = if may_abort { self.confirm(now, step) } else { Err(NodeSet::EMPTY) };
+        let aborts = match (wish, confirmed) {
+            (StepWish::Keep, _) => false,
+            _ if wish.is_abort() && has_ended => return StepFate::EndedElsewhere,
+            (StepWish::AbortIfConfirmed, Err(missing)) => return StepFate::Unconfirmed(missing),
+            _ if wish.is_abort() && is_informed && !step.is_end() => true,
+            (StepWish::HandOver, _) if is_informed => {
                 self.hand_leadership_over(now, None);
                 return StepFate::Undecided;
             }

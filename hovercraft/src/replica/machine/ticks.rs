@@ -8,6 +8,7 @@ use core::time::Duration;
 use r2p2::Instant;
 
 use super::Appended;
+use super::leases::RENEW_AFTER;
 use super::steps::SETTLE_AFTER;
 use crate::entry::ServiceEntry;
 use crate::log_time::micros;
@@ -55,8 +56,8 @@ impl Replica {
         }
         let has_new_entries = settles && self.dispatch.applied() > last.index;
         // HC7e: a new leader counts at most two windows since the last entry, so idle time must be in the log.
-        let period =
-            limits.plain_window.min(if has_new_entries { SETTLE_AFTER } else { Duration::MAX });
+        let idle = if settles && self.has_leases() { RENEW_AFTER } else { Duration::MAX };
+        let period = limits.plain_window.min(if has_new_entries { SETTLE_AFTER } else { idle });
         let periodic_us = last.value.saturating_add(micros(period));
         let expiry_us = status.has_sessions.then(|| self.dispatch.table().next_expiry_us(limits));
         [status.next_timer_us, expiry_us.flatten(), Some(periodic_us)].into_iter().flatten().min()

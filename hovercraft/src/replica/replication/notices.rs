@@ -93,6 +93,7 @@ impl Replica {
                 self.on_relay(now, from, host);
             }
             Notice::RolledBack(notice) => return self.on_rolled_back(now, head.sender, notice),
+            Notice::Holds(step) => self.note_promise(head.sender, step),
             Notice::ReadQuery(number) => self.on_read_query(now, from, number),
             Notice::ReadReply(reply) => self.on_read_reply(now, head, reply),
             Notice::RetryQuery(query) => self.on_retry_query(now, from, query),

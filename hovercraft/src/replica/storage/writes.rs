@@ -32,6 +32,7 @@ impl Replica {
     /// `starts` must increase with each run of an incarnation.
     pub fn keep_on_disk(&mut self, starts: u64) {
         self.storage.resumed_to = self.core.last_index();
+        self.inherit_leases();
         self.core.set_volatile(false);
         self.encoder.keep_on_disk();
         self.catch_up.count_streams_from(starts);

@@ -62,6 +62,7 @@ fn view(role: Role, leader: Option<u8>) -> View {
     View {
         repair: hovercraft::replica::RepairStatus::default(),
         replay_floor: LogIndex::ZERO,
+        lease: None,
         is_founder: false,
         limits: hovercraft::limits::Limits::default(),
         log_end: Default::default(),

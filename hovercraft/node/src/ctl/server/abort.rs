@@ -52,9 +52,14 @@ pub(super) fn is_busy(why: &str) -> bool {
     why.starts_with("busy ")
 }
 
-pub(super) fn run(cli: &Context<'_>, target: &Target, timeout: Duration) -> Result<u8, Failure> {
+pub(super) fn run(
+    cli: &Context<'_>,
+    target: &Target,
+    force: bool,
+    timeout: Duration,
+) -> Result<u8, Failure> {
     let end = Instant::now() + timeout;
-    let index = decide(cli, end)?;
+    let index = decide(cli, force, end)?;
     let late = |why: &dyn core::fmt::Display| {
         (LATE, format!("entry {index} was aborted, but {why}. See `hovercraft-ctl server status`"))
     };
@@ -80,7 +85,8 @@ pub(super) fn run(cli: &Context<'_>, target: &Target, timeout: Duration) -> Resu
 }
 
 /// Has the entry aborted that the leader is busy with now, under whichever leader. Returns its index.
-fn decide(cli: &Context<'_>, end: Instant) -> Result<u64, Failure> {
+fn decide(cli: &Context<'_>, force: bool, end: Instant) -> Result<u64, Failure> {
+    let flag = if force { "&force" } else { "" };
     let (mut chosen, search_end) = (None, Instant::now() + SEARCH);
     // A node does not report a slow entry while it copies a large host file for it. So the search also lasts until the
     // leader has applied the log as it was at first.
@@ -97,7 +103,7 @@ fn decide(cli: &Context<'_>, end: Instant) -> Result<u64, Failure> {
                 if chosen.is_none() {
                     chosen = slow_entry(at, cli.timeout)?.map(|it| it.index);
                 }
-                let path = |index| format!("/service/abort?index={index}");
+                let path = |index| format!("/service/abort?index={index}{flag}");
                 chosen
                     .map(|it| command(at, cli.timeout, cli.keys.as_ref(), &path(it)).map(|_| it))
                     .transpose()

@@ -14,7 +14,10 @@ use crate::outbox::Output;
 use crate::replica::fixtures::{request, settings};
 use crate::replica::{Arrival, Mode};
 use crate::ring::Command;
+use crate::verdict::Confirmation;
 use crate::wire::{self, MemberAddress};
+
+mod leases;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -22,10 +25,16 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 struct Node {
     replica: Replica,
     commands: VecDeque<Command>,
-    /// What it wishes for a write. With `None`, it ends the write without a verdict.
+    /// What it wishes for a write. With `None`, it ends the write at once, and uses it if it may.
     wish: Option<StepWish>,
     fate: Option<StepFate>,
     is_cut_off: bool,
+    /// Whether only the messages from it are lost.
+    is_mute: bool,
+    /// Whether it has used a write without a verdict.
+    has_used: bool,
+    /// Whether it becomes mute at that moment, so that the leader never learns of it.
+    falls_silent: bool,
 }
 
 struct Cluster {
@@ -42,16 +51,21 @@ impl Node {
         self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
         while let Some(command) = self.commands.front() {
             let applied = command.entry_index().unwrap_or_default();
-            if let (Command::Execute(_), Some(wish)) = (command, self.wish) {
-                let fate = self.fate.insert(self.replica.decide_step(
-                    now,
-                    Position::new(applied, 0),
-                    wish,
-                ));
+            let step = Position::new(applied, 0);
+            let is_leased = || {
+                let lease = self.replica.lease().zip(self.replica.stamp_of(step));
+                lease.is_some_and(|(lease, stamp_us)| lease.covers(applied, stamp_us))
+            };
+            let needs_verdict = || self.replica.has_leases() && !is_leased();
+            let wish = self.wish.or_else(|| needs_verdict().then_some(StepWish::Keep));
+            if let (Command::Execute(_), Some(wish)) = (command, wish) {
+                let fate = self.fate.insert(self.replica.decide_step(now, step, wish));
                 if !matches!(fate, StepFate::Kept | StepFate::Aborted) {
                     return;
                 }
             }
+            self.has_used |= matches!(command, Command::Execute(_)) && wish.is_none();
+            self.is_mute |= self.has_used && self.falls_silent;
             self.commands.pop_front();
             self.replica.completed(now, Completion { commands: 1, applied, stopped: false });
         }
@@ -60,6 +74,10 @@ impl Node {
 
 impl Cluster {
     fn new(count: u8, mode: Mode) -> Self {
+        Self::of_version(3, count, mode)
+    }
+
+    fn of_version(version: u16, count: u8, mode: Mode) -> Self {
         let now = Duration::from_secs(1);
         let ids = || NodeId::all().take(count.into());
         let node = |me: NodeId| {
@@ -74,12 +92,22 @@ impl Cluster {
             settings.group.addresses = ids().map(member).collect();
             settings.group.limits.session_expiry = Duration::from_secs(10);
             let (mut replica, mut status) = (Replica::new(settings, now), MachineStatus::default());
-            replica.machine.support = Some(Support::new(3..=3, false));
-            (replica.machine.first_version, status.version) = (3, 3);
+            replica.machine.support = Some(Support::new(version..=version, false));
+            (replica.machine.first_version, status.version) = (version, version);
             replica.set_machine_status(status);
             replica.enable_steps(3);
             let wish = Some(StepWish::Nothing);
-            Node { replica, commands: VecDeque::new(), wish, fate: None, is_cut_off: false }
+            let commands = VecDeque::new();
+            Node {
+                replica,
+                commands,
+                wish,
+                fate: None,
+                is_cut_off: false,
+                is_mute: false,
+                has_used: false,
+                falls_silent: false,
+            }
         };
         let mut cluster = Self { nodes: ids().map(node).collect(), now };
         cluster.run(500);
@@ -130,7 +158,7 @@ impl Cluster {
                 Output::Command(_) => unreachable!("they were moved"),
             }
         }
-        let is_cut_off = node.is_cut_off;
+        let is_cut_off = node.is_cut_off || node.is_mute;
         for (to, bytes) in &sent {
             let receivers = self.nodes.iter_mut().enumerate().filter(|(at, _)| address(*at) == *to);
             for (_, other) in receivers.filter(|(_, it)| !is_cut_off && !it.is_cut_off) {
@@ -159,14 +187,19 @@ fn hc29_a_verdict_has_the_documented_bits() {
     let position = Position::new(LogIndex::from_wire(0x0102), 3);
     assert_eq!(Verdict::keep(position).to_number(), 0x8003_0000_0000_0102);
     assert_eq!(
-        Verdict { position, aborts: true, renews: false }.to_number(),
+        Verdict { aborts: true, ..Verdict::keep(position) }.to_number(),
         0xC003_0000_0000_0102
     );
     let position = Position::end_of(LogIndex::from_wire(5));
     assert_eq!(
-        Verdict { position, aborts: false, renews: true }.to_number(),
+        Verdict { renews: true, ..Verdict::keep(position) }.to_number(),
         0xBFFF_0000_0000_0005
     );
+    let leasing = Verdict { lessees: NodeSet::from_wire(0x8006), ..Verdict::keep(position) };
+    assert_eq!(leasing.to_number(), 0x6001_8000_0000_0005);
+    assert_eq!(Verdict::from_number(0x6001_8000_0000_0005), Some(leasing));
+    assert_eq!(Confirmation(Position::new(position.index(), 3)).to_number(), 0x2003_0000_0000_0005);
+    assert_eq!(Verdict::from_number(0x2003_0000_0000_0005), None);
 }
 
 #[test]

@@ -1,0 +1,166 @@
+//! Leases: which members may use a short step without a verdict, and which of them have promised not to (design HC29d).
+//!
+//! A lease is measured in the timestamps of committed entries. All nodes therefore agree on the entries that it covers,
+//! whatever their clocks do.
+//!
+//! Invariants:
+//! - L1. A node uses a lease only for entries after the tick that grants it, and only when that tick is on its disk.
+//! - L2. A node promises to hold a step only if no earlier process of its incarnation can have used that step.
+//! - L3. A promise outlives a restart. It is given only for an entry on disk, and a new process has no lease for those.
+//! - L4. A leader that has not seen all ticks whose leases may cover an entry confirms none of its steps.
+
+use core::time::Duration;
+
+use hovercraft_types::steps::{HOLD_AFTER, LEASES_FROM};
+use r2p2::Instant;
+use raft_core::entry::Payload;
+use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
+
+use crate::entry::ServiceEntry;
+use crate::log_time::micros;
+use crate::replica::Replica;
+use crate::verdict::{Confirmation, Lease, Position, Verdict};
+use crate::wire::Notice;
+
+/// A lease covers this much log time. A member that has failed prevents aborts for no longer.
+pub(super) const LEASE: Duration = Duration::from_secs(3);
+
+/// The longest time between two ticks, so that a lease is renewed before it ends.
+pub(super) const RENEW_AFTER: Duration = Duration::from_secs(1);
+
+const NODES: usize = NodeId::MAX_NODES as usize;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Leases {
+    /// For each ID, the last incarnation with a lease, and the end of that lease.
+    granted: [Option<(Member, u64)>; NODES],
+    /// Leases that `granted` lacks may cover the entries up to this timestamp (L4).
+    unknown_until_us: u64,
+    /// An earlier process may have had a lease up to this timestamp (L2).
+    inherited_until_us: u64,
+    /// This node's lease, and the last tick that has extended it.
+    own: Option<(Lease, LogIndex)>,
+    /// For each ID, the last step that it has promised to hold.
+    promised: [Option<(Member, Position)>; NODES],
+    /// When this node may repeat its promise.
+    promise_at: Instant,
+}
+
+fn end_us(stamp_us: u64) -> u64 {
+    stamp_us.saturating_add(micros(LEASE))
+}
+
+impl Replica {
+    /// Whether the version in force has leases.
+    pub(super) fn has_leases(&self) -> bool {
+        self.has_steps() && self.machine.status.version >= LEASES_FROM
+    }
+
+    /// The entries whose short steps this node may use without a verdict. An earlier result stays valid.
+    #[must_use]
+    pub fn lease(&self) -> Option<Lease> {
+        if self.is_alone() {
+            return Some(Lease::UNLIMITED);
+        }
+        let (lease, _) = self.machine.leases.own.filter(|it| it.1 <= self.core.durable())?; // L1
+        Some(Lease { after: lease.after.max(self.storage.resumed_to()), ..lease }) // L3
+    }
+
+    /// The voters that this leader's next tick gives a lease.
+    pub(super) fn next_lessees(&self) -> NodeSet {
+        if !self.has_leases() {
+            return NodeSet::EMPTY;
+        }
+        self.peers_that(|peer| peer.is_voter && peer.keeps_up())
+    }
+
+    /// Notes the leases of a committed tick.
+    pub(super) fn note_leases(&mut self, (index, stamp_us): (LogIndex, u64), number: u64) {
+        let lessees = Verdict::from_number(number).map_or(NodeSet::EMPTY, |it| it.lessees);
+        let (leases, until_us) = (&mut self.machine.leases, end_us(stamp_us));
+        for id in lessees.iter() {
+            let Some(member) = self.core.configuration_at(index).incarnation_of(id) else {
+                continue;
+            };
+            if let Some((old, old_us)) = leases.granted[id.place()].replace((member, until_us))
+                && old != member
+            {
+                leases.unknown_until_us = leases.unknown_until_us.max(old_us);
+            }
+            if member == self.core.me() {
+                let running = leases.own.filter(|(lease, _)| lease.until_us >= stamp_us);
+                let after = running.map_or(index, |(lease, _)| lease.after);
+                leases.own = Some((Lease { after, until_us }, index));
+            }
+        }
+    }
+
+    /// Notes that a snapshot replaces the ticks up to this timestamp (L4).
+    pub(in crate::replica) fn miss_leases(&mut self, stamp_us: u64) {
+        let unknown_us = &mut self.machine.leases.unknown_until_us;
+        *unknown_us = end_us(stamp_us).max(*unknown_us);
+    }
+
+    /// Notes that the log so far comes from an earlier process (L2).
+    pub(in crate::replica) fn inherit_leases(&mut self) {
+        if self.core.last_index() > LogIndex::ZERO {
+            self.machine.leases.inherited_until_us = end_us(self.meta.last_stamp().stamp_us);
+        }
+    }
+
+    pub(super) fn stamp_of(&self, step: Position) -> Option<u64> {
+        let Payload::Command(request) = self.core.entry(step.index())?.payload else { return None };
+        Some(request.stamp_us)
+    }
+
+    /// Tells the leader that the service waits for the verdict on this step.
+    pub(super) fn promise(&mut self, now: Instant, step: Position) {
+        let inherited_us = self.machine.leases.inherited_until_us;
+        let is_first = self.stamp_of(step).is_some_and(|stamp_us| stamp_us > inherited_us); // L2
+        if !self.has_leases() || !is_first || step.index() > self.core.durable() {
+            return; // L3
+        }
+        self.note_promise(self.core.me(), step);
+        if let Some(leader) = self.core.leader().filter(|_| !self.leads())
+            && now >= self.machine.leases.promise_at
+        {
+            self.machine.leases.promise_at = now + HOLD_AFTER / 2;
+            self.send_notice(now, leader, Notice::Holds(step));
+        }
+    }
+
+    /// A promise stays true, so its term and its age do not matter.
+    pub(in crate::replica) fn note_promise(&mut self, member: Member, step: Position) {
+        let promised = &mut self.machine.leases.promised[member.id.place()];
+        if promised.is_none_or(|(old, old_step)| old != member || old_step < step) {
+            *promised = Some((member, step));
+        }
+    }
+
+    /// Has the log confirm that no node uses this step without a verdict. An error names the lessees that have not
+    /// promised that. It is empty if they are unknown (L4).
+    pub(super) fn confirm(&mut self, now: Instant, step: Position) -> Result<(), NodeSet> {
+        let later = self.entries_after(step, self.core.last_index());
+        if later.filter_map(Confirmation::in_entry).any(|it| it.0 == step) {
+            return Ok(());
+        }
+        let leases = &self.machine.leases;
+        let stamp_us = self.stamp_of(step).filter(|&it| it > leases.unknown_until_us);
+        let stamp_us = stamp_us.ok_or(NodeSet::EMPTY)?;
+        let mut missing = NodeSet::EMPTY;
+        for &(member, until_us) in leases.granted.iter().flatten() {
+            if until_us >= stamp_us && leases.promised[member.id.place()] != Some((member, step)) {
+                missing.insert(member.id);
+            }
+        }
+        if !missing.is_empty() {
+            return Err(missing);
+        }
+        let number = Confirmation(step).to_number();
+        if self.append_numbered(now, &[], ServiceEntry::Tick as u16, number).is_ok() {
+            self.core.end_burst(now);
+            self.drain_core(now, now);
+        }
+        Ok(())
+    }
+}
