@@ -36,6 +36,22 @@ fn assert_restarted(shell: &Shell, client: &TcpStream) {
 }
 
 #[test]
+fn retries_during_a_slow_entry_cause_no_warning_about_routes() {
+    let shell = Shell::prepared(Shell::builder([":"; 2]), |_| {});
+    let mut client = shell.quiesce();
+    let [leader, others @ ..] = [0, 1, 2].map(|it| (shell.nodes.leader() + it - 1) % 3 + 1);
+    let (first, later) = (shell.suspend(leader), others.map(|id| shell.suspend(id)));
+    let warnings = || (1..=3).map(|id| shell.nodes.log(id).matches("firewalls").count()).sum::<usize>();
+    let before = warnings();
+    client.write_all(b"echo late\n").unwrap();
+    shell.nodes.wait_for_metric(leader, "service_server_slow_entry_seconds", |it| it >= 3.0);
+    drop((first, later));
+    assert_eq!(ask(&client, "", 1), "late");
+    shell.run(":");
+    assert_eq!(warnings(), before);
+}
+
+#[test]
 fn hc29_the_limit_aborts_an_entry_also_for_a_replay_and_an_observer() {
     let shell = Shell::new([":"; 2], ON_DISK);
     shell.nodes.edit("ports: [7000]", r#"ports: [7000], abort_after: "2s""#);
@@ -82,6 +98,11 @@ fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
         it.stdout.contains("busy with entry") && it.code == Some(1)
     });
     shell.nodes.wait_for_log("proxy", "the server is busy with log entry");
+    shell.nodes.ctl_until("status", |it| it.is_success());
+    for id in 1..=3 {
+        let status = wait_for("/status", || shell.nodes.report(id));
+        assert!(status.applied < status.commit && status.counters.application["executed"] > 0);
+    }
     shell.power_cycle();
     shell.nodes.ctl_until("server abort", is_aborted);
     assert_restarted(&shell, &client);

@@ -111,7 +111,7 @@ impl Notices {
         noticed.machine = service.as_ref().and_then(|service| service.machine.clone());
         noticed.slow_entry = super::abort::slow_entry(handle);
         noticed.repairs = handle.boards().divergence.repairs();
-        let progress = crate::data_path::progress::published(&handle.boards().network.read());
+        let progress = handle.progress_to_report(&handle.boards().network.read());
         noticed.rerouted_hosts = progress.rerouted_hosts.into();
         noticed.narrow_paths = progress.narrow_paths.iter().map(NodeId::number).collect();
         noticed.stale_observers = shipping.stale_observers.list();

@@ -220,7 +220,11 @@ impl Handle {
     /// [`AskError`] if one of its threads does not reply.
     pub fn totals(&self) -> Result<Totals, AskError> {
         let network = self.ask_network(NetworkQuestion::Totals)?;
-        let application = self.ask_application(ApplicationQuestion::Totals)?;
+        // A slow step is no failure. Questions would also fill the thread's mailbox meanwhile.
+        let published = || self.is_in_slow_step().then(|| self.boards().application.totals());
+        let ask = || self.ask_application(ApplicationQuestion::Totals);
+        let application =
+            published().map_or_else(|| ask().or_else(|error| published().ok_or(error)), Ok)?;
         let mut totals = totals(&network, &application);
         totals.backend.extend(self.boards().kernel.get().into_iter().flat_map(Kernel::numbers));
         totals.backend.extend(self.boards().rdma.get().into_iter().flat_map(Connections::paths));

@@ -4,11 +4,13 @@ use core::time::Duration;
 use std::sync::atomic::Ordering::Relaxed;
 
 use hovercraft::replica::Gauges;
+use hovercraft::replica::Progress;
 use hovercraft_config::Idle;
 use hovercraft_health::readiness::{Vitals, Work};
+use hovercraft_types::steps::HOLD_AFTER;
 
 use super::handle::Handle;
-use crate::data_path::board::Board;
+use crate::data_path::board::{Board, Numbers};
 use crate::data_path::progress;
 use crate::os::aborts;
 
@@ -64,6 +66,28 @@ impl Handle {
         }
         let read = || execution.is_reading.load(Relaxed).then_some(Work::Read);
         execution.entry().map(Work::Entry).or_else(read)
+    }
+
+    /// Whether a service with steps has been executing one entry for a while (HC29).
+    pub(crate) fn is_in_slow_step(&self) -> bool {
+        let steps = &self.plan().execution.steps;
+        let is_slow = || {
+            self.plan().execution.entry().is_some()
+                && self.turn_age(&self.boards().application) >= HOLD_AFTER
+        };
+        steps.first_version.get().is_some() && (steps.state().slow.is_some() || is_slow())
+    }
+
+    /// The node's progress, without the detours that a slow step may have caused. Clients retry during such a step,
+    /// although their routes work.
+    pub(crate) fn progress_to_report(&self, board: &Numbers) -> Progress {
+        let (mut progress, plan) = (progress::published(board), self.plan());
+        // The retries go on until the service has caught up.
+        let lasts = plan.group.timing.election_max * (Progress::DETOUR_LASTS + 4);
+        if plan.execution.steps.state().slow_at.is_some_and(|at| at.elapsed() < lasts) {
+            progress.rerouted_hosts = 0;
+        }
+        progress
     }
 
     fn turn_age(&self, board: &Board) -> Duration {

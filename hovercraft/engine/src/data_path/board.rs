@@ -15,6 +15,8 @@ use std::sync::Arc;
 use crossbeam::utils::CachePadded;
 use dataplane::backend::{BackendCounters, Instant, Queue};
 
+use super::questions::HalfTotals;
+
 /// Interval between updates.
 const PUBLISH_EVERY: Duration = Duration::from_millis(1);
 
@@ -119,6 +121,13 @@ impl Board {
         // A reader that sees an applied index also sees the events of those entries.
         fence(Ordering::Acquire);
         Numbers { names: self.names.clone(), values }
+    }
+
+    /// The current values of a board that has only counters.
+    pub(crate) fn totals(&self) -> HalfTotals {
+        let mut backend = Vec::from_iter(self.read().iter());
+        let totals = backend.split_off(self.backend);
+        HalfTotals { totals, backend }
     }
 
     /// The current value with this name, or 0 if there is none. Unlike [`Self::read`], it copies no other.

@@ -226,7 +226,7 @@ impl Watch {
         self.aborted_read.poll(handle);
         self.groups.look(handle, now);
         let board = handle.boards().network.read();
-        progress::log_changes(&mut self.progress, &board);
+        progress::log_changes(&mut self.progress, handle.progress_to_report(&board), &board);
         let news = NEWS.map(|name| board.get(name));
         self.looks = if news == self.news { self.looks.saturating_add(1) } else { 0 };
         if news != self.news || now >= self.ask_at {

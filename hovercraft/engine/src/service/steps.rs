@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use hovercraft::replica::{StepFate, StepWish};
 use hovercraft::verdict::{Lease, Position, Verdicts};
-use hovercraft_types::steps::{ABORT_MIN, Arbiter, Ruling, SlowStep, StepId};
+use hovercraft_types::steps::{ABORT_MIN, Arbiter, HOLD_AFTER, Ruling, SlowStep, StepId};
 use raft_core::ids::{LogIndex, NodeSet};
 use tracing::warn;
 
@@ -79,7 +79,9 @@ pub(crate) struct AbortRequest {
 pub(crate) struct State {
     /// The slow step in progress, as last reported.
     pub(crate) slow: Option<SlowStep>,
-    /// What the network half last said about it.
+    /// When a step that had outlasted [`HOLD_AFTER`] was last reported.
+    pub(crate) slow_at: Option<Instant>,
+    /// What the network half last said about the step.
     pub(crate) fate: Option<StepFate>,
     /// The step's `elapsed` when its CPU time last rose, or when this node last tried to transfer leadership.
     advanced_at: Duration,
@@ -99,6 +101,9 @@ impl State {
     fn wish(&mut self, step: &SlowStep, now: Instant) -> StepWish {
         if self.slow.replace(*step).is_none_or(|old| step.cpu_time > old.cpu_time) {
             self.advanced_at = step.elapsed;
+        }
+        if step.elapsed >= HOLD_AFTER {
+            self.slow_at = Some(now);
         }
         let request = self.request.filter(|it| it.index == step.id.0 && now < it.expires_at);
         let is_unwanted =

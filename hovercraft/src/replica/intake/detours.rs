@@ -32,7 +32,7 @@ use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use super::packets::Source;
-use crate::replica::{Mode, Replica, Settings};
+use crate::replica::{Mode, Progress, Replica, Settings};
 use crate::wire::Notice;
 
 mod relays;
@@ -43,9 +43,6 @@ const RETRIES: u32 = 3;
 
 /// D6, in sample intervals.
 const CONGESTED_PATIENCE: u32 = 16;
-
-/// A detour lasts for this many maximum election timeouts. One slow request then renews it, if it is still needed.
-const LASTS: u32 = 32;
 
 /// A request without a retry for this many sample intervals is forgotten.
 const KEPT: u32 = 64;
@@ -446,7 +443,7 @@ impl Replica {
     }
 
     pub(super) fn detour_end(&self, now: Instant) -> Instant {
-        now + self.settings.election_timeout_max * LASTS
+        now + self.settings.election_timeout_max * Progress::DETOUR_LASTS
     }
 
     /// Notes that no retried request waits to be ordered.

@@ -52,6 +52,12 @@ pub struct Progress {
     pub rerouted_hosts: u32,
 }
 
+impl Progress {
+    /// A host stays rerouted for this many maximum election timeouts. One slow request then renews that, if it is still
+    /// needed.
+    pub const DETOUR_LASTS: u32 = 32;
+}
+
 impl Replica {
     /// The current progress. This does not allocate.
     ///

@@ -6,11 +6,9 @@ use raft_core::ids::{NodeId, NodeSet};
 use tracing::{info, warn};
 
 use crate::data_path::board::Numbers;
-use crate::data_path::progress::published;
 
 /// Logs what has changed since `last`, and updates it.
-pub(super) fn log_changes(last: &mut Progress, board: &Numbers) {
-    let mut now = published(board);
+pub(super) fn log_changes(last: &mut Progress, mut now: Progress, board: &Numbers) {
     // A node that has just started is expected to be behind.
     now.stall = now.stall.filter(|_| board.get("caught_up") != 0);
     let before = core::mem::replace(last, now);
