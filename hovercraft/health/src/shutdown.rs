@@ -7,9 +7,12 @@
 //!      └────── `stop_wait` expires or is zero ─► Transferring, on a leader ─► Stop
 //! ```
 //!
+//! A durable node passes through Saving before it stops, if a snapshot takes less time than the replay that it saves.
+//!
 //! Invariants:
 //! - E1. Before `stop_wait` expires, only the replica's permission or a second request stops the node.
-//! - E2. The node stops within [`Shutdown::duration_max`], even if its replica does not respond.
+//! - E2. The node stops within [`Shutdown::duration_max`], even if its replica does not respond. Only
+//!   [`Action::Snapshot`] adds to that time.
 //! - E3. After `stop_wait`, leadership goes only to a voter that counts (HC27a).
 
 #[cfg(test)]
@@ -31,6 +34,35 @@ const TRANSFER_MAX: Duration = Duration::from_secs(1);
 /// How long the threads may take to stop. The service may hang in a request.
 pub const THREADS_MAX: Duration = Duration::from_secs(10);
 
+/// A shorter replay is not worth a snapshot.
+const REPLAY_MIN: Duration = Duration::from_secs(1);
+
+/// A snapshot may take as long as the replay that it saves, and at least this long.
+const SAVE_MIN: Duration = Duration::from_secs(5);
+
+/// How long a snapshot waits for an entry that the service holds. That entry may never end.
+const HELD_MAX: Duration = Duration::from_secs(1);
+
+/// What a durable node has measured about its next start.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Replay {
+    /// How long the entries since the last snapshot have taken to execute.
+    pub time: Duration,
+    /// How long that snapshot took, or zero if an earlier process wrote it.
+    pub snapshot_took: Duration,
+    /// Whether the last attempt at a snapshot has failed.
+    pub snapshot_fails: bool,
+    /// The entry that is slow, or that waits for its verdict. No snapshot is taken before its end.
+    pub held_entry: Option<u64>,
+}
+
+impl Replay {
+    fn is_worth_a_snapshot(&self) -> bool {
+        self.time > REPLAY_MIN.max(self.snapshot_took)
+    }
+}
+
 /// What the replica says about itself.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -38,11 +70,19 @@ pub struct Facts {
     leaving: Leaving,
     leads: bool,
     progress: ProgressReport,
+    replay: Replay,
 }
 
 impl Facts {
     pub fn new(status: &Status, progress: ProgressReport) -> Self {
-        Self { leaving: status.leaving, leads: status.role == Role::Leader, progress }
+        let (leaving, leads) = (status.leaving, status.role == Role::Leader);
+        Self { leaving, leads, progress, replay: Replay::default() }
+    }
+
+    /// Adds the measurements of a durable node.
+    #[must_use]
+    pub fn with_replay(self, replay: Replay) -> Self {
+        Self { replay, ..self }
     }
 
     /// Says so if the voters that count are no majority without this node.
@@ -75,6 +115,10 @@ pub enum Action {
     Stop {
         record_until: Option<Duration>,
     },
+    /// Starts a snapshot of the applied state. The stop is delayed by at most this time.
+    Snapshot {
+        within: Duration,
+    },
 }
 
 /// What the operator is told.
@@ -104,6 +148,51 @@ pub enum Event {
     },
     TransferTimedOut,
     Interrupted,
+    Saving {
+        replay: Duration,
+    },
+    Saved {
+        took: Duration,
+    },
+    /// `why` follows the word "because".
+    NotSaved {
+        replay: Duration,
+        why: &'static str,
+    },
+}
+
+/// The wait for the last snapshot.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Saving {
+    since: Duration,
+    until: Duration,
+    /// The last facts.
+    replay: Replay,
+    /// When [`Replay::held_entry`] last changed.
+    held_since: Duration,
+    record_until: Option<Duration>,
+}
+
+impl Saving {
+    /// Returns the result, once there is one.
+    fn on_facts(&mut self, now: Duration, facts: Option<&Facts>) -> Option<Event> {
+        let replay = facts.map_or(self.replay, |facts| facts.replay);
+        if core::mem::replace(&mut self.replay, replay).held_entry != replay.held_entry {
+            self.held_since = now;
+        }
+        let why = if !replay.is_worth_a_snapshot() {
+            return Some(Event::Saved { took: now.saturating_sub(self.since) });
+        } else if replay.snapshot_fails {
+            "its last snapshot has failed"
+        } else if replay.held_entry.is_some() && now >= self.held_since + HELD_MAX {
+            "the service has not ended its entry"
+        } else if now >= self.until {
+            "that takes longer than the replay"
+        } else {
+            return None;
+        };
+        Some(Event::NotSaved { replay: replay.time, why })
+    }
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -111,6 +200,7 @@ enum Phase {
     Requested,
     Waiting,
     Transferring { since: Duration, next_at: Duration },
+    Saving(Saving),
     Stopped,
 }
 
@@ -138,7 +228,7 @@ impl Shutdown {
         }
     }
 
-    /// The sum of all time limits.
+    /// The sum of all time limits, without that of [`Action::Snapshot`].
     pub fn duration_max(&self) -> Duration {
         self.stop_wait + TRANSFER_MAX + THREADS_MAX
     }
@@ -147,12 +237,24 @@ impl Shutdown {
     pub fn on_facts(&mut self, now: Duration, facts: Option<&Facts>) -> Vec<Action> {
         assert!(now >= self.requested_at, "the clock is monotonic");
         let mut actions = Vec::new();
-        let last = match self.phase {
+        let mut last = match self.phase {
             Phase::Requested => self.begin(now, facts, &mut actions),
             Phase::Waiting => self.wait(now, facts, &mut actions),
             Phase::Transferring { .. } => self.transfer(now, facts, &mut actions),
+            Phase::Saving(ref mut saving) => match saving.on_facts(now, facts) {
+                Some(result) => {
+                    actions.push(Action::Report(result));
+                    Action::Stop { record_until: saving.record_until }
+                }
+                None => Action::Check { after: CHECK_EVERY },
+            },
             Phase::Stopped => panic!("no facts follow the stop"),
         };
+        if let Action::Stop { record_until } = last
+            && self.begin_saving(now, facts, record_until, &mut actions)
+        {
+            last = Action::Check { after: CHECK_EVERY };
+        }
         if matches!(last, Action::Stop { .. }) {
             self.phase = Phase::Stopped;
         }
@@ -165,6 +267,28 @@ impl Shutdown {
         assert!(self.phase != Phase::Stopped, "no request follows the stop");
         self.phase = Phase::Stopped;
         vec![Action::Report(Event::Interrupted), Action::Stop { record_until: None }]
+    }
+
+    /// Returns whether a snapshot delays the stop. A `stop_wait` of zero asks for no delay.
+    fn begin_saving(
+        &mut self,
+        now: Duration,
+        facts: Option<&Facts>,
+        record_until: Option<Duration>,
+        actions: &mut Vec<Action>,
+    ) -> bool {
+        let replay = facts.map(|facts| facts.replay).unwrap_or_default();
+        let has_tried = matches!(self.phase, Phase::Saving(_));
+        if has_tried || self.stop_wait.is_zero() || !replay.is_worth_a_snapshot() {
+            return false;
+        }
+        let within = replay.time.max(SAVE_MIN);
+        let saving =
+            Saving { since: now, until: now + within, replay, held_since: now, record_until };
+        self.phase = Phase::Saving(saving);
+        actions.push(Action::Report(Event::Saving { replay: replay.time }));
+        actions.push(Action::Snapshot { within });
+        true
     }
 
     fn begin(&mut self, now: Duration, facts: Option<&Facts>, actions: &mut Vec<Action>) -> Action {

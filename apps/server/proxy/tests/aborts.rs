@@ -41,7 +41,8 @@ fn retries_during_a_slow_entry_cause_no_warning_about_routes() {
     let mut client = shell.quiesce();
     let [leader, others @ ..] = [0, 1, 2].map(|it| (shell.nodes.leader() + it - 1) % 3 + 1);
     let (first, later) = (shell.suspend(leader), others.map(|id| shell.suspend(id)));
-    let warnings = || (1..=3).map(|id| shell.nodes.log(id).matches("firewalls").count()).sum::<usize>();
+    let warnings =
+        || (1..=3).map(|id| shell.nodes.log(id).matches("firewalls").count()).sum::<usize>();
     let before = warnings();
     client.write_all(b"echo late\n").unwrap();
     shell.nodes.wait_for_metric(leader, "service_server_slow_entry_seconds", |it| it >= 3.0);

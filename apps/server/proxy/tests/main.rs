@@ -7,6 +7,7 @@ mod host_files;
 mod images;
 mod restarts;
 mod starts;
+mod stops;
 mod support;
 
 use std::fs::{self, File};

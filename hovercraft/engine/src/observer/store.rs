@@ -7,6 +7,7 @@ use core::time::Duration;
 use std::fs;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -28,10 +29,12 @@ use super::retention::{Retention, RetentionStatus};
 use super::start::spawn;
 use crate::plan::Plan;
 use crate::service::snapshot_faults::caught;
+use crate::service::steps::Steps;
 use crate::service::trial::Trials;
 use crate::shipping::frames::Record;
 use crate::storage::date::Date;
 use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, retry_pause};
+use crate::storage::replay_time::LastSnapshot;
 
 /// The ID in the directory's identity. It has no meaning, because no configuration names the incarnation.
 const MEMBER: NodeId = NodeId::new(1).unwrap();
@@ -63,6 +66,7 @@ pub(super) struct Directory {
     identity: Identity,
     snapshot_after: u64,
     retain_log: Option<Duration>,
+    steps: Arc<Steps>,
 }
 
 impl Directory {
@@ -105,7 +109,8 @@ impl Directory {
         };
         let snapshot_after = group.node.storage.snapshot_after;
         let identity = Identity::new(owner, plan.replica.incarnation, snapshot_after);
-        Ok(Self { path: path.to_owned(), folder, identity, snapshot_after, retain_log })
+        let steps = Arc::clone(&plan.execution.steps);
+        Ok(Self { path: path.to_owned(), folder, identity, snapshot_after, retain_log, steps })
     }
 
     /// Makes the store retain its log, if that was asked for.
@@ -211,6 +216,8 @@ impl Contents<'_> {
             term,
             retention: None,
             replay_floor: 0,
+            steps: Arc::clone(&self.directory.steps),
+            last_snapshot: LastSnapshot::default(),
         })
     }
 }
@@ -225,7 +232,8 @@ impl Snapshot for OfService<'_> {
 }
 
 /// The thread that writes a checkpoint. It returns the saver.
-type Checkpoint = JoinHandle<(Saver<Folder>, Point, Result<Option<Saved>, StorageError>)>;
+type Checkpoint =
+    JoinHandle<(Saver<Folder>, Point, LastSnapshot, Result<Option<Saved>, StorageError>)>;
 
 /// Writes a directory. It must not be used after an error.
 pub(super) struct Store {
@@ -245,6 +253,8 @@ pub(super) struct Store {
     retention: Option<Retention>,
     /// The last value that [`Self::needs_checkpoint`] was given.
     replay_floor: u64,
+    steps: Arc<Steps>,
+    last_snapshot: LastSnapshot,
 }
 
 impl Store {
@@ -283,10 +293,12 @@ impl Store {
         self.finish_checkpoint()?;
         self.retention.iter_mut().for_each(Retention::before_snapshot);
         let saver = self.saver.as_mut().ok_or("an earlier checkpoint has failed")?;
+        let began = Instant::now();
         let Ok(saved) = caught(|| saver.save(point, &mut OfService(bytes), || true)) else {
             return Ok(false);
         };
         self.check_saved(saved)?;
+        self.last_snapshot = LastSnapshot { work: self.steps.state().work, took: began.elapsed() };
         if self.last == LogIndex::ZERO {
             let (epoch, outgoing, learners) = Default::default();
             let birth =
@@ -378,6 +390,7 @@ impl Store {
         Ok(self.checkpoint.is_none()
             && Instant::now() >= self.attempt_at
             && ((self.ledger.wants_snapshot() && is_due())
+                || self.last_snapshot.has_long_replay(self.steps.state().work)
                 || self.ledger.usage().covered.to_wire() < replay_floor)
             && self.last > self.ledger.usage().covered)
     }
@@ -391,6 +404,7 @@ impl Store {
         let Some(mut saver) = self.saver.take() else { return Ok(()) };
         self.attempt_at = Instant::now();
         self.retention.iter_mut().for_each(Retention::before_snapshot);
+        let (began, work) = (self.attempt_at, self.steps.state().work);
         self.checkpoint = Some(spawn("hc-checkpoint", move || {
             let point = Point::from(taken.head());
             let saved = saver.save_checked(
@@ -399,7 +413,7 @@ impl Store {
                 || true,
                 |file| trials.accepts(file, &mut || true),
             );
-            (saver, point, saved)
+            (saver, point, LastSnapshot { work, took: began.elapsed() }, saved)
         })?);
         Ok(())
     }
@@ -407,9 +421,12 @@ impl Store {
     /// Waits for the checkpoint. Returns whether there was one.
     fn finish_checkpoint(&mut self) -> Result<bool, String> {
         let Some(thread) = self.checkpoint.take() else { return Ok(false) };
-        let (saver, point, saved) =
+        let (saver, point, snapshot, saved) =
             thread.join().map_err(|_| "the service panicked in its snapshot")?;
         self.saver = Some(saver);
+        if matches!(saved, Ok(Some(Saved::Written(_)))) {
+            self.last_snapshot = snapshot;
+        }
         if let (Some(retention), Ok(Some(Saved::Written(len)))) = (&mut self.retention, &saved) {
             retention.after_checkpoint(point, *len, self.replay_floor);
         }

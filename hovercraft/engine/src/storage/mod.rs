@@ -8,4 +8,5 @@ pub(crate) mod marks;
 pub mod recovery;
 pub(crate) mod replay;
 pub(crate) mod replay_check;
+pub(crate) mod replay_time;
 pub(crate) mod restore;

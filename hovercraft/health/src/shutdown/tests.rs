@@ -46,3 +46,55 @@ fn e3_a_transfer_needs_a_successor_and_silence_does_not_complete_it() {
     assert_eq!(shutdown.on_facts(TRANSFER_MAX, None), [LATER]);
     assert_eq!(shutdown.on_facts(seconds(2), None), [Report(Event::TransferTimedOut), UNRECORDED]);
 }
+
+/// The facts of a durable node that may stop.
+fn granted(replay_s: u64, snapshot_s: u64) -> Facts {
+    let (time, snapshot_took) = (seconds(replay_s), seconds(snapshot_s));
+    let facts = Facts { leaving: Leaving::Granted, ..Facts::default() };
+    facts.with_replay(Replay { time, snapshot_took, ..Replay::default() })
+}
+
+/// A shutdown that gets these facts at second 1, and its actions after the permission.
+fn after_permission(facts: &Facts) -> (Shutdown, Vec<Action>) {
+    let mut shutdown = Shutdown::new(Duration::ZERO, seconds(8));
+    shutdown.on_facts(Duration::ZERO, None);
+    let actions = shutdown.on_facts(seconds(1), Some(facts)).split_off(1);
+    (shutdown, actions)
+}
+
+const RECORDED: Action = Stop { record_until: Some(Duration::from_secs(8)) };
+
+#[test]
+fn a_snapshot_delays_the_stop_only_if_it_is_cheaper_than_the_replay() {
+    assert_eq!(after_permission(&granted(1, 0)).1, [RECORDED]);
+    assert_eq!(after_permission(&granted(7, 7)).1, [RECORDED]);
+    let (mut shutdown, actions) = after_permission(&granted(60, 7));
+    let (replay, within) = (seconds(60), seconds(60));
+    assert_eq!(actions, [Report(Event::Saving { replay }), Action::Snapshot { within }, LATER]);
+    assert_eq!(shutdown.on_facts(seconds(5), Some(&granted(62, 7))), [LATER]);
+    let saved = Report(Event::Saved { took: seconds(8) });
+    assert_eq!(shutdown.on_facts(seconds(9), Some(&granted(4, 8))), [saved, RECORDED]);
+    let mut hurried = Shutdown::new(Duration::ZERO, Duration::ZERO);
+    assert_eq!(hurried.on_facts(Duration::ZERO, Some(&granted(60, 7))), [UNRECORDED]);
+}
+
+#[test]
+fn e2_a_snapshot_that_fails_hangs_or_waits_for_a_slow_entry_is_abandoned() {
+    let end = |change: fn(&mut Replay, u64)| {
+        let mut shutdown = after_permission(&granted(60, 7)).0;
+        (2..99).find(|&second| {
+            let mut facts = granted(60, 7);
+            change(&mut facts.replay, second);
+            let actions = shutdown.on_facts(seconds(second), Some(&facts));
+            matches!(actions[..], [Report(Event::NotSaved { .. }), RECORDED])
+        })
+    };
+    assert_eq!(end(|replay, _| replay.snapshot_fails = true), Some(2));
+    assert_eq!(end(|replay, _| replay.held_entry = Some(9)), Some(3));
+    assert_eq!(end(|replay, second| replay.held_entry = Some(second)), Some(61));
+    let mut silent = after_permission(&granted(60, 7)).0;
+    assert_eq!(silent.on_facts(seconds(60), None), [LATER]);
+    assert_eq!(silent.on_facts(seconds(61), None).last(), Some(&RECORDED));
+    let mut interrupted = after_permission(&granted(60, 7)).0;
+    assert_eq!(interrupted.on_second_request(), [Report(Event::Interrupted), UNRECORDED]);
+}

@@ -4,8 +4,8 @@ use core::time::Duration;
 use std::time::Instant;
 
 use hovercraft_health::of_replica::ProgressQuery;
-use hovercraft_health::shutdown::{Action, Event, Facts, Shutdown};
-use raft_core::ids::NodeId;
+use hovercraft_health::shutdown::{Action, Event, Facts, Shutdown, THREADS_MAX};
+use raft_core::ids::{LogIndex, NodeId};
 use tracing::{info, warn};
 
 use super::requests::{Request, Requests};
@@ -41,6 +41,7 @@ pub(super) fn run(node: &Node, requests: &dyn Requests, watch: &mut Watch) -> bo
                 // The next facts show whether these requests have arrived.
                 Action::Leave => _ = handle.wants_leave(),
                 Action::Transfer => _ = handle.hand_leadership_over(None),
+                Action::Snapshot { within } => request_snapshot(&handle, within),
                 Action::Check { after } => request = requests.wait(after),
                 Action::Stop { record_until } => {
                     let is_hurried = |pause| requests.wait(pause).is_some_and(|it| it.is_end());
@@ -70,7 +71,17 @@ pub(super) fn run(node: &Node, requests: &dyn Requests, watch: &mut Watch) -> bo
 fn facts(handle: &Handle) -> Option<Facts> {
     let status = handle.view().ok()?.status;
     let progress = handle.ask_network(|to| NetworkQuestion::Progress(ProgressQuery::default(), to));
-    Some(Facts::new(&status, progress.ok()?))
+    let disk = handle.boards().disk.as_ref().filter(|_| handle.is_serving());
+    let replay = disk.map(|disk| disk.replay()).unwrap_or_default();
+    Some(Facts::new(&status, progress.ok()?).with_replay(replay))
+}
+
+fn request_snapshot(handle: &Handle, within: Duration) {
+    if handle.plan().owns_process {
+        notify::ending(within + THREADS_MAX + END_SPARE);
+    }
+    let applied = LogIndex::from_wire(handle.boards().network.get("applied").max(1));
+    handle.boards().disk.iter().for_each(|disk| disk.replace_snapshot_after(applied.prev()));
 }
 
 fn log(handle: &Handle, event: &Event) {
@@ -109,6 +120,15 @@ fn log(handle: &Handle, event: &Event) {
         Event::TransferTimedOut => {
             warn!("leadership transfer timed out. The other nodes will elect a leader")
         }
+        Event::Saving { replay } => info!(
+            replay_ms = replay.as_millis(),
+            "writing a snapshot, so that the next start need not replay the log. A second signal skips it"
+        ),
+        Event::Saved { took } => info!(took_ms = took.as_millis(), "the snapshot is written"),
+        Event::NotSaved { replay, why } => warn!(
+            replay_ms = replay.as_millis(),
+            "the node stops without a new snapshot, because {why}. Nothing is lost, and its next start replays the log"
+        ),
         Event::Interrupted => warn!("immediate shutdown requested"),
         other => info!("{other:?}"),
     }

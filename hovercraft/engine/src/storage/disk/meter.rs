@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use hovercraft::disk::Room;
 use hovercraft_config::Timing;
+use hovercraft_health::shutdown::Replay;
 use hovercraft_storage::{Flushed, Ledger, Performed};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -18,17 +19,13 @@ use super::log_threads::LOG_THREADS;
 use crate::admin_client::responses::DiskReport;
 use crate::service::steps::Steps;
 use crate::service::trial::Trials;
+use crate::storage::replay_time::LastSnapshot;
 
 /// How long a slow sync is remembered.
 const OF_LATE: Duration = Duration::from_secs(60);
 
 /// The number of slow syncs that marks a disk as slow.
 const SLOW: usize = 5;
-
-/// A snapshot is due when the steps since the last one have taken this long, so that a replay takes no longer. Writing
-/// snapshots for that reason takes at most one part in [`WORK_SHARE`] of the time.
-const WORK_MAX: Duration = Duration::from_secs(10);
-const WORK_SHARE: u32 = 10;
 
 /// The statistics of one data directory.
 #[derive(Debug)]
@@ -61,9 +58,9 @@ struct Numbers {
     failed: bool,
     /// A snapshot on disk must cover at least this index, because the node must not start from an older one.
     trusted_from: LogIndex,
-    /// The service's total work at the last snapshot, and how long that took to write.
-    saved_work: Duration,
-    save_took: Duration,
+    last_snapshot: LastSnapshot,
+    /// Whether the last attempt at a snapshot has failed.
+    cannot_save: bool,
 }
 
 impl Numbers {
@@ -82,10 +79,6 @@ impl Numbers {
             });
         }
         self.slow.sort_unstable();
-    }
-
-    fn has_long_replay(&self, work: Duration) -> bool {
-        work.saturating_sub(self.saved_work) >= WORK_MAX.max(self.save_took * WORK_SHARE)
     }
 }
 
@@ -125,7 +118,7 @@ impl Meter {
     /// The index that the next snapshot must cover, if one is due.
     pub(super) fn snapshot_due(&self, trials: &Trials) -> Option<LogIndex> {
         let (covered, numbers) = (self.ledger.usage().covered, *self.numbers());
-        let is_long = numbers.has_long_replay(self.steps.state().work);
+        let is_long = numbers.last_snapshot.has_long_replay(self.steps.state().work);
         let is_early = || trials.postpones_checkpoint();
         let is_due = self.ledger.wants_snapshot_now(numbers.free.unwrap_or(0), is_early);
         (is_due || covered < numbers.trusted_from || is_long)
@@ -177,9 +170,23 @@ impl Meter {
     /// `work` is the service's total when the snapshot was taken.
     pub(super) fn saved(&self, bytes: u64, work: Duration, took: Duration) {
         let mut numbers = self.numbers();
-        (numbers.saved_work, numbers.save_took) = (work, took);
+        (numbers.last_snapshot, numbers.cannot_save) = (LastSnapshot { work, took }, false);
         numbers.snapshots += 1;
         numbers.snapshot_bytes += bytes;
+    }
+
+    pub(super) fn save_failed(&self) {
+        self.numbers().cannot_save = true;
+    }
+
+    /// What a snapshot before a stop would save and cost.
+    pub(crate) fn replay(&self) -> Replay {
+        let (numbers, steps, mut replay) = (*self.numbers(), self.steps.state(), Replay::default());
+        replay.time = numbers.last_snapshot.replay_time(steps.work);
+        replay.snapshot_took = numbers.last_snapshot.took;
+        replay.snapshot_fails = numbers.cannot_save;
+        replay.held_entry = steps.slow.map(|it| it.id.0);
+        replay
     }
 
     pub(super) fn set_free(&self, bytes: u64) {
@@ -296,16 +303,5 @@ mod tests {
         numbers.deduct(start + ms(1_000), start + ms(3_000), ms(50));
         assert_eq!(numbers.slow, [None, None, None, sync(500, 400), sync(3_400, 400)]);
         assert_eq!(numbers.syncing[0], Some(start + ms(2_900)));
-    }
-
-    #[test]
-    fn work_asks_for_a_snapshot_unless_snapshots_would_take_much_of_the_time() {
-        let is_due = |saved_s, took_s, work_s| {
-            let [saved_work, save_took, work] = [saved_s, took_s, work_s].map(Duration::from_secs);
-            Numbers { saved_work, save_took, ..Numbers::default() }.has_long_replay(work)
-        };
-        assert_eq!([is_due(0, 0, 9), is_due(0, 0, 10)], [false, true]);
-        assert_eq!([is_due(50, 1, 59), is_due(50, 1, 60)], [false, true]);
-        assert_eq!([is_due(50, 20, 249), is_due(50, 20, 250)], [false, true]);
     }
 }

@@ -190,6 +190,9 @@ impl Crew {
             )?;
             drop(taken);
             self.wake(WRITER);
+            if matches!(saved, None | Some(Saved::NoRoom)) {
+                self.meter.save_failed();
+            }
             if let Some(Saved::Written(bytes)) = saved {
                 self.meter.saved(bytes, work, began.elapsed());
                 debug!(

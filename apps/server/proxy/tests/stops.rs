@@ -1,0 +1,79 @@
+//! How long a start replays after a stop. A suspended server stands in for a long computation.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use hovercraft_testkit::processes::OBSERVER;
+use rustix::process::Signal;
+
+use crate::host_files::{ON_DISK, Shell};
+use crate::support::*;
+
+const SLOW_SECONDS: &str = "service_server_slow_entry_seconds";
+
+/// Makes one entry take at least this long on all members. Returns its connection, and an index before that entry.
+fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
+    let mut client = shell.quiesce();
+    let servers = [1, 2, 3].map(|id| shell.suspend(id));
+    client.write_all(b"echo kept >file; echo done\n").unwrap();
+    (1..=3).for_each(|id| _ = shell.nodes.wait_for_metric(id, SLOW_SECONDS, |it| it >= seconds));
+    let before = wait_for("/status", || shell.nodes.report(1)).applied;
+    drop(servers);
+    assert_eq!(ask(&client, "", 1), "done");
+    (client, before)
+}
+
+/// The last entry that the snapshot in this data directory covers.
+fn covered(shell: &Shell, directory: &str) -> u64 {
+    let files = std::fs::read_dir(shell.nodes.path(directory)).unwrap().flatten();
+    let index = |name: String| name.strip_suffix(".snapshot")?.split_once('-')?.0.parse().ok();
+    files.filter_map(|it| index(it.file_name().into_string().ok()?)).max().unwrap_or(0)
+}
+
+#[test]
+fn a_clean_stop_writes_a_snapshot_in_place_of_a_long_replay() {
+    let shell = Shell::new([":"; 2], &format!(r#"{ON_DISK}, stop_wait: "1s""#));
+    let (_client, before) = compute(&shell, 4.0);
+    shell.run(":");
+    (1..=3).for_each(|id| shell.nodes.signal(id, Signal::TERM));
+    for id in 1..=3 {
+        assert_eq!(shell.nodes.exit_code(id), Some(0));
+        assert!(covered(&shell, &format!("data/{id}")) > before, "{}", shell.nodes.log(id));
+    }
+    shell.nodes.start_all();
+    assert_eq!(shell.run("cat file"), "kept");
+}
+
+#[test]
+fn a_stop_does_not_wait_for_a_snapshot_behind_a_slow_entry() {
+    let shell = Shell::prepared(Shell::builder([":"; 2]).config(ON_DISK).steady(), |_| {});
+    let (client, _) = compute(&shell, 4.0);
+    let follower = shell.nodes.leader() % 3 + 1;
+    shell.run(":");
+    let server = shell.suspend(follower);
+    assert_eq!(ask(&client, "echo more >>file; echo done\n", 1), "done");
+    shell.nodes.wait_for_metric(follower, SLOW_SECONDS, |it| it > 0.0);
+    shell.nodes.signal(follower, Signal::TERM);
+    shell.nodes.wait_for_log(follower, "because the service has not ended its entry");
+    drop(server);
+    assert_eq!(shell.nodes.exit_code(follower), Some(0));
+    shell.nodes.start(follower);
+    assert_eq!(shell.run("cat file"), "kept more");
+}
+
+#[test]
+fn an_observer_writes_a_snapshot_after_ten_seconds_of_entries() {
+    let shell = Shell::new([":"; 2], ON_DISK);
+    shell.nodes.start(OBSERVER);
+    let observed = || control(&shell.nodes).status_of(shell.nodes.admin(OBSERVER)).ok();
+    wait_for("observer", observed);
+    let client = shell.quiesce();
+    wait_for("its last step", || observed().filter(|it| it.connections == 1));
+    wait_until("its first snapshot", || covered(&shell, "data/observer") > 0);
+    let (before, server) = (covered(&shell, "data/observer"), shell.suspend(OBSERVER));
+    assert_eq!(ask(&client, "echo done\n", 1), "done");
+    // The time itself is the subject.
+    std::thread::sleep(std::time::Duration::from_secs(12));
+    drop(server);
+    wait_until("its next snapshot", || covered(&shell, "data/observer") > before);
+}
