@@ -35,7 +35,8 @@ pub struct Arguments {
     /// server's first port.
     #[arg(long, value_name = "PORT", help_heading = "Clients")]
     pub port: Option<u16>,
-    /// How long the proxy waits for the cluster when it starts.
+    /// How long the proxy waits for the cluster when it starts. It waits longer while the nodes replay their logs or
+    /// execute a slow entry.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     #[arg(help_heading = "Cluster")]
     pub timeout: Duration,

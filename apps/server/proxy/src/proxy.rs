@@ -51,6 +51,8 @@ impl Proxy {
     /// `port` is the server's port. The default is the listener's port if the server has it, and otherwise its
     /// first one.
     ///
+    /// It waits beyond the builder's timeout while the nodes replay their logs or execute a slow entry.
+    ///
     /// # Errors
     ///
     /// The cluster does not respond or runs another service, the server cannot start, or it lacks the port.
@@ -60,7 +62,7 @@ impl Proxy {
         port: Option<u16>,
     ) -> anyhow::Result<Self> {
         prepare_listener(&listener)?;
-        let session = Some(Session::open(&listener, &builder, port)?);
+        let session = Some(Session::open_first(&listener, &builder, port)?);
         Ok(Self { listener, builder, port, session })
     }
 
@@ -124,6 +126,29 @@ struct Session {
 }
 
 impl Session {
+    /// Tries again for as long as busy nodes explain a failure.
+    fn open_first(
+        listener: &TcpListener,
+        builder: &ClientBuilder,
+        port: Option<u16>,
+    ) -> anyhow::Result<Self> {
+        let (voters, mut logged) = (Members::of(builder).voters().to_vec(), None);
+        loop {
+            // The nodes may become ready too late for this attempt, and before the question that follows it.
+            let asked = voters.clone();
+            let before = thread::Builder::new().spawn(move || Cause::find(&asked))?;
+            let error = match Self::attach(listener, builder, port) {
+                Ok(session) => return Ok(session),
+                Err(error) => error,
+            };
+            let cause = Cause::find(&voters).or_else(|| before.join().ok()?).ok_or(error)?;
+            if logged.replace(cause) != Some(cause) {
+                log!("waiting for the cluster, because {cause}");
+            }
+            thread::sleep(SLEEP_MAX);
+        }
+    }
+
     fn open(
         listener: &TcpListener,
         builder: &ClientBuilder,

@@ -77,3 +77,18 @@ fn an_observer_writes_a_snapshot_after_ten_seconds_of_entries() {
     drop(server);
     wait_until("its next snapshot", || covered(&shell, "data/observer") > before);
 }
+
+#[test]
+fn a_new_proxy_outwaits_its_timeout_while_the_nodes_are_busy() {
+    let shell = Shell::new([":"; 2], "");
+    let mut client = shell.quiesce();
+    let servers = [1, 2, 3].map(|id| shell.suspend(id));
+    client.write_all(b"echo done\n").unwrap();
+    shell.nodes.wait_for_log("proxy", "the server is busy with log entry");
+    let arguments = "--listen 127.0.0.1:0 --timeout 5s --config cluster.ron";
+    let mut command = shell.nodes.command(env!("CARGO_BIN_EXE_hovercraft-proxy"), arguments);
+    let _second = shell.nodes.spawn("second", &mut command);
+    shell.nodes.wait_for_log("second", "waiting for the cluster");
+    drop(servers);
+    shell.nodes.wait_for_log("second", "listening at");
+}
