@@ -45,7 +45,12 @@ impl Member<'_> {
         let takes_part = |status: &NodeStatus| {
             status.serving && matches!(status.role.as_str(), "leader" | "follower" | "candidate")
         };
-        self.status().is_some_and(takes_part) && !self.has(&BAD_LOG)
+        self.status().is_some_and(takes_part) && !self.has(&BAD_LOG) && !self.is_stuck()
+    }
+
+    /// A member with a slow step (HC29) still reports its status.
+    fn is_stuck(&self) -> bool {
+        self.fails(Check::ApplicationThread)
     }
 
     /// Whether its own report is missing. A path that drops long packets lets only `/livez` through.
@@ -132,7 +137,7 @@ impl<'a> Analysis<'a> {
     pub(super) fn tolerated_failures(&self) -> Option<u8> {
         let tolerated = self.facts.probe.as_ref()?.report.as_ref().ok()?.tolerated_failures?;
         let counted = self.members.iter().filter(|it| it.counts == Some(true) && it.status.is_ok());
-        let stopped = counted.filter(|member| !member.is_serving()).count();
+        let stopped = counted.filter(|member| !member.is_serving() && !member.is_stuck()).count();
         tolerated.checked_sub(u8::try_from(stopped).ok()?)
     }
 

@@ -94,6 +94,14 @@ fn an_entry_that_blocks_the_majority_is_the_only_cause() {
 }
 
 #[test]
+fn a_blocking_entry_is_found_although_the_members_report_their_status() {
+    let mut facts = cluster();
+    let stuck = Fault::ApplicationThreadStuck { stalled_ms: 2_000, work: Some(Work::Entry(7)) };
+    ALL.into_iter().for_each(|id| member(&mut facts, id).faults.push(stuck.clone()));
+    assert_eq!(checks(&facts, 0), [Check::Entry]);
+}
+
+#[test]
 fn a_node_whose_replay_has_just_ended_is_not_restarted() {
     let mut facts = cluster();
     fail(&mut facts, 2, FailureKind::Starting);
