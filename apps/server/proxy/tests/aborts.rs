@@ -7,6 +7,7 @@ use hovercraft_testkit::os::Output;
 use hovercraft_testkit::processes::OBSERVER;
 
 use crate::host_files::{ON_DISK, Shell};
+use crate::stops::steady_shell;
 use crate::support::*;
 
 /// One step that adds a line to `file`, creates /tmp/lost, and spins.
@@ -37,7 +38,7 @@ fn assert_restarted(shell: &Shell, client: &TcpStream) {
 
 #[test]
 fn retries_during_a_slow_entry_cause_no_warning_about_routes() {
-    let shell = Shell::prepared(Shell::builder([":"; 2]), |_| {});
+    let shell = steady_shell("");
     let mut client = shell.quiesce();
     let [leader, others @ ..] = [0, 1, 2].map(|it| (shell.nodes.leader() + it - 1) % 3 + 1);
     let (first, later) = (shell.suspend(leader), others.map(|id| shell.suspend(id)));
@@ -72,7 +73,7 @@ fn hc29_the_limit_aborts_an_entry_also_for_a_replay_and_an_observer() {
 
 #[test]
 fn hc29_only_a_forced_abort_goes_ahead_without_a_nodes_promise() {
-    let shell = Shell::prepared(Shell::builder([":"; 2]).config(ON_DISK).steady(), |_| {});
+    let shell = steady_shell(ON_DISK);
     assert_eq!(shell.run("echo kept >file"), "");
     let (mut client, behind) = (shell.quiesce(), shell.nodes.leader() % 3 + 1);
     let server = shell.suspend(behind);

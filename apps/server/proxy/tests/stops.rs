@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use hovercraft_testkit::Builder;
+use hovercraft_testkit::os::built;
 use hovercraft_testkit::processes::OBSERVER;
 use rustix::process::Signal;
 
@@ -10,6 +12,13 @@ use crate::host_files::{ON_DISK, Shell};
 use crate::support::*;
 
 const SLOW_SECONDS: &str = "service_server_slow_entry_seconds";
+
+/// A cluster that keeps its leader. It runs the node program, because SIGTERM kills a node within a test program.
+pub(crate) fn steady_shell(fields: &str) -> Shell {
+    let builder = Shell::builder([":"; 2]).config(fields).steady();
+    let with_program = |builder: Builder, id| builder.program_of(id, built("hovercraft-node"));
+    Shell::prepared([1, 2, 3, OBSERVER].into_iter().fold(builder, with_program), |_| {})
+}
 
 /// Makes one entry take at least this long on all members. Returns its connection, and an index before that entry.
 fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
@@ -32,7 +41,7 @@ fn covered(shell: &Shell, directory: &str) -> u64 {
 
 #[test]
 fn a_clean_stop_writes_a_snapshot_in_place_of_a_long_replay() {
-    let shell = Shell::new([":"; 2], &format!(r#"{ON_DISK}, stop_wait: "1s""#));
+    let shell = steady_shell(&format!(r#"{ON_DISK}, stop_wait: "1s""#));
     let (_client, before) = compute(&shell, 4.0);
     shell.run(":");
     (1..=3).for_each(|id| shell.nodes.signal(id, Signal::TERM));
@@ -46,7 +55,7 @@ fn a_clean_stop_writes_a_snapshot_in_place_of_a_long_replay() {
 
 #[test]
 fn a_stop_does_not_wait_for_a_snapshot_behind_a_slow_entry() {
-    let shell = Shell::prepared(Shell::builder([":"; 2]).config(ON_DISK).steady(), |_| {});
+    let shell = steady_shell(ON_DISK);
     let (client, _) = compute(&shell, 4.0);
     let follower = shell.nodes.leader() % 3 + 1;
     shell.run(":");
@@ -63,7 +72,7 @@ fn a_stop_does_not_wait_for_a_snapshot_behind_a_slow_entry() {
 
 #[test]
 fn an_observer_writes_a_snapshot_after_ten_seconds_of_entries() {
-    let shell = Shell::new([":"; 2], ON_DISK);
+    let shell = steady_shell(ON_DISK);
     shell.nodes.start(OBSERVER);
     let observed = || control(&shell.nodes).status_of(shell.nodes.admin(OBSERVER)).ok();
     wait_for("observer", observed);
