@@ -136,6 +136,7 @@ impl Check<'_> {
         self.label(&format!("{base}.service"), &settings.service.0)?;
         let text = self.service_settings(base, settings.settings.as_deref())?;
         let server = self.server(base, &settings)?;
+        let redis_program = self.redis_program(base, &settings)?;
         let replier = self.choice(&format!("{base}.replier"), &settings.replier, &REPLIERS)?;
         let limits = self.limits(&format!("{base}.limits"), &settings.limits)?;
         let resources =
@@ -166,6 +167,7 @@ impl Check<'_> {
             service: settings.service.0,
             settings: server.as_ref().map(crate::Server::to_settings).or(text),
             server,
+            redis_program,
             replier,
             bound,
             members,

@@ -83,6 +83,8 @@ pub struct Group {
     pub settings: Option<String>,
     /// The program that the service `server` replicates. [`Group::settings`] is then its text.
     pub server: Option<Server>,
+    /// The program of the service `redis`: an absolute path, or a name on PATH. It may differ between nodes.
+    pub redis_program: Option<String>,
     /// How the replying node is chosen (HC4).
     pub replier: ReplierPolicy,
     /// The most replies that a node may owe (HC4).

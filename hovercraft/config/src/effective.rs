@@ -7,6 +7,7 @@ use crate::encryption::ENCRYPTIONS;
 use crate::fabric::FabricSettings;
 use crate::file::{DpdkFile, File, GroupFile, MemberFile, XdpFile};
 use crate::quantity::{Size, Span};
+use crate::redis::RedisFile;
 use crate::settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
 };
@@ -95,6 +96,7 @@ impl From<&Group> for GroupFile {
             server: group.server.as_ref().map(Into::into),
             require_data_dir: storage.require_data_dir.then_some(true),
             xdp: (!nic.zero_copy).then_some(XdpFile { zero_copy: Some(false) }),
+            redis: group.redis_program.clone().map(|it| RedisFile { program: Some(it) }),
             audit: *audit,
             kernel_quorum: *kernel_quorum,
             fast_ack: *fast_ack,

@@ -11,6 +11,7 @@ use crate::admin_tls::AdminTls;
 use crate::clients::ClientsSettings;
 use crate::fabric::FabricSettings;
 use crate::quantity::{Size, Span};
+use crate::redis::RedisFile;
 use crate::server::ServerFile;
 use crate::settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
@@ -114,6 +115,8 @@ pub(crate) struct GroupFile {
     pub(crate) secondary_multicast: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) address_family: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) redis: Option<RedisFile>,
 }
 
 /// [`Dpdk`](crate::Dpdk) as written.
@@ -223,6 +226,7 @@ impl Default for GroupFile {
             server: None,
             secondary_multicast: None,
             address_family: None,
+            redis: None,
         }
     }
 }

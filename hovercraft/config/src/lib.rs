@@ -42,6 +42,7 @@ mod names;
 mod nic;
 mod position;
 mod quantity;
+mod redis;
 mod server;
 mod settings;
 mod storage;

@@ -13,6 +13,7 @@ mod errors;
 mod mistakes;
 mod page;
 mod printing;
+mod redis;
 mod server;
 
 /// A file with only the required fields.

@@ -175,7 +175,10 @@ fn columns() -> BTreeMap<String, String> {
         let inside = field.path.strip_prefix("groups.").filter(|&name| name != "name");
         (inside.unwrap_or(&field.path).to_owned(), format!("{default} | {bounds}"))
     };
-    fields(&text).into_iter().chain(server_fields()).chain(address_fields()).map(column).collect()
+    let redis =
+        Field { path: "groups.redis.program".to_owned(), value: "None".to_owned(), line: 0 };
+    let optional = server_fields().chain(address_fields()).chain([redis]);
+    fields(&text).into_iter().chain(optional).map(column).collect()
 }
 
 #[test]
