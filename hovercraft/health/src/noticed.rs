@@ -53,6 +53,8 @@ pub struct Noticed {
     pub memory: Option<MemoryReport>,
     /// More about the service `redis`. Release 0.2.0 does not send it.
     pub redis: Option<RedisReport>,
+    /// The program of the service `redis`. Release 0.3.0 does not send it.
+    pub redis_program: Option<RedisProgram>,
     /// The client hosts whose replies or requests take another path because of this node.
     #[serde(default)]
     pub rerouted_hosts: u64,
@@ -185,6 +187,24 @@ pub struct RedisReport {
     pub has_import_failed: bool,
     /// 0 without an import.
     pub import_idle_seconds: u64,
+}
+
+/// The running and the installed Redis program of a node.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RedisProgram {
+    /// The flavor and version, such as `Redis 7.0.15`.
+    pub running: String,
+    /// `None` if the installed program cannot be used.
+    pub installed: Option<String>,
+    /// Why it cannot be used.
+    pub install_problem: Option<String>,
+    /// Whether it is another release, or another build of the running release.
+    pub differs: bool,
+    /// Whether it has the flavor and the minor version of the running one.
+    pub is_same_series: bool,
+    /// Why the data directory has no working copy of the running program.
+    pub copy_problem: Option<String>,
 }
 
 /// The metrics of the service `server` that `health` uses.

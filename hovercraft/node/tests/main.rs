@@ -31,6 +31,7 @@ mod panics;
 mod partial_faults;
 mod processes;
 mod published;
+mod redis_switch;
 mod reports;
 mod returns;
 mod rolling;

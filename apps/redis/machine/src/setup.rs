@@ -5,6 +5,7 @@
 
 use std::io::{self, Read};
 
+use crate::extension::{self, Kind};
 use crate::machine::Machine;
 use crate::resp;
 
@@ -76,6 +77,22 @@ pub fn has_incomplete_import(state: &[u8]) -> bool {
 #[must_use]
 pub fn settings_of_state(state: &[u8]) -> Option<Vec<u8>> {
     Machine::settings_of(state)
+}
+
+/// Whether a request has the kind [`extension::RECORD_SERVER`].
+#[doc(hidden)]
+#[must_use]
+pub fn is_server_record(mut request: &[u8]) -> bool {
+    matches!(extension::take_request(&mut request), Some((Kind::RecordServer, ..)))
+}
+
+/// Makes a snapshot's state record this flavour and version of the server.
+#[doc(hidden)]
+pub fn replace_recorded_server(state: &mut Vec<u8>, name: &str) {
+    let mut old = Vec::new();
+    extension::recorded_server(state).inspect(|it| extension::put_recorded_server(it, &mut old));
+    state.truncate(state.len() - old.len());
+    extension::put_recorded_server(name.as_bytes(), state);
 }
 
 /// The server's arguments for the settings that decide how it stores the values of its RDB file.

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::{env, panic};
 
@@ -124,6 +125,25 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
         return Err(io::Error::new(io::ErrorKind::InvalidData, APPEND_ONLY));
     }
     Ok(Some(folder))
+}
+
+/// Unpacks a snapshot of this service, and makes it record the server `name`.
+pub(crate) fn unpack_as(snapshot: &mut dyn Snapshot, name: &str) -> io::Result<Folder> {
+    let folder = unpack(snapshot, &mut 0)?.ok_or(io::ErrorKind::InvalidData)?;
+    let path = folder.path().join(STATE_FILE);
+    let mut state = fs::read(&path)?;
+    setup::replace_recorded_server(&mut state, name);
+    fs::write(path, state).map(|()| folder)
+}
+
+/// Like [`unpack_as`], with the current state of a server.
+pub(crate) fn unpack_for(server: &mut Server, name: &str) -> io::Result<Folder> {
+    let mut image = Image::of(server);
+    panic::catch_unwind(AssertUnwindSafe(|| unpack_as(&mut image, name))).unwrap_or_else(
+        |payload| {
+            Err(payload.downcast().map_or_else(|other| panic::resume_unwind(other), |error| *error))
+        },
+    )
 }
 
 /// An RDB file ends with 0xFF and a checksum. A server would silently ignore the commands after an AOF's preamble.

@@ -9,7 +9,7 @@
 //! - R2. Only the node can reach its server. The server's only socket is unlinked once the node has connected. The
 //!   server exits with the node, and holds none of its files.
 //! - R3. An incomplete snapshot never appears complete.
-//! - R4. If the server's flavour or version differs from what the log or a snapshot records, the node logs this and
+//! - R4. If the node has no server of the flavour and version that the log or a snapshot records, it logs this and
 //!   exits.
 //! - R5. R1 and R4 do not apply to the start and the restore of a spare server.
 #![forbid(unsafe_code)]
@@ -34,13 +34,19 @@ mod image;
 mod machine;
 mod metrics;
 mod process;
+mod programs;
 mod server;
+mod switch;
 
 use folder::Folder;
 pub use image::is_rdb;
 pub use machine::RedisMachine;
 use process::Role;
+#[doc(hidden)]
+pub use programs::{Installation, Programs};
 use server::Server;
+#[doc(hidden)]
+pub use switch::{Release, SwitchingMachine};
 
 /// An error in starting or running the server.
 #[derive(Debug, Error)]
@@ -68,8 +74,8 @@ pub enum ServerError {
     /// The server differs from the cluster's. Contains the program, its flavour and version, and the recorded ones.
     #[error(
         "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
-        Put {recorded} first on this node's PATH, and start the node again. \
-        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/guide/redis-migration.md",
+        Put {recorded} first on this node's PATH, or name it as `redis.program` in cluster.ron. Then start the node \
+        again. To move the whole cluster to another server, see docs/guide/redis-upgrades.md",
         .0.display(), .1, recorded = .2
     )]
     OtherVersion(PathBuf, String, String),
@@ -78,7 +84,7 @@ pub enum ServerError {
 /// A node's server.
 #[derive(Debug)]
 pub struct Redis {
-    program: PathBuf,
+    programs: Programs,
     server: RefCell<Server>,
     /// Only a spare server has it.
     obstacle: Option<Arc<OnceLock<String>>>,
@@ -92,7 +98,7 @@ impl Redis {
     ///
     /// [`ServerError`]
     pub fn start() -> Result<Self, ServerError> {
-        Self::start_program(&process::find().ok_or(ServerError::NotInstalled)?)
+        Self::start_program(&programs::find_default().ok_or(ServerError::NotInstalled)?)
     }
 
     /// Starts `program` as an empty server.
@@ -101,7 +107,7 @@ impl Redis {
     ///
     /// [`ServerError`]
     pub fn start_program(program: &Path) -> Result<Self, ServerError> {
-        Self::start_as(Role::Live, program)
+        Self::start_with(Programs::only(program), None)
     }
 
     /// Starts a server for a trial restore or a backup (R5). It ends with the calling thread.
@@ -112,15 +118,24 @@ impl Redis {
     /// [`ServerError`]
     #[doc(hidden)]
     pub fn start_spare(obstacle: Arc<OnceLock<String>>) -> Result<Self, ServerError> {
-        let spare =
-            Self::start_as(Role::Spare, &process::find().ok_or(ServerError::NotInstalled)?)?;
-        Ok(Self { obstacle: Some(obstacle), ..spare })
+        let program = programs::find_default().ok_or(ServerError::NotInstalled)?;
+        Self::start_with(Programs::only(&program), Some(obstacle))
     }
 
-    fn start_as(role: Role, program: &Path) -> Result<Self, ServerError> {
+    fn start_with(
+        programs: Programs,
+        obstacle: Option<Arc<OnceLock<String>>>,
+    ) -> Result<Self, ServerError> {
         Folder::remove_abandoned();
-        let server = Server::start(role, program, Folder::new().map_err(ServerError::Folder)?)?;
-        Ok(Self { program: program.to_owned(), server: RefCell::new(server), obstacle: None })
+        let role = if obstacle.is_some() { Role::Spare } else { Role::Live };
+        let program = programs.for_empty(role)?;
+        let server = Server::start(role, &program, Folder::new().map_err(ServerError::Folder)?)?;
+        programs.started(role, &program);
+        Ok(Self { programs, server: RefCell::new(server), obstacle })
+    }
+
+    fn role(&self) -> Role {
+        if self.obstacle.is_some() { Role::Spare } else { Role::Live }
     }
 
     /// Like [`Self::start`], but logs the cause and exits the process on failure.
@@ -129,7 +144,7 @@ impl Redis {
         Self::start().unwrap_or_else(|error| end(&error))
     }
 
-    /// Adds service versions, timers and wake-up events. Nodes run the service in this form.
+    /// Adds service versions, timers and wake-up events.
     #[must_use]
     pub fn into_machine(self) -> Runtime<RedisMachine> {
         Runtime::new(RedisMachine(self))
@@ -159,15 +174,60 @@ impl Redis {
     ) -> Outcome {
         let mut server = self.server.borrow_mut();
         let Some((bytes, actions)) = Actions::split(server.complete(entry)) else {
-            end(&ServerError::Failed(self.program.clone(), "sent a truncated reply".to_owned()));
+            end(&ServerError::Failed(
+                server.program.path.clone(),
+                "sent a truncated reply".to_owned(),
+            ));
         };
         act(actions);
         if let [OTHER_SERVER, recorded @ ..] = bytes {
             let recorded = String::from_utf8_lossy(recorded).into_owned();
-            end(&ServerError::OtherVersion(self.program.clone(), server.name.clone(), recorded));
+            self.programs.correct_first(&recorded);
+            let own = server.program.clone();
+            end(&ServerError::OtherVersion(own.path, own.name, recorded));
         }
         reply.write(bytes);
         if bytes.first() == Some(&(Said::Refused as u8)) { Outcome::Failed } else { Outcome::Done }
+    }
+
+    /// Starts a server on an unpacked snapshot. Also returns the release that the snapshot records.
+    fn start_on(&self, folder: Folder) -> Result<(Server, Option<String>), ServerError> {
+        let (role, own) = (self.role(), self.server.borrow().program.name.clone());
+        let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
+        let name = recorded.as_ref().unwrap_or(&own);
+        let program = self.programs.named(role, name); // R4
+        let program = program.or_else(|error| self.programs.substitute(role, name).ok_or(error))?;
+        let server = Server::start(role, &program, folder)?;
+        self.programs.started(role, &program);
+        Ok((server, recorded))
+    }
+
+    /// Replaces the server. Returns the release that the snapshot records.
+    fn load(&mut self, snapshot: &mut dyn Snapshot) -> Result<Option<String>, RestoreError> {
+        let mut offset = 0;
+        let started = match image::unpack(snapshot, &mut offset) {
+            Ok(None) => return Err(RestoreError { offset }),
+            Ok(Some(folder)) => self.start_on(folder),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                error!("cannot load a snapshot: {error}");
+                return Err(RestoreError { offset });
+            }
+            Err(error) => Err(ServerError::Folder(error)),
+        };
+        if let (Err(error), Some(obstacle)) = (&started, &self.obstacle)
+            && !matches!(error, ServerError::Failed(..))
+        {
+            obstacle.get_or_init(|| error.to_string());
+            return Err(RestoreError { offset });
+        }
+        if let Err(error @ ServerError::OtherVersion(..)) = &started {
+            // Asking the other nodes for the snapshot again would only cost them forks.
+            end(error);
+        }
+        let started = started.inspect_err(|error| error!("cannot load a snapshot: {error}"));
+        let (server, recorded) = started.map_err(|_| RestoreError { offset })?;
+        *self.server.get_mut() = server;
+        Ok(recorded)
     }
 }
 
@@ -210,29 +270,6 @@ impl Service for Redis {
     /// Restores a snapshot of this service, or a bare RDB file. A snapshot from a different server version exits the
     /// process (R4).
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        let role = if self.obstacle.is_some() { Role::Spare } else { Role::Live };
-        let mut offset = 0;
-        let started = match image::unpack(snapshot, &mut offset) {
-            Ok(None) => return Err(RestoreError { offset }),
-            Ok(Some(folder)) => Server::start(role, &self.program, folder),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                error!("cannot load a snapshot: {error}");
-                return Err(RestoreError { offset });
-            }
-            Err(error) => Err(ServerError::Folder(error)),
-        };
-        if let (Err(error), Some(obstacle)) = (&started, &self.obstacle)
-            && !matches!(error, ServerError::Failed(..))
-        {
-            obstacle.get_or_init(|| error.to_string());
-            return Err(RestoreError { offset });
-        }
-        if let Err(error @ ServerError::OtherVersion(..)) = &started {
-            // Asking the other nodes for the snapshot again would only cost them forks.
-            end(error);
-        }
-        let server = started.inspect_err(|error| error!("cannot load a snapshot: {error}"));
-        *self.server.get_mut() = server.map_err(|_| RestoreError { offset })?;
-        Ok(())
+        self.load(snapshot).map(drop)
     }
 }

@@ -1,7 +1,8 @@
 //! The service as a state machine with versions, one timer and one event stream.
 //!
-//! Version 0 is the service of earlier releases. Version 1 has rules 3, and version 2 has rules 4. The server decides
-//! whom to wake and when the timer is due, and this file only passes that on.
+//! Version 0 is the service of earlier releases. Version 1 has rules 3, and version 2 has rules 4. Version 3 can
+//! switch to a patch release of the server. The server decides whom to wake and when the timer is due, and this
+//! file only passes that on.
 
 use core::ops::RangeInclusive;
 
@@ -14,7 +15,7 @@ use redis_machine::wire::UPGRADE;
 
 use crate::Redis;
 
-const TIMER: u64 = 0;
+pub(crate) const TIMER: u64 = 0;
 
 /// Room for about 2,000 events. A proxy that misses some polls once instead.
 const STREAM_BYTES: u64 = 64 << 10;
@@ -23,12 +24,12 @@ const STREAM_BYTES: u64 = 64 << 10;
 #[derive(Debug)]
 pub struct RedisMachine(pub(crate) Redis);
 
-fn context(env: &Env) -> Context {
+fn context<S>(env: &Env<S>) -> Context {
     Context { index: env.index(), log_time_us: env.log_time_us() }
 }
 
 /// The errors cannot occur: the stream drops old events, and there is only one timer.
-fn act(env: &mut Env, actions: Actions<'_>) {
+fn act<S>(env: &mut Env<S>, actions: Actions<'_>) {
     for (proxy, reason) in actions.events() {
         let _ = env.emit(STREAM, proxy, reason);
     }
@@ -39,15 +40,54 @@ fn act(env: &mut Env, actions: Actions<'_>) {
     }
 }
 
+/// The callbacks, for any type of settings.
+impl RedisMachine {
+    pub(crate) fn write<S>(
+        &self,
+        env: &mut Env<S>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let entry = Upcoming { context: context(env), request, is_read: false };
+        self.0.complete(entry, reply, |actions| act(env, actions))
+    }
+
+    pub(crate) fn read<S>(
+        &self,
+        env: &Env<S>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        self.0.query(&context(env), request, reply)
+    }
+
+    /// Within a batch, the entry is a write, and the server has begun it with the same tick.
+    pub(crate) fn tick<S>(&mut self, env: &mut Env<S>) {
+        if !self.0.server.get_mut().is_in_batch() {
+            self.write(env, &[], &mut Reply::new(&mut Vec::new(), 0));
+        }
+    }
+
+    pub(crate) fn configure<S>(&mut self, env: &mut Env<S>, previous_version: u16) {
+        if previous_version == 0 && env.version() >= 2 {
+            self.0.server.get_mut().command(UPGRADE, b"2-new");
+        } else if env.version() > previous_version {
+            self.0.upgrade_to(env.version().min(2));
+        }
+        if previous_version == 0 {
+            let _ = env.open_stream(STREAM, StreamOptions::newest(STREAM_BYTES));
+        }
+    }
+}
+
 impl Machine for RedisMachine {
     type Settings = ();
 
-    const VERSIONS: RangeInclusive<u16> = 0..=2;
+    const VERSIONS: RangeInclusive<u16> = 0..=3;
     const TRACKS_CLIENTS_FROM: Option<u16> = None;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
-        let entry = Upcoming { context: context(env), request, is_read: false };
-        self.0.complete(entry, reply, |actions| act(env, actions))
+        self.write(env, request, reply)
     }
 
     fn query(
@@ -56,25 +96,15 @@ impl Machine for RedisMachine {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
-        self.0.query(&context(env), request, reply)
+        self.read(env, request, reply)
     }
 
-    /// Within a batch, the entry is a write, and the server has begun it with the same tick.
     fn on_timer(&mut self, env: &mut Env, _: u64) {
-        if !self.0.server.get_mut().is_in_batch() {
-            self.execute(env, &[], &mut Reply::new(&mut Vec::new(), 0));
-        }
+        self.tick(env);
     }
 
     fn on_configure(&mut self, env: &mut Env, previous_version: u16) {
-        if (previous_version, env.version()) == (0, 2) {
-            self.0.server.get_mut().command(UPGRADE, b"2-new");
-        } else if env.version() > previous_version {
-            self.0.upgrade_to(env.version());
-        }
-        if previous_version == 0 {
-            let _ = env.open_stream(STREAM, StreamOptions::newest(STREAM_BYTES));
-        }
+        self.configure(env, previous_version);
     }
 
     fn takes_batches(&self) -> bool {

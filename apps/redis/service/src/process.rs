@@ -1,11 +1,10 @@
-//! Finds and starts the server process, reads its log, and describes its exit.
+//! Starts the server process, reads its log, and describes its exit.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -18,6 +17,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::Errno;
 use tracing::{debug, info};
 
+use crate::programs::Program;
 use crate::{ServerError, end, image};
 
 const MACHINE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/machine.so"));
@@ -45,36 +45,6 @@ const SETTINGS: [(&str, &str); 10] = [
 
 /// Number of log lines included in the exit message.
 const LAST_WORDS: usize = 3;
-
-pub(crate) fn find() -> Option<PathBuf> {
-    let directories = env::var_os("PATH")?;
-    let runs = |file: &PathBuf| {
-        file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
-    };
-    let named = |name| env::split_paths(&directories).map(|folder| folder.join(name)).find(runs);
-    path::absolute(["redis-server", "valkey-server"].into_iter().find_map(named)?).ok()
-}
-
-/// The flavour and version of a program that is recent enough: `Redis 7.0.15`.
-pub(crate) fn identify(role: Role, program: &Path) -> Result<String, ServerError> {
-    let failed = |why| role.machine_error(program, why);
-    let output = Command::new(program)
-        .arg("--version")
-        .output()
-        .map_err(|error| failed(format!("cannot be started: {error}")))?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    let version =
-        said.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or_default();
-    // Valkey 7.2 calls itself "Server".
-    let flavour = if said.contains("Redis server") { "Redis" } else { "Valkey" };
-    match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
-        Some(7..) => Ok(format!("{flavour} {version}")),
-        Some(_) => Err(ServerError::TooOld(program.to_owned(), version.to_owned())),
-        None => {
-            Err(failed(format!("did not report its version ({}): {}", output.status, said.trim())))
-        }
-    }
-}
 
 /// Whether a server executes the log, or only serves a trial restore or a backup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -151,28 +121,27 @@ fn executable_memfd<T>(create: impl Fn(MemfdFlags) -> Result<T, Errno>) -> io::R
 }
 
 impl Process {
-    pub(crate) fn start(role: Role, program: &Path, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn start(role: Role, program: &Program, folder: &Path) -> io::Result<Self> {
         // Settings that come later would not change how the RDB file's values are stored.
         let encodings = setup::server_arguments(&image::setup(folder)?);
         let mut library =
             File::from(executable_memfd(|flags| memfd_create("hovercraft-redis-machine", flags))?);
         library.write_all(MACHINE)?;
         let (log, output) = io::pipe()?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(&program.path);
         command.args(SETTINGS.iter().flat_map(|(name, value)| [name, value]));
         command.args(encodings);
         command.args(["--loadmodule", LIBRARY, &std::process::id().to_string()]);
         // No locale, because it would affect sorting. No Ctrl-C, because the node still needs the server during
         // shutdown.
-        command
-            .env_clear()
-            .envs(env::vars_os().filter(|(name, _)| name == "PATH" || name == "LD_LIBRARY_PATH"));
+        command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
+        command.envs(program.library_path());
         command.env("LD_PRELOAD", LIBRARY).current_dir(folder).process_group(0);
         command.stdin(library).stdout(output.try_clone()?).stderr(output);
         let child = spawn(role, command)?;
         let (life, (to, ended)) =
             (Arc::new(Mutex::new(Running { child, is_needed: false })), mpsc::channel());
-        let program = program.to_owned();
+        let program = program.path.clone();
         let process = Self { program: program.clone(), life: Arc::clone(&life), ended };
         thread::Builder::new().name("hc-redis-log".to_owned()).spawn(move || {
             let last_words = listen(log);
@@ -200,6 +169,14 @@ impl Process {
         self.survives(Duration::ZERO)
     }
 
+    /// Ends the server without ending the node.
+    pub(crate) fn kill(&self) {
+        let mut life = lock(&self.life);
+        life.is_needed = false;
+        let _ = life.child.kill();
+        let _ = life.child.wait();
+    }
+
     /// Waits for `time`, or until the server exits.
     pub(crate) fn survives(&self, time: Duration) -> Result<(), ServerError> {
         self.ended.recv_timeout(time).map_or(Ok(()), Err)
@@ -223,10 +200,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let mut life = lock(&self.life);
-        life.is_needed = false;
-        let _ = life.child.kill();
-        let _ = life.child.wait();
+        self.kill();
     }
 }
 

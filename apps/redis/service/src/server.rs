@@ -2,7 +2,6 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use r2p2::service::Upcoming;
@@ -11,8 +10,9 @@ use redis_machine::resp;
 use redis_machine::wire::{BEGIN, CLOCK, ENTRY, Place};
 
 use crate::folder::Folder;
-use crate::process::{self, Process, Role};
-use crate::{ServerError, end, image};
+use crate::process::{Process, Role};
+use crate::programs::Program;
+use crate::{ServerError, end};
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
@@ -21,8 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// Its flavour and version.
-    pub(crate) name: String,
+    pub(crate) program: Program,
     process: Process,
     socket: BufReader<UnixStream>,
     /// Entries that were sent, and whose replies are not read.
@@ -36,24 +35,26 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts a server with the data in `folder`.
-    pub(crate) fn start(role: Role, program: &Path, folder: Folder) -> Result<Self, ServerError> {
-        // At each start: a package upgrade may have replaced the program under a running node.
-        let name = process::identify(role, program)?;
-        let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
-        if let Some(recorded) = recorded.filter(|recorded| *recorded != name) {
-            return Err(ServerError::OtherVersion(program.to_owned(), name, recorded)); // R4
-        }
+    pub(crate) fn start(
+        role: Role,
+        program: &Program,
+        folder: Folder,
+    ) -> Result<Self, ServerError> {
         let process = Process::start(role, program, folder.path());
         let process = process.map_err(|error| {
             let why = format!("cannot be started: {error}");
             match error.kind() {
                 // The settings in the snapshot are damaged.
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-                    ServerError::Failed(program.to_owned(), why)
+                    ServerError::Failed(program.path.clone(), why)
                 }
-                _ => role.machine_error(program, why),
+                _ => role.machine_error(&program.path, why),
             }
         })?;
+        if program.is_replaced() {
+            let why = "was replaced while it started, so its version is unknown. Try again";
+            return Err(role.machine_error(&program.path, why.to_owned())); // R4
+        }
         let began = Instant::now();
         let socket = loop {
             match UnixStream::connect(folder.socket()) {
@@ -63,7 +64,7 @@ impl Server {
             }
         };
         let mut server = Self {
-            name,
+            program: program.clone(),
             process,
             socket,
             begun: 0,
@@ -79,8 +80,13 @@ impl Server {
         Ok(server)
     }
 
+    /// Kills the server, which the caller is about to replace.
+    pub(crate) fn stop(&self) {
+        self.process.kill();
+    }
+
     fn prepare(&mut self) -> io::Result<()> {
-        let name = self.name.clone();
+        let name = self.program.name.clone();
         while let Err(error) = self.ask(BEGIN, name.as_bytes()) {
             if !error.to_string().starts_with("-LOADING") {
                 return Err(error);

@@ -44,6 +44,8 @@
 //! - `POST /limits/apply?limits=HEX` changes the limits.
 //! - `POST /service/apply?version=N[&settings=HEX&skip-trial]` configures a state machine. `POST /service/check` only
 //!   checks the change, and with `&trial` tries it on a copy of the state (`service.rs`).
+//! - `POST /service/try?settings=HEX` loads this node's state into a spare server that has these settings. It returns
+//!   the milliseconds that this took.
 //! - `POST /service/abort?index=I` aborts the slow entry at index I, for a service that can undo it (`abort.rs`).
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
 //!   output hashes, and `undecided=HEX` for a difference that its majority does not decide.

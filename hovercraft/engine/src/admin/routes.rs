@@ -63,7 +63,7 @@ const QUERIES: [&str; 24] = [
 ];
 
 /// Paths of commands, apart from those below `/members/` and `/restore/`.
-const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 17] = [
     "/transfer",
     "/reload",
     "/snapshot",
@@ -73,6 +73,7 @@ const COMMANDS: [&str; 16] = [
     "/clients/revoke",
     "/limits/apply",
     "/service/check",
+    "/service/try",
     "/service/apply",
     "/service/abort",
     "/compared",
@@ -152,6 +153,7 @@ impl Respond for Routes {
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
             "/service" => self.service().unwrap_or_else(|refused| refused),
             "/service/check" => self.check_service(request).unwrap_or_else(|refused| refused),
+            "/service/try" => self.try_settings(request).unwrap_or_else(|refused| refused),
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
             "/service/abort" => self.abort(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),

@@ -1,19 +1,24 @@
-//! `GET /service`, `POST /service/check` and `POST /service/apply`: a state machine's version and settings (design HC23).
+//! `GET /service`, and the commands `check`, `try` and `apply` below it: a state machine's version and settings
+//! (design HC23).
 
 use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
+use std::sync::PoisonError;
 use std::thread;
+use std::time::Instant;
 
 use hovercraft::replica::ConfigureError;
 
 use super::routes::Routes;
 use crate::admin_client::hex;
 use crate::admin_client::responses::MachineReport;
+use crate::control_plane::checksums::state_at;
 use crate::control_plane::handle::unavailable;
 use crate::control_plane::migration::try_change;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion};
 use crate::http::{Answer, Request, Status, json};
 use crate::service::machine::ServiceView;
+use crate::service::trial::NotPassed;
 
 /// How often, and how long apart, a command checks whether its entry is applied. The caller then retries.
 const CHECKS: u32 = 100;
@@ -41,6 +46,31 @@ impl Routes {
             self.check_settings(version.max(old.version), &settings.unwrap_or(old.settings))?;
         }
         Ok(Answer::text(Status::Ok, "accepted"))
+    }
+
+    /// Loads this node's state into an isolated instance that has `settings`, and responds with the milliseconds that
+    /// this took. It changes nothing.
+    pub(super) fn try_settings(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        let (settings, plan) = (parse(request)?.1.unwrap_or_default(), self.handle.plan());
+        // A replicated server would start from the settings.
+        let is_supported = plan.trials().is_isolated() && !plan.profile.runs_a_server;
+        let machine = self.view_service()?.machine.filter(|_| is_supported);
+        let version = machine.ok_or_else(|| conflict("this service has no such trial"))?.version;
+        self.check_settings(version, &settings)?;
+        let no_comparison = self.hashing.one.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, state) = state_at(&self.handle, None)?;
+        drop(no_comparison);
+        let began = Instant::now();
+        match plan.trials().try_settings(state.snapshot, version, &settings) {
+            Ok(()) => Ok(json(&began.elapsed().as_millis())),
+            Err(NotPassed::Failed(why)) => Err(conflict(&why)),
+            Err(NotPassed::Skipped(why)) => Err(conflict(&format!("no trial can run: {why}"))),
+            Err(_) => Err(Answer::text(
+                Status::ServiceUnavailable,
+                "another trial is running on the node",
+            )),
+        }
     }
 
     /// Sets `version`, `settings` or both, and responds when they are in force. A repeated command changes nothing.

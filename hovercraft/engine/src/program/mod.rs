@@ -119,7 +119,7 @@ fn observe(
     let (plan, options) = observer::plan(cluster, args.group.as_deref(), options)?;
     let data_dirs = options.data_dir.clone().map_or(DataDirs::None, DataDirs::Own);
     let known = services.find(&plan.cluster, &plan.group)?;
-    if retain_log.is_some() && known.profile.directory.is_some() {
+    if retain_log.is_some() && known.profile.runs_a_server {
         let why = "--retain-log: a replay of this service needs files that the observer does not retain. Save backups \
                    instead";
         return Err(why.into());
@@ -179,7 +179,8 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
-        if group.settings.is_some() || known.profile.runs_a_server {
+        if group.settings.is_some() || group.redis_program.is_some() || known.profile.runs_a_server
+        {
             machine::check(&*(known.make)(group, &DataDirs::None, Arc::<Steps>::default()), group)
                 .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }

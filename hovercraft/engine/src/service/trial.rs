@@ -45,6 +45,7 @@ use crate::os::ffi;
 use crate::os::memory::{self, Memory};
 
 mod backup;
+mod settings;
 pub(crate) mod spare;
 #[cfg(test)]
 mod tests;

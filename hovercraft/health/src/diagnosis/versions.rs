@@ -133,7 +133,10 @@ fn machine_notes(analysis: &Analysis<'_>, in_force: &MachineReport) -> Vec<Strin
             _ => format!("an upgrade of the service to version {highest} is in progress: {} to go", names(&behind)),
         });
     }
-    if version > 0 && facts.file.settings != in_force.settings {
+    // The settings of `redis` name its server, and cluster.ron does not have them.
+    let is_redis =
+        facts.members.iter().flat_map(|it| &it.noticed).any(|it| it.redis_program.is_some());
+    if version > 0 && !is_redis && facts.file.settings != in_force.settings {
         notes.push(
             "the service's settings in force differ from those in cluster.ron. `hovercraft-ctl settings show` prints \
              both"

@@ -1,6 +1,7 @@
 //! The services that run another program: `redis` and `server`.
 
 use std::panic::resume_unwind;
+use std::path::Path;
 use std::sync::Arc;
 
 use hovercraft_config::Group;
@@ -9,15 +10,15 @@ use hovercraft_engine::{DataDirs, Services};
 use hovercraft_machine::Runtime;
 use hovercraft_storage::Name;
 use hovercraft_types::steps::Arbiter;
-use redis_service::Redis;
+use redis_service::{Programs, SwitchingMachine};
 use server_service::{Server, Storage};
 
 pub(super) fn add_to(services: Services) -> Services {
     services
-        .with("redis", |_, _| make_redis().into_machine())
+        .with("redis", make_redis)
         .with_isolated_trials(
-            |_, obstacle| match Redis::start_spare(obstacle) {
-                Ok(spare) => Ok(Box::new(spare.into_machine())),
+            |group, obstacle| match SwitchingMachine::start(redis_programs(group), Some(obstacle)) {
+                Ok(spare) => Ok(Box::new(spare)),
                 Err(error) => Err(error.to_string()),
             },
             |_| std::env::temp_dir(),
@@ -29,13 +30,28 @@ pub(super) fn add_to(services: Services) -> Services {
         )
 }
 
-/// The installed server may have changed since the node started. A backup then fails, and the node continues.
-fn make_redis() -> Redis {
-    if !is_for_backup() {
-        return Redis::start_or_end();
+fn redis_programs(group: &Group) -> Programs {
+    Programs::of_node(group.redis_program.as_deref())
+}
+
+/// If the server of a backup cannot start, the backup fails and the node continues.
+fn make_redis(group: &Group, data_dirs: &DataDirs) -> Runtime<SwitchingMachine> {
+    let programs = redis_programs(group);
+    if is_for_backup() {
+        return SwitchingMachine::start(programs, Some(Arc::default()))
+            .unwrap_or_else(|error| resume_unwind(Box::new(NoInstance::new(error.to_string()))));
     }
-    Redis::start_spare(Arc::default())
-        .unwrap_or_else(|error| resume_unwind(Box::new(NoInstance::new(error.to_string()))))
+    SwitchingMachine::start_or_end(match data_dirs {
+        DataDirs::Own(path) => programs.storing(path, has_log(path)),
+        DataDirs::Recovered(paths) => paths.iter().fold(programs, |all, path| all.reading(path)),
+        _ => programs,
+    })
+}
+
+/// An unreadable directory may have one.
+fn has_log(data_dir: &Path) -> bool {
+    let is_other = |it: std::fs::DirEntry| it.file_name().to_str().and_then(Name::parse).is_none();
+    !data_dir.read_dir().is_ok_and(|mut all| all.all(|it| it.is_ok_and(is_other)))
 }
 
 fn make_server(group: &Group, data_dirs: &DataDirs, arbiter: Arc<dyn Arbiter>) -> Runtime<Server> {

@@ -21,6 +21,7 @@ mod keys;
 mod limits;
 mod members;
 mod observers;
+mod redis;
 mod report;
 mod rotate;
 #[cfg(feature = "tools")]
@@ -65,6 +66,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Maintenance", &["members", "observers", "transfer", "drain", "upgrade"]),
     ("Configuration", &["config", "limits", "settings", "clients", "keys", "reload"]),
     ("Backups and storage", &["snapshot", "storage"]),
+    ("Redis", &["redis"]),
     ("Unmodified servers", &["server"]),
 ];
 
@@ -153,6 +155,9 @@ enum Command {
     #[cfg(feature = "tools")]
     #[command(subcommand)]
     Server(server::ServerCommand),
+    /// Show the Redis programs of the members, or switch to a patch release
+    #[command(subcommand)]
+    Redis(redis::RedisCommand),
     /// Save, inspect or restore a backup
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -337,6 +342,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Settings(command) => service::run(cli, command),
         #[cfg(feature = "tools")]
         Command::Server(command) => server::run(cli, command),
+        Command::Redis(command) => redis::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -409,9 +415,21 @@ fn say(text: &str) -> bool {
 }
 
 /// The left-aligned text columns. All other columns are numbers, and are right-aligned.
-const TEXT_COLUMNS: [&str; 12] = [
-    "limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin",
-    "server", "state",
+const TEXT_COLUMNS: [&str; 14] = [
+    "limit",
+    "who",
+    "may",
+    "role",
+    "address",
+    "standing",
+    "leads",
+    "answers",
+    "data",
+    "admin",
+    "server",
+    "state",
+    "running",
+    "installed",
 ];
 
 /// Formats a table. The first line holds the headings.

@@ -183,7 +183,9 @@ fn rejection(why: &str, with_settings: bool) -> Failure {
 }
 
 fn query(cli: &Context<'_>, version: u16, with_settings: bool) -> String {
-    match with_settings {
+    // The settings of `redis` name its server, and cluster.ron does not have them.
+    let keeps = cli.group.service == "redis" && of_file(cli).trim().is_empty();
+    match with_settings && !keeps {
         true => format!("version={version}&settings={}", hex::digits(of_file(cli).as_bytes())),
         false => format!("version={version}"),
     }
@@ -217,7 +219,7 @@ fn configure(
 }
 
 /// Repeats a request to the leader until it gets a final response. `advice` is for a timeout.
-fn ask_leader(
+pub(super) fn ask_leader(
     cli: &Context<'_>,
     with_settings: bool,
     end: Instant,

@@ -5,6 +5,7 @@
 
 mod memory;
 mod redis;
+mod redis_program;
 mod server;
 
 use hovercraft_engine::admin_client::responses::Noticed;
@@ -22,7 +23,10 @@ pub(crate) fn of(service: &str) -> Profile {
         _ => TrialRestores::Always,
     };
     match service {
-        "redis" => profile.health = redis::health,
+        "redis" => {
+            profile.directory = Some("redis");
+            profile.health = redis::health;
+        }
         "server" => {
             profile.runs_a_server = true;
             profile.directory = Some("server");
@@ -38,5 +42,6 @@ pub(crate) fn of(service: &str) -> Profile {
 fn report(count: Counts<'_>, noticed: &mut Noticed) {
     noticed.memory = memory::report(count);
     noticed.redis = redis::report(count);
+    noticed.redis_program = noticed.redis.and_then(|_| redis_program::report());
     noticed.server = server::report(count);
 }

@@ -7,7 +7,7 @@ use hovercraft_health::diagnosis::ServiceHealth;
 use hovercraft_health::facts::Facts;
 use hovercraft_health::noticed::Problem;
 
-use super::memory;
+use super::{memory, redis_program};
 
 /// What a server needs for itself and its buffers.
 const OVERHEAD_BYTES: u64 = 32 << 20;
@@ -28,7 +28,8 @@ pub(super) fn health(facts: &Facts, serves: bool) -> ServiceHealth {
     let of_servers = memory::finding(facts).into_iter().chain(findings(facts, serves));
     let mut health = ServiceHealth::default();
     health.problems = of_servers.chain(refusing_proxies(metrics)).collect();
-    health.notes = Vec::from_iter(old_limit(metrics));
+    health.notes =
+        Vec::from_iter(old_limit(metrics).into_iter().chain(redis_program::notes(facts)));
     health
 }
 

@@ -3,10 +3,10 @@
 use super::faults::fill_log;
 use crate::support::*;
 
-/// The installed server. Files beside this script make its later starts fail.
+/// The installed server. Files in the directory BIN make its later starts fail.
 const SERVER: &str = r#"#!/bin/sh
-[ -e "${0%/*}/too-old" ] && exec echo Redis server v=6.0.0
-[ -e "${0%/*}/no-load" ] && [ -e dump.rdb ] && exit 1
+[ -e "BIN/too-old" ] && exec echo Redis server v=6.0.0
+[ -e "BIN/no-load" ] && [ -e dump.rdb ] && exit 1
 PATH=${PATH#*:}
 exec redis-server "$@"
 "#;
@@ -14,7 +14,8 @@ exec redis-server "$@"
 /// Creates a cluster whose nodes run [`SERVER`].
 fn with_script(count: u8) -> TestCluster {
     let cluster = nodes(count).service("redis").on_disk().config(EARLY_SNAPSHOTS).create();
-    fs::write(cluster.path("script"), SERVER).unwrap();
+    fs::write(cluster.path("script"), SERVER.replace("BIN", cluster.path("bin").to_str().unwrap()))
+        .unwrap();
     run(&mut cluster.command("install", "-D script bin/redis-server")).succeeds();
     let path = format!("{}:{}", cluster.path("bin").display(), std::env::var("PATH").unwrap());
     (1..=count).for_each(|id| cluster.set_program(id, Program::from(NODE).env("PATH", &path)));
