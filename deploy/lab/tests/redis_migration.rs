@@ -204,7 +204,7 @@ fn an_incomplete_import_is_not_exported_silently() {
     lab.down().unwrap();
 }
 
-/// The procedure of "Upgrading the servers" in docs/guide/redis-migration.md.
+/// The procedure of "Another minor version or flavor" in docs/guide/redis-upgrades.md.
 #[test]
 fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
     testing::needs!("redis-server");
