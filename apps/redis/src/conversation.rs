@@ -69,7 +69,8 @@ impl House {
                 rules::SETTING
             ));
         }
-        rules::refusal(&command.name, words.iter().copied()).map_or(Ok(command), Err)
+        rules::refusal_under(self.rules, &command.name, words.iter().copied())
+            .map_or(Ok(command), Err)
     }
 }
 

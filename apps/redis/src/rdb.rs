@@ -74,7 +74,7 @@ impl Sink {
 impl Machine for Sink {
     type Settings = ();
 
-    const VERSIONS: RangeInclusive<u16> = 0..=2;
+    const VERSIONS: RangeInclusive<u16> = 0..=3;
 
     fn execute(&mut self, _: &mut Env, _: &[u8], _: &mut Reply<'_>) -> Outcome {
         Outcome::Failed

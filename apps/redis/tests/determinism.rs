@@ -75,14 +75,14 @@ fn a_proxy_keeps_data_with_timers_out_of_the_log() {
     let server = server();
     let door = Running::before(&server);
     let mut client = door.client();
-    for command in BY_TIMER {
+    for command in BY_TIMER.into_iter().take(3).chain(["restore v 0 \x07payload"]) {
         assert!(client.ask(command).contains(NOT_SUPPORTED), "{command}");
     }
     assert_eq!(client.ask("xadd idmp maxlen 5 1 idmp idmpauto"), "1-0");
     assert!(client.ask("restore h 0 \x10payload").contains("checksum"));
     assert_eq!(
         client.ask(&format!("{RAISE}; config get hovercraft-rules")),
-        "+OK; *[hovercraft-rules 4]"
+        "+OK; *[hovercraft-rules 5]"
     );
 }
 

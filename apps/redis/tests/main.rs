@@ -9,6 +9,7 @@ mod index_reads;
 mod lost_users;
 mod memory;
 mod migration;
+mod newer;
 mod reads;
 mod replicas;
 mod scripts;

@@ -13,7 +13,7 @@ mod metrics;
 mod pinned;
 mod refusals;
 mod settings;
-mod support;
+pub(crate) mod support;
 
 use support::{Standalone, Target, contents};
 
@@ -258,6 +258,12 @@ fn unsupported_and_corrupt_data_is_named_and_relative_times_count_from_the_sourc
     testing::needs!("redis-server");
     const EMPTY: &[u8] = b"REDIS0009\xff\0\0\0\0\0\0\0\0";
     let target = Target::start();
+    // Only the release candidates of Redis 7.4 wrote this type of hash.
+    let unsupported_hash =
+        match target.client().ask("httl h fields 1 f").starts_with("-ERR unknown") {
+            true => "\"h\": it is a hash with expiring fields",
+            false => "\"h\": its RDB type 23 is not supported",
+        };
     for (rdb, stream, error) in [
         (&b"REDIS0999\xff"[..], "ping", "cannot read the source's RDB version 999"),
         (
@@ -265,7 +271,7 @@ fn unsupported_and_corrupt_data_is_named_and_relative_times_count_from_the_sourc
             "ping",
             "\"j\": it belongs to the module type ReJSON-RL",
         ),
-        (b"REDIS0009\x18\x01h", "ping", "\"h\": it is a hash with expiring fields"),
+        (b"REDIS0009\x17\x01h", "ping", unsupported_hash),
         (b"REDIS0009\x00\x01s\x80\x08\0\0\x01", "ping", "more than 128 MiB"),
         (b"REDIS0009\x00\xc3\x02\x09\x20\x05", "ping", "corrupt"),
         (b"REDIS0009\x10\x01h\x03bad\xff\0\0\0\0\0\0\0\0", "ping", "`restore h` failed"),

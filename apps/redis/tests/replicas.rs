@@ -3,6 +3,7 @@
 use r2p2::service::{Context, Reply, Service, Upcoming, state_hash};
 use redis_machine::codec::Coded;
 use redis_machine::extension;
+use redis_machine::memory::REPORT;
 use redis_machine::resp::Value;
 use redis_machine::wire::{Ask, Finished, Head, Job, MORE_MAIL, Mail, Said, Task};
 use redis_service::Redis;
@@ -95,7 +96,7 @@ impl Log {
             core::iter::from_fn(|| Value::take(&mut replies)).map(|value| shown(&value)).collect();
         all.extend(postponed.values().map(|left| format!("{left} bytes left")));
         while let Some((number, mail)) = <(u64, Mail)>::take(&mut reply)
-            && number != MORE_MAIL
+            && ![MORE_MAIL, REPORT].contains(&number)
         {
             self.heads[client % 2].mail = number + 1;
             all.push(format!(

@@ -176,7 +176,7 @@ fn a_script_cannot_tell_the_commands_that_release_0_1_0_lacks_from_unknown_ones(
     let (mut log, [mut redis]) = Log::begin();
     let errors = ["hc.upgrade", "hc.memory", "hc.nothing"]
         .map(|name| log.write(&mut redis, 0, &format!("eval return~redis.pcall('{name}').err 0")));
-    assert!(errors[2].contains("Unknown Redis command"), "{errors:?}");
+    assert!(errors[2].replace("Redis ", "").contains("Unknown command"), "{errors:?}");
     assert_eq!(errors[..2], [&*errors[2]; 2]);
 }
 

@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 
 use hovercraft_testkit::os::Process;
 use r2p2::service::{Service, SnapshotBytes};
-use redis_machine::rules;
 use redis_service::Redis;
 use tempfile::TempDir;
 
@@ -18,7 +17,7 @@ use crate::support::{Client, Running, eventually, server};
 /// Redis alone, in a folder of its own.
 pub(crate) struct Plain {
     _process: Process,
-    directory: TempDir,
+    pub(crate) directory: TempDir,
 }
 
 impl Plain {
@@ -50,10 +49,21 @@ fn pipelines_and_transactions_of_three_clients_are_answered_as_by_redis_alone() 
             clients[0].0.ask("hello 3").starts_with("%[")
                 && clients[0].1.ask("hello 3").starts_with("%[")
         );
+        // Valkey 9.1 aborts a transaction that contains `WATCH` or `MULTI`. The proxy always behaves as Redis does.
+        let aborts = plain.client().ask("multi; watch k; exec").contains("EXECABORT");
+        let mut is_open = [false; 3];
         for _ in 0..500 {
-            let pipeline =
-                (0..=draw.below(6)).map(|_| draw.command(&all)).collect::<Vec<_>>().join("; ");
-            let (ours, theirs) = &mut clients[draw.below(3)];
+            let mut commands: Vec<_> = (0..=draw.below(6)).map(|_| draw.command(&all)).collect();
+            let client = draw.below(3);
+            for command in &mut commands {
+                match command.split(' ').next().unwrap() {
+                    "multi" | "watch" if aborts && is_open[client] => *command = "ping".to_owned(),
+                    "multi" => is_open[client] = true,
+                    "exec" | "discard" => is_open[client] = false,
+                    _ => {}
+                }
+            }
+            let (pipeline, (ours, theirs)) = (commands.join("; "), &mut clients[client]);
             assert_eq!(ours.ask(&pipeline), theirs.ask(&pipeline), "{pipeline}");
         }
     }
@@ -102,24 +112,5 @@ fn what_fails_is_told_by_name() {
                 .filter(|error| !error.contains("busy"))
         });
         assert!(error.contains(told), "{error}");
-    }
-}
-
-/// Redis 7.0 rejects `HEXPIRE`: there the hash is an ordinary one, and has to be let in.
-#[test]
-fn a_hash_comes_in_by_a_dump_or_by_restore_unless_its_fields_expire() {
-    testing::needs!("redis-server");
-    let plain = Plain::start();
-    let mut client = plain.client();
-    for value in ["short".to_owned(), "long".repeat(100)] {
-        let said =
-            client.ask(&format!("del h; hset h f {value}; hexpire h 100000 fields 1 f; save"));
-        let expires = said.contains("*[:1]");
-        let dump = fs::read(plain.directory.path().join("dump.rdb")).unwrap();
-        let restored = Redis::start().unwrap().restore(&mut SnapshotBytes::new(dump));
-        assert_eq!(restored.is_err(), expires);
-        let front = client.ask("eval return~redis.call('dump','h'):sub(1,1) 0");
-        let words = ["restore", "h", "0", &front].map(str::as_bytes);
-        assert_eq!(rules::refusal("restore", words.into_iter()).is_some(), expires);
     }
 }

@@ -163,17 +163,21 @@ impl<S: Read + Write> Client<S> {
 
     /// The next reply, or `closed`.
     pub(crate) fn reply(&mut self) -> String {
+        self.value().map_or("closed".to_owned(), |value| shown(&value))
+    }
+
+    pub(crate) fn value(&mut self) -> Option<Value> {
         loop {
             let mut rest = &self.1[..];
             if let Some(value) = Value::take(&mut rest) {
                 self.1 = rest.to_vec();
-                return shown(&value);
+                return Some(value);
             }
             let mut buffer = [0; 1 << 16];
             match self.0.read(&mut buffer) {
                 // A read with a timeout is interrupted when a stopped process continues.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(0) => return "closed".to_owned(),
+                Ok(0) => return None,
                 read => self.1.extend_from_slice(&buffer[..read.unwrap()]),
             }
         }

@@ -96,6 +96,9 @@ fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
     assert!(
         admin
             .ask("acl list")
+            // Newer servers also list these defaults.
+            .replace(" sanitize-payload", "")
+            .replace(" alldbs", "")
             .starts_with(&format!("*[user ann on #{SECRET} ~a:* resetchannels &news +@all"))
     );
     assert!(

@@ -168,6 +168,8 @@ fn the_sentinel_port_has_its_own_password_commands_and_addresses() {
     }
     assert_eq!(asker.ask("sentinel myid").len(), 40);
     let info = client(&master.replace("0.0.0.0", "127.0.0.1")).ask("auth one; info");
+    // Valkey has another name for the field.
+    let info = info.replace("server_mode:", "redis_mode:");
     assert_eq!(
         [field(&info, "redis_mode"), field(&info, "connected_clients")],
         ["standalone", "1"]

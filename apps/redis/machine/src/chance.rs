@@ -70,6 +70,10 @@ pub(crate) fn before<'a>(name: &[u8], words: impl Iterator<Item = &'a [u8]>) {
         NAMED.set(None);
         return paging::before_set(words.skip(1));
     }
+    if name.eq_ignore_ascii_case(b"msetex") && rules::at_least(5) {
+        NAMED.set(None);
+        return paging::before_msetex(words.skip(1));
+    }
     if SORTED.with_borrow(BTreeMap::is_empty) {
         return;
     }

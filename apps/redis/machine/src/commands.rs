@@ -63,6 +63,10 @@ const SINCE_RULES_3: [&str; 8] = [
     "object|freq",
 ];
 
+/// Refused commands that work with rules 5. The table marks them likewise, and old logs depend on its text.
+const SINCE_RULES_5: [&str; 6] =
+    ["hexpire", "hpexpire", "hexpireat", "hpexpireat", "hsetex", "hgetex"];
+
 /// One command, or subcommand.
 #[derive(Clone, Debug)]
 pub struct Command {
@@ -74,7 +78,7 @@ pub struct Command {
     is_write: bool,
     may_block: bool,
     /// Its reply may differ between nodes with equal data.
-    pub(crate) is_unsteady: bool,
+    is_unsteady: bool,
     pub(crate) is_for_scripts: bool,
     refusal: Option<String>,
 }
@@ -139,13 +143,29 @@ impl Command {
         matches!(
             family,
             "time" | "ttl" | "pttl" | "xpending" | "xinfo" | "object" | "info" | "config" | "acl"
-        )
+        ) || matches!(family, "httl" | "hpttl")
+    }
+
+    /// Whether its reply may differ between nodes with equal data.
+    pub(crate) fn is_unsteady(&self, rules: u8) -> bool {
+        match self.name.as_str() {
+            "httl" | "hpttl" if rules >= rules::OF_VERSION_3 => false,
+            // It describes the array's encoding.
+            "arinfo" if rules >= rules::OF_VERSION_3 => true,
+            _ => self.is_unsteady,
+        }
     }
 
     /// The error for this command under these rules, if it is refused.
     pub(crate) fn refusal(&self, rules: u8) -> Option<&str> {
         let refusal = self.refusal.as_deref()?;
-        (rules < rules::OF_VERSION_1 || !self.needs_rules_3()).then_some(refusal)
+        let works = (rules >= rules::OF_VERSION_1 && self.needs_rules_3())
+            || (rules >= rules::OF_VERSION_3 && self.needs_rules_5());
+        (!works).then_some(refusal)
+    }
+
+    fn needs_rules_5(&self) -> bool {
+        SINCE_RULES_5.contains(&self.name.as_str())
     }
 
     fn needs_rules_3(&self) -> bool {
@@ -180,14 +200,19 @@ pub(crate) fn is_option(word: &[u8], option: &str) -> bool {
 
 /// For `XREAD` and `XREADGROUP`: the timeout after `BLOCK`, and the number of arguments before the keys.
 pub(crate) fn stream_options<'a>(words: &[&'a [u8]]) -> (Option<&'a [u8]>, usize) {
-    let (mut at, mut block) = (1, None);
+    stream_option(words, "block")
+}
+
+/// Like [`stream_options`], for the value of any option.
+pub(crate) fn stream_option<'a>(words: &[&'a [u8]], option: &str) -> (Option<&'a [u8]>, usize) {
+    let (mut at, mut value) = (1, None);
     while let Some(word) = words.get(at) {
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         if is("streams") {
-            return (block, at + 1);
+            return (value, at + 1);
         }
-        if is("block") {
-            block = words.get(at + 1).copied();
+        if is(option) {
+            value = words.get(at + 1).copied();
         }
         at += if is("group") { 3 } else { 2 - usize::from(is("noack")) };
     }
@@ -219,6 +244,8 @@ pub struct Commands {
     /// The server's version, such as `7.0.15`.
     pub version: String,
     by_name: HashMap<Vec<u8>, Command, BuildHasherDefault<Fnv>>,
+    /// The table was decoded, so it is outside a server.
+    is_of_proxy: bool,
 }
 
 impl Commands {
@@ -236,6 +263,7 @@ impl Commands {
     fn new(version: String, all: Vec<Command>) -> Self {
         Self {
             version,
+            is_of_proxy: false,
             by_name: all.into_iter().map(|one| (one.name.clone().into(), one)).collect(),
         }
     }
@@ -285,6 +313,13 @@ impl Commands {
             Some(_) if command.needs_rules_3() => {
                 Err(rules::needs_upgrade(&format!("'{}'", command.name)))
             }
+            // A failed import stores the error, and it must be that of older releases.
+            Some(_) if self.is_of_proxy && command.needs_rules_5() => {
+                Err(rules::needs_version(3, &format!("'{}'", command.name)))
+            }
+            Some(_) if command.name == "xcfgset" && rules >= rules::OF_VERSION_3 => {
+                Err(unsupported("'xcfgset'", rules::BY_TIMER))
+            }
             Some(refusal) => Err(refusal.to_owned()),
         }
     }
@@ -313,6 +348,7 @@ impl Coded for Commands {
     }
 
     fn take(bytes: &mut &[u8]) -> Option<Self> {
-        Coded::take(bytes).map(|(version, all)| Self::new(version, all))
+        Coded::take(bytes)
+            .map(|(version, all)| Self { is_of_proxy: true, ..Self::new(version, all) })
     }
 }

@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 use crate::channels::{self, CHANNELS};
 use crate::codec::Coded;
 use crate::commands::{Command, Commands};
-use crate::machine::Machine;
+use crate::machine::{Machine, fields};
 use crate::resp::{Value, integer};
-use crate::server::{Filter, Server};
+use crate::server::{Filter, Server, Type};
 use crate::wire::{self, Place};
 use crate::{
     Bytes, Client, acl, budget, chance, key, lexical, memory, meter, preload, rules, tracking,
@@ -127,6 +127,7 @@ pub(crate) fn renaming_event(
 
 pub(crate) fn tell(event: Event) {
     memory::databases_changed(&event);
+    fields::databases_changed(&event);
     if matches!(event, Event::Flush(_) | Event::Swap(..)) {
         chance::forget_all();
     }
@@ -141,11 +142,23 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
         return;
     }
     if class == LOADED {
-        if let (_, Some(when)) = server.look(name) {
-            MACHINE.with_borrow_mut(|machine| machine.loaded(&key(server.db(), name), when));
+        if let found @ ((Type::Other, _) | (_, Some(_))) = server.look(name) {
+            MACHINE.with_borrow_mut(|machine| machine.loaded(&key(server.db(), name), found));
         }
         return;
     }
+    if !fields::is_quiet() {
+        queue_key_event(server, class, event, name);
+        EVENTS.with_borrow(|Events { list, bytes }| {
+            if let Some(Event::Key { key, .. }) = list.last() {
+                fields::key_changed(&bytes[key.clone()], class, event);
+            }
+        });
+    }
+}
+
+/// Reports a change of a key in the selected database to everything but the index of expiring fields.
+pub(crate) fn queue_key_event(server: &Server, class: i32, event: &[u8], name: &[u8]) {
     EVENTS.with_borrow_mut(|Events { list, bytes }| {
         let key = bytes.len()..bytes.len() + 1 + name.len();
         bytes.push(server.db());
@@ -167,6 +180,7 @@ pub(crate) fn filter(filter: &mut Filter) {
     }
     drop_signs_of_zero(filter);
     rules::replace_negative_offset(filter);
+    fields::before(filter);
     let name = filter.word(0);
     chance::before(name, filter.words());
     match CALLER.get() {
@@ -180,8 +194,10 @@ pub(crate) fn filter(filter: &mut Filter) {
         Caller::Node if name == wire::CLOCK.as_bytes() => {
             preload::set_clock(integer(filter.word(1)).unwrap_or(0).unsigned_abs())
         }
-        // Reads have advanced only this node's clock, so no key may expire in its fork.
-        Caller::Node if name == wire::FORK.as_bytes() => preload::set_clock(preload::EARLY_US),
+        // Reads have advanced only this node's clock, so no key may expire in its fork or its upgrade.
+        Caller::Node if name == wire::FORK.as_bytes() || name == wire::UPGRADE.as_bytes() => {
+            preload::set_clock(preload::EARLY_US)
+        }
         Caller::Node => {}
         // A script can store the error, which must be that of a release without these commands.
         _ if ADDED.iter().any(|added| name.eq_ignore_ascii_case(added.as_bytes())) => {
@@ -264,11 +280,11 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
         || channels::is_answered(&command.name)
         || memory::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
-        || (may_write && (command.is_unsteady || ties()))
+        || (may_write && (command.is_unsteady(rules::in_force()) || ties()))
         || (may_write && lexical::has_range(&command.name, filter.words()))
         || (may_write
             && rules::at_least(2)
-            && rules::refusal(&command.name, filter.words()).is_some());
+            && rules::refusal_under(rules::in_force(), &command.name, filter.words()).is_some());
     (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
 }
 
@@ -291,7 +307,7 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                 (wire::BEGIN, name) => machine.begin(server, &name.concat()),
                 (memory::STATUS, _) => return server.reply_string(&machine.status()),
                 (wire::UPGRADE, version) => {
-                    machine.upgrade(&version.concat());
+                    machine.upgrade(server, &version.concat());
                     Ok(())
                 }
                 (wire::FORK, [folder]) => {
@@ -313,7 +329,9 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
     let mut words = words.to_vec();
     words[0] = command.name.as_bytes();
     let refusal = command.refusal(rules::in_force()).map(str::to_owned);
-    match &refusal.or_else(|| rules::refusal(&command.name, words.iter().copied())) {
+    match &refusal
+        .or_else(|| rules::refusal_under(rules::in_force(), &command.name, words.iter().copied()))
+    {
         Some(refusal) => Value::error(refusal),
         None if command.name.starts_with("slowlog") => {
             Value::error("ERR SLOWLOG is not allowed in a script")

@@ -9,7 +9,7 @@ use crate::channels::CHANNELS;
 use crate::codec::{Coded, coded};
 use crate::extension::{self, Kind, OTHER_SERVER, PARTIAL, Postponed};
 use crate::hooks::{self, Events};
-use crate::server::Server;
+use crate::server::{Server, Type};
 use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
 use crate::{Bytes, Client, Key, chance, meter, rules};
 
@@ -18,6 +18,7 @@ mod clock;
 mod effects;
 mod expiry;
 mod extended;
+pub(crate) mod fields;
 mod image;
 mod import;
 mod info;
@@ -117,6 +118,8 @@ pub(crate) struct Machine {
     recorded_server: Option<Bytes>,
     /// Derived from the server's data.
     expiry: Expiry,
+    /// For the check of an imported RDB file.
+    loaded: image::Loaded,
     /// The published event classes, derived from the settings.
     published: i32,
     /// Cached requests and replies, local to this node.
@@ -151,9 +154,10 @@ impl Machine {
         self.extended.import.hold_back(self.state.proxies.time_us(log_us))
     }
 
-    /// Called for each key with an expiry in the RDB file.
-    pub(crate) fn loaded(&mut self, key: &[u8], when: u64) {
-        self.expiry.set(key, Some(when));
+    /// Called for each key in the RDB file that expires or has an unknown type.
+    pub(crate) fn loaded(&mut self, key: &[u8], (kind, expiry): (Type, Option<u64>)) {
+        self.expiry.set(key, expiry);
+        self.loaded.add(key, kind);
     }
 
     /// Executes an entry and returns its reply.

@@ -10,7 +10,7 @@
 //!   reply reports their keys, and the proxy sends them back in a write.
 //! - L3. Between the steps of a write, the ledger is within the limit or has no key to evict. A step that only reads
 //!   therefore never evicts.
-//! - L4. An upgrade does not raise the size that counts toward the limit, so it evicts no key.
+//! - L4. An upgrade does not raise the size that counts beyond the limit, so it evicts no key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,9 +20,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::codec::Coded;
 use crate::hooks::{self, Caller, Event};
 use crate::resp::{Value, integer};
-use crate::server::{Filter, Server};
-use crate::{DATABASES, Key, key};
+use crate::server::{Filter, Server, Type};
+use crate::{DATABASES, Key, key, rules};
 
+pub(crate) mod arrays;
 mod change;
 pub(crate) mod flags;
 pub(crate) mod ledger;
@@ -33,8 +34,8 @@ mod streams;
 use change::Change;
 use flags::Flags;
 use ledger::{Ledger, Policy};
-pub(crate) use size::script_size;
-use size::{Encodings, Kind};
+use size::{Encodings, Kind, Record};
+pub(crate) use size::{expiring_field_size, expiring_hash_size, script_size};
 
 /// The error for a command that may add data while the cluster is out of memory.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -141,8 +142,8 @@ pub(crate) fn is_measuring() -> bool {
     is_active() && IS_MEASURING.get()
 }
 
-/// Runs this module's own commands. They are not a script's, and they leave the selected database as it was.
-fn unobserved<T>(server: &Server, work: impl FnOnce() -> T) -> T {
+/// Runs the machine's own commands, without accounting for them. They are not a script's, and they leave the selected database as it was.
+pub(crate) fn unobserved<T>(server: &Server, work: impl FnOnce() -> T) -> T {
     let (before, db) = (IS_MEASURING.replace(true), server.db());
     let result = hooks::called_by(Caller::Machine, work);
     server.select(db);
@@ -207,6 +208,48 @@ pub(crate) fn key_changed(key: &[u8], event: &[u8]) {
     PENDING.with_borrow_mut(|all| all.push(pending));
 }
 
+/// Announces that the next event of a key removes elements with this many bytes.
+pub(crate) fn expect_loss(key: &[u8], bytes: u64) {
+    if is_active() {
+        CURRENT.with_borrow_mut(|it| it.changes = vec![(key.to_vec(), Change::Loss(bytes))]);
+    }
+}
+
+/// The arrays that older rules have counted as strings, with their true records, and the bytes that those add.
+fn measure_arrays(server: &Server, ledger: &Ledger) -> (Vec<(Key, Record)>, u64) {
+    let (mut all, mut added) = (Vec::new(), 0);
+    if hooks::commands(server).find(&[b"arscan"]).is_some() {
+        for (key, old) in ledger.records().filter(|(_, record)| record.kind == Kind::String) {
+            if server.look_up(key).0 == Type::Array {
+                let bytes = arrays::measure(server, &key[1..]).bytes;
+                let record = Record { kind: Kind::Array, bytes, ..*old };
+                added += record.size(key).saturating_sub(old.size(key));
+                all.push((key.to_vec(), record));
+            }
+        }
+    }
+    (all, added)
+}
+
+/// The bytes that rules 5 would add for arrays.
+pub(crate) fn uncounted_arrays(server: &Server) -> u64 {
+    if rules::at_least(5) {
+        return 0;
+    }
+    unobserved(server, || LEDGER.with_borrow(|ledger| measure_arrays(server, ledger).1))
+}
+
+/// At the upgrade to rules 5. If the arrays do not fit the limit, each counts only from its next change (L4).
+pub(crate) fn count_arrays(server: &Server) {
+    let count = |ledger: &mut Ledger| {
+        let (all, added) = measure_arrays(server, ledger);
+        if ledger.limit == 0 || ledger.counted() + added <= ledger.limit {
+            all.into_iter().for_each(|(key, record)| ledger.set(&key, record));
+        }
+    };
+    unobserved(server, || LEDGER.with_borrow_mut(count));
+}
+
 /// Called for the events that concern no single key.
 pub(crate) fn databases_changed(event: &Event) {
     let pending = match *event {
@@ -242,7 +285,9 @@ fn apply(
     log_us: u64,
 ) {
     let without_event = changes.iter().filter(|(key, change)| match change {
-        Change::Groups | Change::Group(..) => ledger.streams.contains_key(key),
+        Change::Groups | Change::Group(..) | Change::Deletion(_) => {
+            ledger.streams.contains_key(key)
+        }
         Change::Bits => ledger.get(key).is_none_or(|record| record.kind == Kind::String),
         _ => false,
     });

@@ -74,6 +74,14 @@ pub(crate) fn before_set<'a>(mut words: impl Iterator<Item = &'a [u8]>) {
     }
 }
 
+/// Like [`before_set`], for `MSETEX`.
+pub(crate) fn before_msetex<'a>(mut words: impl Iterator<Item = &'a [u8]>) {
+    let count = words.next().and_then(|count| integer(count)?.try_into().ok()).unwrap_or(0);
+    DATED.with_borrow_mut(|(names, _)| {
+        names.extend(words.step_by(2).take(count).map(<[u8]>::to_vec))
+    });
+}
+
 /// Called when keys may have moved to another database.
 pub(crate) fn databases_changed() {
     DATED.with_borrow_mut(|(_, checked)| checked.fill(0));

@@ -9,6 +9,8 @@
 //!   timers, wake-up events, the proxy's internal steps, and all features that need more replicated state.
 //! - Rules 4 come with version 2. They count more kinds of memory toward `maxmemory`, and add logged measurements.
 //!   They also record that the user `default` has lost its protection.
+//! - Rules 5 come with version 3. Hash fields expire, `XREADGROUP` with `CLAIM` wakes, and arrays count toward
+//!   `maxmemory`.
 
 use std::cell::Cell;
 
@@ -27,6 +29,14 @@ pub const OF_VERSION_1: u8 = 3;
 
 /// The rules of version 2 of the service.
 pub(crate) const OF_VERSION_2: u8 = 4;
+
+/// The rules of version 3 of the service.
+pub const OF_VERSION_3: u8 = 5;
+
+pub(crate) const BY_TIMER: &str = "each server would forget the ids by its own timer";
+
+/// Types of modules' values, such as vector sets, in an RDB file or a `DUMP` payload.
+const OF_MODULES: [u8; 2] = [6, 7];
 
 /// Types of hashes with expiring fields in an RDB file or a `DUMP` payload: 22 to 25 in Redis, 22 in Valkey.
 const EXPIRING_HASHES: std::ops::RangeInclusive<u8> = 22..=25;
@@ -51,8 +61,12 @@ pub(crate) fn raise(rules: u8) {
 /// The error for a feature that needs rules 3.
 #[must_use]
 pub fn needs_upgrade(what: &str) -> String {
+    needs_version(1, what)
+}
+
+pub(crate) fn needs_version(version: u16, what: &str) -> String {
     format!(
-        "ERR {what} needs version 1 of the service: upgrade all nodes, then run `hovercraft-ctl upgrade`"
+        "ERR {what} needs version {version} of the service: upgrade all nodes, then run `hovercraft-ctl upgrade`"
     )
 }
 
@@ -62,25 +76,42 @@ pub fn are_set_by(name: &str, words: &[&[u8]]) -> bool {
     name == "config|set" && words.iter().skip(2).step_by(2).any(|word| is_option(word, SETTING))
 }
 
-/// The error for a command whose arguments would create data that each server drops by its own timer. A proxy always refuses it, which
-/// keeps it out of the log.
+/// [`refusal_under`] the rules before [`OF_VERSION_3`].
 #[must_use]
 pub fn refusal<'a>(name: &str, words: impl Iterator<Item = &'a [u8]>) -> Option<String> {
-    const BY_TIMER: &str = "each server would forget the ids by its own timer";
+    refusal_under(OF_VERSION_2, name, words)
+}
+
+/// Whether a `DUMP` payload is a hash with expiring fields.
+pub(crate) fn has_expiring_fields(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|kind| EXPIRING_HASHES.contains(kind))
+}
+
+/// The error for a command whose arguments would create data that a cluster with these rules cannot serve. A proxy
+/// always refuses it, which keeps it out of the log.
+#[must_use]
+pub fn refusal_under<'a>(
+    rules: u8,
+    name: &str,
+    words: impl Iterator<Item = &'a [u8]>,
+) -> Option<String> {
     let mut arguments = words.skip(2);
     match name {
         "xadd" => {
             is_idempotent(arguments).then(|| unsupported("XADD with IDMP or IDMPAUTO", BY_TIMER))
         }
         "xidmprecord" => Some(unsupported("'xidmprecord'", BY_TIMER)),
-        "restore" | "restore-asking" => {
-            EXPIRING_HASHES.contains(arguments.nth(1)?.first()?).then(|| {
-                unsupported(
-                    "RESTORE of a hash with expiring fields",
-                    "only whole keys expire by the log; copy the fields with HSET",
-                )
+        "restore" | "restore-asking" if rules >= OF_VERSION_3 => {
+            OF_MODULES.contains(arguments.nth(1)?.first()?).then(|| {
+                unsupported("RESTORE of a module's type", "the cluster runs no commands of modules")
             })
         }
+        "restore" | "restore-asking" => has_expiring_fields(arguments.nth(1)?).then(|| {
+            unsupported(
+                "RESTORE of a hash with expiring fields",
+                "only whole keys expire by the log; copy the fields with HSET",
+            )
+        }),
         _ => None,
     }
 }

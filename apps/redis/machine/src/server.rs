@@ -12,10 +12,15 @@ pub(crate) use ffi::{Filter, Server};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Type {
     Missing,
+    String,
     List,
+    Hash,
     Set,
     SortedSet,
     Stream,
+    /// Of Redis 8.8.
+    Array,
+    /// A module's type, or an unknown one.
     Other,
 }
 

@@ -21,7 +21,7 @@ pub const CLOCK: &str = "hc.clock";
 /// version.
 pub const BEGIN: &str = "hc.begin";
 /// `hc.upgrade VERSION` enables the [rules](crate::rules) of that version of the service. An empty version is 1.
-/// With `2-new`, the cluster has never run version 1, so version 2 applies in full to the limit of its RDB file.
+/// With `2-new` or `3-new`, the cluster has never run version 1, so version 2 applies in full to the limit of its RDB file.
 pub const UPGRADE: &str = "hc.upgrade";
 /// The code of the error with which [`BEGIN`] rejects an RDB file.
 pub const UNSUPPORTED_DATA: &str = "UNSUPPORTED";

@@ -27,7 +27,7 @@ impl Door {
             self.attend(now);
             return now + BEAT;
         }
-        let registration = (self.link.head.door, self.house.rules);
+        let registration = (self.link.head.door, self.house.rules.min(rules::OF_VERSION_1));
         let has_events = self.house.rules >= rules::OF_VERSION_1;
         if self.registered.replace(registration) != Some(registration) && has_events {
             self.on_registered(now);
@@ -77,6 +77,11 @@ impl Door {
         if self.house.rules >= rules::OF_VERSION_1 {
             self.house.memory.get_mut().measure(&mut self.control);
         }
+        // Users may deny `CONFIG GET`. The internal step only gets an error until the cluster has rules 5.
+        let may_rise = (rules::OF_VERSION_1..rules::OF_VERSION_3).contains(&self.house.rules);
+        if may_rise && !self.control.awaits(rules::SETTING) {
+            self.control.send(rules::SETTING, &[rules::SETTING], false);
+        }
         if self.refuses_clients() && !self.control.awaits(users::USERS) {
             self.check_users();
         }
@@ -99,6 +104,10 @@ impl Door {
             }
             RULES => {
                 let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
+                self.house.rules = told.unwrap_or(self.house.rules);
+            }
+            rules::SETTING => {
+                let told = integer(reply.bytes()).and_then(|it| it.try_into().ok());
                 self.house.rules = told.unwrap_or(self.house.rules);
             }
             MEASURE if !reply.is_error() => {

@@ -51,7 +51,7 @@ impl Backlog {
     }
 
     /// Removes the complete commands and transactions. Returns their writes, and their length in the stream.
-    pub(super) fn take(&mut self, clock: &Clock) -> Result<(Vec<u8>, u64)> {
+    pub(super) fn take(&mut self, clock: &Clock, expires_fields: bool) -> Result<(Vec<u8>, u64)> {
         const TOO_LONG: &str = "Start the follower again. It makes a new copy once that write has left the source's backlog";
         let (mut batch, mut batch_len, mut at, mut words) = (Vec::new(), 0, 0, Vec::new());
         while let Some(frame) = (self.scanner.next(&self.bytes[at..], COMMAND_MAX))
@@ -69,7 +69,7 @@ impl Backlog {
                 None => (&mut batch, &mut batch_len),
             };
             *len += frame.len() as u64;
-            if let Some(translated) = client_form(&words) {
+            if let Some(translated) = client_form(&words, expires_fields) {
                 resp::put_strings(commands, &translated);
             } else if !["multi", "exec", "ping", "replconf"].into_iter().any(is) {
                 clock.put_command(&words, frame, commands);

@@ -17,7 +17,7 @@ use super::backlog::Backlog;
 use super::clock::{self, Clock};
 use super::session::{Refusal, Session, Status};
 use super::source::{Connection, Sample, Source};
-use crate::rdb::reader::Reader;
+use crate::rdb::reader::{NO_EXPIRING_FIELDS, Reader};
 
 /// The default `repl-timeout` of Redis. An idle source sends a `PING` every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -138,6 +138,10 @@ impl Follower<'_> {
             self.may_copy(&before)?;
         }
         link.ask(&CAPABILITIES)?;
+        if before.is_valkey && before.has_expiring_fields {
+            // Otherwise Valkey writes an older RDB version, which cannot hold such fields.
+            link.ask(&["replconf", "version", "9.0.0"])?;
+        }
         link.socket.set_read_timeout(Some(SILENCE_MAX))?;
         let (known_id, next) = (self.status.replication_id.clone(), self.status.offset + 1);
         let reply = match self.status.phase.as_str() {
@@ -235,9 +239,15 @@ impl Follower<'_> {
             "the link broke in each of {COPIES_MAX} full copies before the cluster caught up. See the source's log. \
              If its buffer overflowed, raise its client-output-buffer-limit for replicas and its repl-backlog-size"
         );
-        if let Some(what) = before.unsupported {
-            bail!("the source has {what}. No key of the cluster was deleted");
-        }
+        ensure!(
+            !before.has_high_database,
+            "the source has keys in a high database. The cluster has only the databases 0 to 15, so MOVE them. No key \
+             of the cluster was deleted"
+        );
+        ensure!(
+            !before.has_expiring_fields || self.session.expires_fields,
+            "the source has hashes with expiring fields. {NO_EXPIRING_FIELDS}. No key of the cluster was deleted"
+        );
         self.may_delete(before)
     }
 
@@ -283,7 +293,7 @@ impl Follower<'_> {
 
     /// Reads the header of the RDB data. Nodes of release 0.2.0 check its version only in [`Self::begin`].
     fn open<R: Read>(&mut self, data: R) -> Result<Reader<R>> {
-        let reader = Reader::new(data)?;
+        let reader = Reader::new(data, self.session.expires_fields)?;
         if self.session.refuses_version(&reader.empty_payload())? {
             return Err(unreadable(reader.version()));
         }
@@ -395,7 +405,7 @@ impl Follower<'_> {
                 return Err(io::Error::other("the source has been silent for a minute").into());
             }
             let has_sample = clock.tick(self.source);
-            let (batch, len) = backlog.take(&clock)?;
+            let (batch, len) = backlog.take(&clock, self.session.expires_fields)?;
             if len > 0 || has_sample {
                 self.apply(&batch, &id, self.status.offset + len, &mut clock)?;
             }

@@ -67,6 +67,8 @@ pub(super) struct Session {
     timeout: Duration,
     /// After the timeout, a request is still retried.
     pub(super) is_patient: bool,
+    /// The cluster's rules and servers let hash fields expire.
+    pub(super) expires_fields: bool,
 }
 
 impl Session {
@@ -83,19 +85,24 @@ impl Session {
             steps_max: (limits.request_max as usize).clamp(2 * OVERHEAD, 256 << 10) - OVERHEAD,
             timeout,
             is_patient: false,
+            expires_fields: false,
         };
         session.register()?;
-        if session.rules()? < rules::OF_VERSION_1 {
+        let (commands, rules) = session.commands()?;
+        let sample = ["hpexpireat", "key", "1", "fields", "1", "field"].map(str::as_bytes);
+        session.expires_fields = commands.check_under(rules, &sample).is_ok();
+        if rules < rules::OF_VERSION_1 {
             bail!("{}", rules::needs_upgrade("migration").trim_start_matches("ERR "));
         }
         Ok(session)
     }
 
-    fn rules(&mut self) -> Result<u8> {
+    /// The cluster's commands and rules.
+    fn commands(&mut self) -> Result<(Commands, u8)> {
         let reply = self.request(Ask::Commands, Kind::Read, &[])?.context(STRANGE)?;
         let mut rest = &reply[..];
-        Commands::take(&mut rest).context(STRANGE)?;
-        Ok(rest.first().copied().unwrap_or(1))
+        let commands = Commands::take(&mut rest).context(STRANGE)?;
+        Ok((commands, rest.first().copied().unwrap_or(1)))
     }
 
     /// Registers under a new name. Nothing is executed for the old name afterwards.

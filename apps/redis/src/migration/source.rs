@@ -78,8 +78,10 @@ pub(super) struct Sample {
     /// Microseconds since 1970. Every write beyond `offset` is executed at this time or later.
     pub(super) time_us: u64,
     pub(super) has_keys: bool,
-    /// Data that a full copy would fail on, with the remedy.
-    pub(super) unsupported: Option<&'static str>,
+    /// It has keys beyond database 15.
+    pub(super) has_high_database: bool,
+    pub(super) has_expiring_fields: bool,
+    pub(super) is_valkey: bool,
     /// The stream before a failover or a restart, and the first offset that is not part of it.
     pub(super) previous: Option<(String, u64)>,
     /// The first offset that the source can still send.
@@ -191,7 +193,9 @@ impl Connection {
             offset,
             time_us,
             has_keys: has_keys(&info),
-            unsupported: unsupported(&info),
+            has_high_database: databases(&info).any(|db| db > 15),
+            has_expiring_fields: rules::expiring_hashes(&info) > 0,
+            is_valkey: !field("valkey_version").is_empty(),
             previous: number("second_repl_offset")
                 .map(|end| (field("master_replid2").to_owned(), end)),
             backlog_start: number("repl_backlog_first_byte_offset").filter(|&start| start > 0),
@@ -221,15 +225,6 @@ fn databases(info: &str) -> impl Iterator<Item = u64> {
 
 pub(super) fn has_keys(info: &str) -> bool {
     databases(info).next().is_some()
-}
-
-fn unsupported(info: &str) -> Option<&'static str> {
-    if databases(info).any(|db| db > 15) {
-        Some("keys in a high database. The cluster has only the databases 0 to 15, so MOVE them")
-    } else {
-        (rules::expiring_hashes(info) > 0)
-            .then_some("hashes with expiring fields. Remove those times with HPERSIST")
-    }
 }
 
 pub(super) fn closed() -> io::Error {

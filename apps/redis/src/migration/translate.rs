@@ -2,10 +2,11 @@
 
 use crate::words::is;
 
-/// An ordinary command with the same effect, if `words` is not one.
-pub(super) fn client_form<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+/// An ordinary command with the same effect, if `words` is not one. `expires_fields` describes the cluster.
+pub(super) fn client_form<'a>(words: &[&'a [u8]], expires_fields: bool) -> Option<Vec<&'a [u8]>> {
     let has = |at: usize, name| words.get(at).is_some_and(|word| is(word, name));
-    if has(0, "hsetex") && has(2, "keepttl") && has(3, "fields") && words.len() == 7 {
+    let keeps_time = has(0, "hsetex") && has(2, "keepttl") && has(3, "fields") && words.len() == 7;
+    if keeps_time && !expires_fields {
         // Redis 8 replicates `HINCRBYFLOAT` like this. No field in the cluster has a time to live to keep.
         return Some(vec![b"hset", words[1], words[5], words[6]]);
     }
@@ -45,7 +46,10 @@ mod tests {
             ("xtrim s limit", None),
         ] {
             let words: Vec<&[u8]> = sent.split(' ').map(str::as_bytes).collect();
-            assert_eq!(client_form(&words).map(|words| words.join(&b' ')), applied.map(Vec::from));
+            assert_eq!(
+                client_form(&words, false).map(|words| words.join(&b' ')),
+                applied.map(Vec::from)
+            );
         }
     }
 }

@@ -23,6 +23,14 @@ const SORTED_SET: u8 = 5;
 const LIST_OF_ZIPLISTS: u8 = 14;
 const LIST: u8 = 18;
 
+/// Hashes with expiring fields. In Redis, both types begin with the earliest time.
+const VALKEY_EXPIRING_HASH: u8 = 22;
+const EXPIRING_HASH: u8 = 24;
+const SMALL_EXPIRING_HASH: u8 = 25;
+
+pub(crate) const NO_EXPIRING_FIELDS: &str = "The cluster needs version 3 of the service for those, and Redis 7.4, Valkey 9 \
+    or a later server. Upgrade it, or remove the times at the source with HPERSIST";
+
 /// A length field. It can also announce a specially encoded string.
 enum Length {
     Plain(u64),
@@ -39,6 +47,8 @@ enum Text {
 /// A collection whose remaining elements follow in the stream.
 struct Collection {
     kind: u8,
+    /// What precedes the count in each part.
+    front: Vec<u8>,
     key: Vec<u8>,
     left: u64,
     is_split: bool,
@@ -47,6 +57,9 @@ struct Collection {
 pub(crate) struct Reader<R> {
     from: R,
     version: u16,
+    is_of_valkey: bool,
+    /// The cluster lets hash fields expire.
+    expires_fields: bool,
     checksum: u64,
     /// The bytes of the current field or value.
     bytes: Vec<u8>,
@@ -62,10 +75,12 @@ pub(crate) struct Reader<R> {
 
 impl<R: Read> Reader<R> {
     /// Reads the header.
-    pub(crate) fn new(from: R) -> Result<Self> {
+    pub(crate) fn new(from: R, expires_fields: bool) -> Result<Self> {
         let mut reader = Self {
             from,
             version: 0,
+            is_of_valkey: false,
+            expires_fields,
             checksum: 0,
             bytes: Vec::new(),
             collection: None,
@@ -75,6 +90,7 @@ impl<R: Read> Reader<R> {
             position: 0,
         };
         let header = reader.array::<9>()?;
+        reader.is_of_valkey = header.starts_with(b"VALKEY");
         let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         reader.version = version.context("the source sent no RDB data")?;
@@ -145,9 +161,19 @@ impl<R: Read> Reader<R> {
             // A string, or a small collection that is packed into one.
             0 | 9..=13 | 16 | 17 | 20 => _ = self.text()?,
             SET | HASH | SORTED_SET | LIST_OF_ZIPLISTS | LIST => {
-                let (key, left) = (key.to_vec(), self.length()?);
-                self.bytes.clear();
-                return self.part(Collection { kind, key, left, is_split: false }, out);
+                return self.collection(kind, key, out);
+            }
+            22..=25 if !self.expires_fields => {
+                bail!("it is a hash with expiring fields. {NO_EXPIRING_FIELDS}")
+            }
+            VALKEY_EXPIRING_HASH if self.is_of_valkey => return self.collection(kind, key, out),
+            EXPIRING_HASH if !self.is_of_valkey => {
+                self.take(8)?;
+                return self.collection(kind, key, out);
+            }
+            SMALL_EXPIRING_HASH if !self.is_of_valkey => {
+                self.take(8)?;
+                self.text()?;
             }
             15 => self.stream(1)?,
             19 => self.stream(2)?,
@@ -157,10 +183,6 @@ impl<R: Read> Reader<R> {
             6 | 7 => bail!(
                 "it belongs to the module type {}, and the cluster runs no modules. Delete such keys at the source",
                 module_name(self.length()?)
-            ),
-            22..=25 => bail!(
-                "it is a hash with expiring fields, and only whole keys can expire in the cluster. \
-                 Remove those times at the source with HPERSIST"
             ),
             _ => bail!("its RDB type {kind} is not supported. Delete such keys at the source"),
         }
@@ -173,22 +195,31 @@ impl<R: Read> Reader<R> {
         resp::put_strings(out, &[b"restore", key, expiry.as_bytes(), payload, b"absttl"]);
     }
 
+    /// Reads a collection from its count on.
+    fn collection(&mut self, kind: u8, key: &[u8], out: &mut Vec<u8>) -> Result<()> {
+        let front = [&[kind], &self.bytes[..]].concat();
+        let (key, left) = (key.to_vec(), self.length()?);
+        self.bytes.clear();
+        self.part(Collection { kind, front, key, left, is_split: false }, out)
+    }
+
     /// Reads the next elements of a collection.
     fn part(&mut self, mut collection: Collection, out: &mut Vec<u8>) -> Result<()> {
         let mut count = 0_u32;
         while collection.left > 0 && self.bytes.len() < PART {
-            if collection.kind == LIST {
+            if matches!(collection.kind, LIST | EXPIRING_HASH) {
                 self.length()?;
             }
             self.text()?;
             match collection.kind {
-                HASH => _ = self.text()?,
+                HASH | EXPIRING_HASH => _ = self.text()?,
+                VALKEY_EXPIRING_HASH => self.text().and_then(|_| self.take(8))?,
                 SORTED_SET => self.take(8)?,
                 _ => {}
             }
             (collection.left, count) = (collection.left - 1, count + 1);
         }
-        let front = [&[collection.kind, 0x80][..], &count.to_be_bytes()].concat();
+        let front = [&collection.front[..], &[0x80], &count.to_be_bytes()].concat();
         let (key, payload) = (&collection.key[..], self.payload(&front, &self.bytes));
         if collection.left == 0 && !collection.is_split {
             self.restore(key, &payload, out);

@@ -13,24 +13,24 @@ use tempfile::TempDir;
 
 use crate::support::{Client, Running, eventually, server};
 
-pub(super) struct Scratch(TempDir);
+pub(crate) struct Scratch(TempDir);
 
 impl Scratch {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(TempDir::new().unwrap())
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    pub(super) fn write(&self, name: &str, text: impl AsRef<[u8]>) {
+    pub(crate) fn write(&self, name: &str, text: impl AsRef<[u8]>) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         fs::write(self.path(name), text).unwrap();
     }
 
     /// Starts `hovercraft-redis` in this directory.
-    pub(super) fn spawn(&self, arguments: &str) -> Tool {
+    pub(crate) fn spawn(&self, arguments: &str) -> Tool {
         let log = self.path(&format!("log-{}", rand::random::<u64>()));
         let mut command = Command::new(env!("CARGO_BIN_EXE_hovercraft-redis"));
         command.args(arguments.split(' ')).env("HOVERCRAFT_CONFIG", "cluster.ron");
@@ -39,20 +39,20 @@ impl Scratch {
 
     /// Runs it, and checks its exit status and a part of its output.
     #[track_caller]
-    pub(super) fn run(&self, arguments: &str, status: i32, part: &str) -> String {
+    pub(crate) fn run(&self, arguments: &str, status: i32, part: &str) -> String {
         self.spawn(arguments).ends(status, part)
     }
 }
 
 /// Dropping it sends `SIGKILL`.
-pub(super) struct Tool(Process, PathBuf);
+pub(crate) struct Tool(Process, PathBuf);
 
 impl Tool {
-    pub(super) fn output(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         fs::read_to_string(&self.1).unwrap()
     }
 
-    pub(super) fn prints(&mut self, part: &str) {
+    pub(crate) fn prints(&mut self, part: &str) {
         eventually(|| {
             let has_ended = self.0.has_exited();
             let is_printed = self.output().contains(part);
@@ -62,7 +62,7 @@ impl Tool {
     }
 
     #[track_caller]
-    pub(super) fn ends(mut self, status: i32, part: &str) -> String {
+    pub(crate) fn ends(mut self, status: i32, part: &str) -> String {
         let (ended, output) = (self.0.exit_code(), self.output());
         assert!(ended == Some(status) && output.contains(part), "{ended:?}: {output}");
         output
@@ -70,15 +70,15 @@ impl Tool {
 }
 
 /// A standalone Redis on a TCP port.
-pub(super) struct Standalone {
+pub(crate) struct Standalone {
     child: Process,
-    pub(super) files: Scratch,
-    pub(super) address: String,
+    pub(crate) files: Scratch,
+    pub(crate) address: String,
 }
 
 impl Standalone {
     /// `PORT` in the settings stands for its port.
-    pub(super) fn start(settings: &str) -> Self {
+    pub(crate) fn start(settings: &str) -> Self {
         let files = Scratch::new();
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let common = "bind 127.0.0.1\nport PORT\nunixsocket socket\nsave ''\nrepl-diskless-sync-delay 0\nhz 100\n\
@@ -100,13 +100,13 @@ impl Standalone {
     }
 
     /// Kills it, and starts it with its last RDB file.
-    pub(super) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.child = Self::spawn(&self.files);
     }
 
-    pub(super) fn client(&self) -> Client<UnixStream> {
+    pub(crate) fn client(&self) -> Client<UnixStream> {
         let socket = eventually(|| UnixStream::connect(self.files.path("socket")).ok());
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         Client(socket, Vec::new())
@@ -114,29 +114,29 @@ impl Standalone {
 }
 
 /// A server with a proxy, and a directory with their cluster.ron.
-pub(super) struct Target {
-    pub(super) proxy: Running,
-    pub(super) server: TestServer,
-    pub(super) files: Scratch,
+pub(crate) struct Target {
+    pub(crate) proxy: Running,
+    pub(crate) server: TestServer,
+    pub(crate) files: Scratch,
 }
 
 impl Target {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::of(server())
     }
 
-    pub(super) fn of(server: TestServer) -> Self {
+    pub(crate) fn of(server: TestServer) -> Self {
         let files = Scratch::new();
         files.write("cluster.ron", server.config(&[]).replace("mode:", "service: redis, mode:"));
         Self { proxy: Running::before(&server), server, files }
     }
 
-    pub(super) fn client(&self) -> Client<TcpStream> {
+    pub(crate) fn client(&self) -> Client<TcpStream> {
         self.proxy.client()
     }
 
     /// Starts a follower, and waits until the cluster has caught up.
-    pub(super) fn follow(&self, source: &Standalone, options: &str) -> Tool {
+    pub(crate) fn follow(&self, source: &Standalone, options: &str) -> Tool {
         let mut follower = self.files.spawn(&format!("--follow {}{options}", source.address));
         follower.prints("in sync");
         follower
@@ -144,7 +144,7 @@ impl Target {
 }
 
 /// A description of all keys in the databases 0 and 3, with their values and expiry times.
-pub(super) fn contents<S: std::io::Read + std::io::Write>(client: &mut Client<S>) -> Vec<String> {
+pub(crate) fn contents<S: std::io::Read + std::io::Write>(client: &mut Client<S>) -> Vec<String> {
     let sorted = |list: String| {
         let mut words: Vec<String> =
             list[2..list.len() - 1].split_whitespace().map(str::to_owned).collect();

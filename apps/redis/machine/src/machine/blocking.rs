@@ -17,6 +17,8 @@ use crate::server::{Server, Type};
 use crate::wire::{Mail, News};
 use crate::{Bytes, Client, Key, key};
 
+mod claims;
+
 /// How long a notified proxy keeps its place in the queue.
 const GRACE_US: u64 = 250_000;
 
@@ -49,7 +51,7 @@ pub(super) struct Waiters {
     ends: BTreeMap<u64, BTreeSet<(u64, u64)>>,
     /// By proxy: until when it keeps its place, and the keys for which it was notified.
     called: BTreeMap<u64, (u64, BTreeSet<Key>)>,
-    /// When a queue stops waiting for a notified proxy.
+    /// When a queue stops waiting for a notified proxy, or is checked for [`claims`].
     held: BTreeSet<(u64, Key)>,
     /// The proxies from which the current entry asks for a write.
     woken: Local<BTreeSet<u64>>,
@@ -210,16 +212,10 @@ impl Machine {
         let time_us = u64::try_from(time.as_micros()).ok().filter(|_| !time.is_zero());
         let until_us = self.log_us.saturating_add(time_us.unwrap_or(u64::MAX));
         let waiters = &mut self.state.waiters;
-        waiters.add(
-            self.turn.client,
-            Waiter {
-                name: name.to_owned(),
-                ticket: waiters.tickets,
-                until_us,
-                resp3: self.turn.resp3,
-                tries,
-            },
-        );
+        let (ticket, resp3) = (waiters.tickets, self.turn.resp3);
+        let waiter = Waiter { name: name.to_owned(), ticket, until_us, resp3, tries };
+        waiter.claimed_keys().for_each(|key| waiters.check_soon(key.clone(), self.log_us));
+        waiters.add(self.turn.client, waiter);
         true
     }
 
@@ -241,7 +237,9 @@ impl Machine {
         let (waiters, door) = (&mut self.state.waiters, self.head.door);
         if let Some((until_us, keys)) = waiters.called.remove(&door) {
             for key in keys {
-                waiters.held.remove(&(until_us, key.clone()));
+                if !claims::may_be_check(until_us) {
+                    waiters.held.remove(&(until_us, key.clone()));
+                }
                 self.ready.push(key);
             }
         }
@@ -257,9 +255,11 @@ impl Machine {
 
     /// Serves the queues that have waited long enough for a proxy, and all other ready keys.
     pub(super) fn release_held_keys(&mut self, server: &Server) {
-        let waiters = &mut self.state.waiters;
-        while waiters.is_released(self.log_us) {
-            self.ready.extend(waiters.held.pop_first().map(|(_, key)| key));
+        while self.state.waiters.is_released(self.log_us)
+            && let Some((_, key)) = self.state.waiters.held.pop_first()
+        {
+            self.check_claims(server, &key);
+            self.ready.push(key);
         }
         self.serve_waiters(server);
     }
@@ -290,11 +290,16 @@ impl Machine {
                 if held.contains(&group) {
                     continue;
                 }
-                if client.0 != self.head.door && has_news(server, key, &group) {
-                    held.extend(
-                        self.state.waiters.call(client.0, key, self.log_us).then_some(group),
-                    );
-                    continue;
+                match (client.0 != self.head.door).then(|| has_news(server, key, &group)).flatten()
+                {
+                    Some(true) => {
+                        let waits = self.state.waiters.call(client.0, key, self.log_us);
+                        held.extend(waits.then_some(group));
+                        continue;
+                    }
+                    // A retry could claim an entry (M4).
+                    Some(false) if waiter.min_idle_ms(key).is_some() => continue,
+                    _ => {}
                 }
             }
             if wanted == Type::Stream || (wanted == found && client.0 == self.head.door) {
@@ -324,11 +329,11 @@ impl Machine {
     }
 }
 
-/// Whether a stream has an entry that this group has not been given.
-fn has_news(server: &Server, key: &Key, group: &[u8]) -> bool {
+/// Whether a stream has an entry that this group has not been given. `None` if there is no such group.
+fn has_news(server: &Server, key: &Key, group: &[u8]) -> Option<bool> {
     server.select(key[0]);
     let groups = server.ask(&[b"xinfo", b"groups", &key[1..]]);
-    groups.elements().iter().find(|one| one.field("name").bytes() == group).is_some_and(|group| {
+    groups.elements().iter().find(|one| one.field("name").bytes() == group).map(|group| {
         let behind = [b"(", group.field("last-delivered-id").bytes()].concat();
         !server.ask(&[b"xrange", &key[1..], &behind, b"+", b"count", b"1"]).elements().is_empty()
     })

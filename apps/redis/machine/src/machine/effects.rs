@@ -2,13 +2,13 @@
 
 use std::mem;
 
-use super::Machine;
-use super::settings::{BY_EVENT, BY_KEY};
+use super::settings::{BY_EVENT, BY_KEY, OF_ARRAYS};
+use super::{Machine, fields};
 use crate::channels::CHANNELS;
 use crate::hooks::{EVENTS, Event, Events};
 use crate::server::{Server, Type};
 use crate::wire::{Mail, News};
-use crate::{Client, DATABASES, key};
+use crate::{Client, DATABASES, key, rules};
 
 /// The classes of events within lists, sets, hashes, sorted sets and streams.
 const OF_ELEMENTS: i32 = 0x4f0;
@@ -16,7 +16,7 @@ const OF_ELEMENTS: i32 = 0x4f0;
 impl Machine {
     /// After each command that may have changed something.
     pub(super) fn follow_events(&mut self, server: &Server) {
-        crate::memory::update(server);
+        self.update_derived_state(server);
         // Looking up a key may delete it, which causes another event.
         while EVENTS.with_borrow(|events| !events.list.is_empty()) {
             let mut events = EVENTS.replace(mem::take(&mut self.events));
@@ -25,6 +25,13 @@ impl Machine {
             events.list.clear();
             events.bytes.clear();
             self.events = events;
+            self.update_derived_state(server);
+        }
+    }
+
+    fn update_derived_state(&self, server: &Server) {
+        crate::memory::update(server);
+        while fields::update(server, self.now_us) {
             crate::memory::update(server);
         }
     }
@@ -44,7 +51,8 @@ impl Machine {
                 {
                     self.ready.push(key.to_vec());
                 }
-                if self.published & class != 0 {
+                let is_of_array = name.starts_with(b"ar") && rules::at_least(5);
+                if self.published & if is_of_array { OF_ARRAYS } else { *class } != 0 {
                     self.notify(key[0], &key[1..], name);
                 }
             }

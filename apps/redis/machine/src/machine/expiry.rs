@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::Machine;
+use super::{Machine, fields};
 use crate::server::Server;
 use crate::wire::INTERNAL;
 use crate::{hooks, key, resp};
@@ -45,6 +45,14 @@ impl Expiry {
         self.by_time.first().is_some_and(|(when, _)| *when < now_us / 1_000)
     }
 
+    pub(super) fn has_expired(&self, key: &[u8], now_us: u64) -> bool {
+        self.by_key.get(key).is_some_and(|&when| when < now_us / 1_000)
+    }
+
+    pub(super) fn first_due(&self, now_us: u64) -> Option<Rc<[u8]>> {
+        self.by_time.first().filter(|_| self.is_due(now_us)).map(|(_, key)| Rc::clone(key))
+    }
+
     /// The first time at which [`Self::is_due`] holds.
     pub(super) fn next_us(&self) -> Option<u64> {
         self.by_time.first()?.0.checked_add(1)?.checked_mul(1_000)
@@ -78,20 +86,27 @@ impl Expiry {
 }
 
 impl Machine {
-    /// Deletes up to `limit` expired keys, oldest first.
+    /// Whether a key or a hash field has expired at this time.
+    pub(super) fn is_expiry_due(&self, now_us: u64) -> bool {
+        self.expiry.is_due(now_us) || fields::is_due(now_us)
+    }
+
+    /// Deletes up to `limit` expired keys, oldest first, and then hash fields.
     pub(super) fn expire(&mut self, server: &Server, limit: usize) {
-        for _ in 0..limit {
-            let Some(key) = self.expiry.take_due(self.now_us) else { return };
+        for done in 0..limit {
+            let Some(key) = self.expiry.take_due(self.now_us) else {
+                return self.expire_fields(server, limit - done);
+            };
             server.look_up(&key);
             self.follow_events(server);
         }
     }
 
-    /// Deletes the expired keys that these steps could see. A step must not do that itself, because some nodes may
+    /// Deletes the expired keys and fields that these steps could see. A step must not do that itself, because some nodes may
     /// postpone it (M5).
     pub(super) fn expire_for(&mut self, server: &Server, mut steps: &[u8]) {
         let mut words = Vec::new();
-        while self.expiry.is_due(self.now_us) && !steps.is_empty() {
+        while self.is_expiry_due(self.now_us) && !steps.is_empty() {
             steps = steps.strip_prefix(&[INTERNAL]).unwrap_or(steps);
             if steps.first() != Some(&b'*') {
                 let Some(line) = resp::line(&mut steps) else { return };
@@ -104,14 +119,17 @@ impl Machine {
             let name = hooks::commands(server).find(&words).map_or("", |command| &command.name);
             if SEE_OTHER_KEYS.split(' ').any(|other| other == name) {
                 self.expire(server, usize::MAX);
+            } else if matches!(name, "move" | "copy") {
+                // The target, in another database, is gone if all its fields are.
+                self.expire_fields(server, usize::MAX);
             }
             for word in &words[1..] {
                 let key = key(self.turn.db, word);
-                if self.expiry.by_key.get(&key[..]).is_some_and(|&when| when < self.now_us / 1_000)
-                {
+                if self.expiry.has_expired(&key, self.now_us) {
                     server.look_up(&key);
                     self.follow_events(server);
                 }
+                self.expire_fields_of(server, &key, usize::MAX);
             }
         }
     }

@@ -8,15 +8,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use super::Machine;
+use super::{Machine, fields};
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, put_bytes};
 use crate::hooks::{self, EVENTS};
-use crate::memory::LEDGER;
+use crate::memory::{LEDGER, arrays};
 use crate::resp::{OK, Value, integer};
-use crate::server::Server;
+use crate::server::{Server, Type};
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE, UNSUPPORTED_DATA};
-use crate::{Bytes, DATABASES, acl, budget, chance, extension, preload, rules, users};
+use crate::{
+    Bytes, DATABASES, Key, acl, budget, chance, extension, preload, rules, siphash, users,
+};
 
 const NOT_UNDERSTOOD: &str = "the snapshot's state is not understood";
 
@@ -29,16 +31,49 @@ fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     }
 }
 
+/// The keys in an RDB file that belong to modules, such as vector sets, or have an unknown type.
+#[derive(Debug, Default)]
+pub(super) struct Loaded {
+    unsupported: u64,
+    first_unsupported: Option<Key>,
+}
+
+impl Loaded {
+    pub(super) fn add(&mut self, key: &[u8], kind: Type) {
+        if kind == Type::Other {
+            self.unsupported += 1;
+            self.first_unsupported.get_or_insert_with(|| key.to_vec());
+        }
+    }
+}
+
 /// Validates an RDB file from outside a cluster. Snapshots are not validated, because they must load whatever an older
 /// release accepted.
-fn check_import(server: &Server) -> Result<(), String> {
-    let keyspace = must(server, &[b"info", b"keyspace"])?;
-    match rules::expiring_hashes(&String::from_utf8_lossy(keyspace.bytes())) {
-        0 => Ok(()),
-        count => Err(format!(
-            "{UNSUPPORTED_DATA} found {count} hashes with expiring fields in the RDB file, and only whole keys expire by the log; \
-            remove those times with HPERSIST on a plain server, and save the file again"
-        )),
+fn check_import(server: &Server, loaded: &Loaded) -> Result<(), String> {
+    let Some(key) = &loaded.first_unsupported else { return Ok(()) };
+    server.select(key[0]);
+    Err(format!(
+        "{UNSUPPORTED_DATA} cannot serve {} of the RDB file's keys, because the cluster runs no commands for their types. \
+         The first is \"{}\" in database {}, of the type {}. Load the file into a standalone server, delete such keys, \
+         and save it again",
+        loaded.unsupported,
+        key[1..key.len().min(200)].escape_ascii(),
+        key[0],
+        server.ask(&[b"type", &key[1..]]).bytes().escape_ascii()
+    ))
+}
+
+fn has_expiring_fields(server: &Server) -> bool {
+    let keyspace = server.ask(&[b"info", b"keyspace"]);
+    rules::expiring_hashes(&String::from_utf8_lossy(keyspace.bytes())) > 0
+}
+
+pub(super) fn load_expiring_fields(server: &Server) {
+    if has_expiring_fields(server) {
+        for db in 0..DATABASES {
+            server.select(db);
+            fields::load(server, scan(server, b"hash").at(1).elements());
+        }
     }
 }
 
@@ -63,6 +98,25 @@ fn drop_signs_of_zero(server: &Server) -> Result<(), String> {
     Ok(())
 }
 
+/// Replaces each array with its hash, in a fork. The server's digest visits every index up to the highest, which can
+/// be 2^64 - 2.
+fn replace_arrays(server: &Server) -> Result<(), String> {
+    for db in 0..DATABASES {
+        server.select(db);
+        for key in scan(server, b"array").at(1).elements().iter().map(Value::bytes) {
+            let mut hash = 0;
+            let mut add = |bytes: &[u8]| hash = siphash::hash::<1, 2>([hash, 0], bytes);
+            add(server.ask(&[b"arnext", key]).bytes());
+            arrays::for_each(server, key, arrays::ALL, |index, value| {
+                add(index);
+                add(value);
+            });
+            must(server, &[b"set", key, format!("array {hash}").as_bytes(), b"keepttl"])?;
+        }
+    }
+    Ok(())
+}
+
 impl Machine {
     /// The server has read its RDB file, if there is one.
     pub(crate) fn begin(&mut self, server: &Server, name: &[u8]) -> Result<(), String> {
@@ -74,7 +128,12 @@ impl Machine {
         EVENTS.take();
         let bytes = match fs::read(STATE_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return check_import(server).and_then(|()| self.set_up(server));
+                check_import(server, &self.loaded)?;
+                if has_expiring_fields(server) {
+                    // A new cluster gets these rules anyway, and releases without them refuse the file.
+                    self.upgrade(server, b"3-new");
+                }
+                return self.set_up(server);
             }
             read => read.map_err(|error| error.to_string())?,
         };
@@ -84,7 +143,7 @@ impl Machine {
         CHANNELS.set(channels);
         if let Some(value) = self.state.settings.get(rules::SETTING.as_bytes()) {
             let known = integer(value).and_then(|it| u8::try_from(it).ok());
-            rules::raise(known.filter(|&it| it <= rules::OF_VERSION_2).ok_or(NOT_UNDERSTOOD)?);
+            rules::raise(known.filter(|&it| it <= rules::OF_VERSION_3).ok_or(NOT_UNDERSTOOD)?);
         }
         if rules::at_least(3) {
             self.extended = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
@@ -93,6 +152,9 @@ impl Machine {
             let saved = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
             LEDGER.with_borrow_mut(|ledger| (ledger.measurement, ledger.has_old_limit) = saved);
             self.extended.users.lost.0 = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
+        }
+        if rules::at_least(5) {
+            load_expiring_fields(server);
         }
         self.count_scripts();
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
@@ -177,11 +239,15 @@ impl Machine {
         if rules::at_least(4) {
             drop_signs_of_zero(server)?;
         }
+        if rules::at_least(5) && hooks::commands(server).find(&[b"arscan"]).is_some() {
+            replace_arrays(server)?;
+        }
         must(server, &[b"debug", b"digest"])?.put(&mut out, false);
         for (when, key) in self.expiry.iter() {
             when.put(&mut out);
             put_bytes(&mut out, key);
         }
+        fields::put_digest(&mut out);
         let libraries = must(server, &[b"function", b"list", b"withcode"])?;
         let mut codes: Vec<&[u8]> =
             libraries.elements().iter().map(|one| one.field("library_code").bytes()).collect();

@@ -12,7 +12,7 @@
 
 use std::time::Instant;
 
-use super::Machine;
+use super::{Machine, fields};
 use crate::codec::{Local, coded};
 use crate::commands::Command;
 use crate::resp::{self, Value, integer};
@@ -268,6 +268,7 @@ impl Machine {
         if !matches!(self.extended.import.phase.as_str(), LOADING | STREAMING) {
             return Err(MALFORMED.to_owned());
         }
+        self.expire_fields(server, usize::MAX); // F1
         let mut command = Vec::new();
         while !commands.is_empty() {
             let parsed = resp::words(&mut commands, &mut command).ok_or(MALFORMED.to_owned());
@@ -298,7 +299,9 @@ impl Machine {
             self.merge(server, key, part)?;
         } else {
             let name = hooks::commands(server).check(words)?.name.as_str();
-            if let Some(error) = rules::refusal(name, words.iter().copied()) {
+            if let Some(error) =
+                rules::refusal_under(rules::in_force(), name, words.iter().copied())
+            {
                 return Err(error);
             }
             match name {
@@ -335,14 +338,23 @@ impl Machine {
             }
             _ => ("hset", server.ask(&[b"hgetall", &scratch])),
         };
-        server.ask(&[b"del", &scratch]);
         let mut words = vec![add.as_bytes(), key];
         words.extend(elements.elements().iter().map(Value::bytes));
+        let has_times = rules::at_least(5) && rules::has_expiring_fields(part);
+        let names: Vec<&[u8]> =
+            words[2..].iter().copied().step_by(2).filter(|_| has_times).collect();
+        let times = fields::times(server, &scratch, &names, self.now_us);
+        server.ask(&[b"del", &scratch]);
+        if has_times && names.is_empty() {
+            return Ok(());
+        }
         if add == "zadd" {
             // Each score precedes its member.
             words[2..].reverse();
         }
-        checked(server.ask(&words)).map(drop)
+        checked(server.ask(&words))?;
+        fields::set_times(server, key, &names, &times);
+        Ok(())
     }
 
     /// A name that no client has used. The key exists only within one step.

@@ -33,6 +33,9 @@ impl Machine {
                 let is_readable = !server.ask(&[b"function", b"restore", payload]).is_error();
                 resp::put_number(out, b':', usize::from(is_readable));
             }
+            [name] if *name == rules::SETTING.as_bytes() && rules::at_least(5) => {
+                resp::put_number(out, b':', rules::in_force())
+            }
             [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {
                 self.peer_step(server, words, out)?
             }

@@ -205,7 +205,8 @@ impl Machine {
             return Ok(None);
         }
         if rules::at_least(2)
-            && let Some(error) = rules::refusal(&command.name, words.iter().copied())
+            && let Some(error) =
+                rules::refusal_under(rules::in_force(), &command.name, words.iter().copied())
         {
             resp::put_error(out, &error);
             return Ok(None);

@@ -80,8 +80,9 @@ pub(super) fn info_field(name: &str) -> Option<String> {
 /// between nodes, so it must not affect the state.
 pub(super) fn needed_limit(server: &Server, rules: u8) -> u64 {
     let (used, accounted) = LEDGER.with_borrow(|it| (it.used(), it.accounted_under(rules)));
+    let arrays = if rules >= rules::OF_VERSION_3 { memory::uncounted_arrays(server) } else { 0 };
     let own = Measurement::of(server, accounted, 0).filter(|_| rules >= rules::OF_VERSION_2);
-    used.max(accounted).max(own.map_or(0, |it| it.floor(accounted)))
+    used.max(accounted + arrays).max(own.map_or(0, |it| it.floor(accounted)))
 }
 
 /// Corrects a name and value in the server's reply to `CONFIG GET`.
@@ -232,7 +233,7 @@ impl Machine {
     #[inline]
     pub(super) fn evict(&mut self, server: &Server) {
         while !self.is_read && self.is_over_limit() {
-            if self.expiry.is_due(self.now_us) {
+            if self.is_expiry_due(self.now_us) {
                 self.expire(server, 1);
                 self.serve_waiters(server);
                 continue;

@@ -76,7 +76,7 @@ impl Machine {
             Some(reply) => reply,
             None => {
                 self.state.proxies.admit_read(&head, due_us)?;
-                let expires = self.expiry.is_due(self.time_us(due_us));
+                let expires = self.is_expiry_due(self.time_us(due_us));
                 if expires || self.state.waiters.is_due(head.door, due_us) {
                     return Err(Said::AsWrite); // M2
                 }

@@ -13,8 +13,10 @@ const EVENTS: &[u8] = b"notify-keyspace-events";
 const LETTERS: &[u8] = b"KEg$lshzxet  dn";
 pub(super) const BY_KEY: i32 = 1;
 pub(super) const BY_EVENT: i32 = 2;
+/// The letter `a` of Redis 8.8. The server has another bit for it.
+pub(super) const OF_ARRAYS: i32 = 1 << 30;
 /// What the letter `A` stands for.
-const ALL: i32 = 0x7fc;
+const ALL: i32 = 0x7fc | OF_ARRAYS;
 
 /// Name prefixes of settings that affect only how values are stored and freed.
 const OF_STORAGE: [&str; 8] = [
@@ -31,7 +33,9 @@ const OF_STORAGE: [&str; 8] = [
 /// The reason why a setting cannot be given this value, if any.
 fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
     if name == EVENTS {
-        let is_known = value.iter().all(|letter| *letter == b'A' || LETTERS.contains(letter));
+        let others: &[u8] = if rules::at_least(5) { b"Aa" } else { b"A" };
+        let is_known =
+            value.iter().all(|letter| others.contains(letter) || LETTERS.contains(letter));
         (!is_known).then_some("the classes are AKEg$lshzxetdn; a miss is seen by one node only")
     } else if name == budget::SETTING.as_bytes() {
         integer(value).is_none_or(i64::is_negative).then_some("it takes a number of milliseconds")
@@ -81,8 +85,10 @@ impl Machine {
         server.call(&[&[&b"config"[..], b"set"], &pairs[..]].concat(), false, out);
         if &out[at..] == OK {
             self.state.settings.extend(changes);
-            let bit = |letter| {
-                LETTERS.iter().position(|one| one == letter).map_or(ALL, |place| 1 << place)
+            let bit = |letter: &u8| match LETTERS.iter().position(|one| one == letter) {
+                Some(place) => 1 << place,
+                None if *letter == b'a' => OF_ARRAYS,
+                None => ALL,
             };
             self.published = self
                 .state
@@ -112,12 +118,22 @@ impl Machine {
     }
 
     /// See [`crate::wire::UPGRADE`].
-    pub(crate) fn upgrade(&mut self, version: &[u8]) {
-        if version == b"2" && !rules::at_least(rules::OF_VERSION_2) {
+    pub(crate) fn upgrade(&mut self, server: &Server, version: &[u8]) {
+        if matches!(version, b"2" | b"3") && !rules::at_least(rules::OF_VERSION_2) {
             LEDGER.with_borrow_mut(|ledger| ledger.has_old_limit = ledger.limit > 0);
         }
-        let is_second = matches!(version, b"2" | b"2-new");
-        self.raise_rules(if is_second { rules::OF_VERSION_2 } else { rules::OF_VERSION_1 });
+        let had_rules_5 = rules::at_least(5);
+        self.raise_rules(match version {
+            [b'3', ..] => rules::OF_VERSION_3,
+            [b'2', ..] => rules::OF_VERSION_2,
+            _ => rules::OF_VERSION_1,
+        });
+        if rules::at_least(5) && !had_rules_5 {
+            // Release 0.1.0 accepted expiring fields.
+            super::image::load_expiring_fields(server);
+            self.state.waiters.check_all_claims();
+            crate::memory::count_arrays(server);
+        }
     }
 
     /// The rules never fall.

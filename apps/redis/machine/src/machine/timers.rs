@@ -5,14 +5,14 @@
 
 use std::mem;
 
-use super::Machine;
+use super::{Machine, fields};
 use crate::actions::{self, READ, WRITE};
 use crate::codec::{Local, coded};
 use crate::server::Server;
 use crate::wire::Head;
 use crate::{Bytes, chance, rules};
 
-/// The keys that one tick deletes. That takes a few milliseconds.
+/// The keys and hash fields that one tick deletes. That takes a few milliseconds.
 const EXPIRED_PER_TICK: usize = 1_000;
 
 /// Keys that expire within this time share a tick.
@@ -64,10 +64,11 @@ impl Machine {
     }
 
     fn next_tick_us(&self) -> Option<u64> {
-        let expiry = self.expiry.next_us().and_then(|due_us| {
-            let due_us = due_us.saturating_sub(self.state.proxies.time_us(0));
-            due_us.checked_next_multiple_of(EXPIRY_STEP_US)
-        });
+        let expiry =
+            self.expiry.next_us().into_iter().chain(fields::next_us()).min().and_then(|due_us| {
+                let due_us = due_us.saturating_sub(self.state.proxies.time_us(0));
+                due_us.checked_next_multiple_of(EXPIRY_STEP_US)
+            });
         // During an import, only the follower's writes advance the clock.
         let expiry = expiry.filter(|_| !self.is_importing());
         let waiters = self.state.waiters.next_us(self.extended.timers.woken_until_us);

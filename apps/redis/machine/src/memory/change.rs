@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::LEDGER;
 use super::ledger::Ledger;
 use super::size::{FIRST_PAGE, Kind, Record, Tally, next_page, share};
 use super::streams::{self, Id, Stream};
+use super::{LEDGER, arrays};
 use crate::commands::{is_option, stream_options};
+use crate::machine::fields;
 use crate::resp::{self, Value, integer};
 use crate::server::Server;
 use crate::{Bytes, rules};
@@ -22,6 +23,10 @@ pub(super) enum Change {
     Elements(Tally),
     /// It changes only what this command reads, which had this many bytes before.
     Within(Vec<Bytes>, u64),
+    /// It removes elements with this many bytes.
+    Loss(u64),
+    /// It may delete these entries of a stream, and change its consumer groups.
+    Deletion(Vec<(Id, u64)>),
     /// It adds an entry of this size to a stream, deletes these entries, or trims the stream.
     Entries(Option<u64>, Vec<(Id, u64)>),
     /// It changes a stream's consumer groups. The server has no event for that.
@@ -46,6 +51,11 @@ pub(super) fn expect<'a>(
     let elements = |elements: &[&[u8]]| Change::Elements(Tally::of(elements.iter().copied()));
     // Options come before the pairs or triples, so they may be mistaken for members. That is harmless.
     let last_of = |width| rest.rchunks_exact(width).map(move |group| group[width - 1]);
+    if rules::at_least(5)
+        && let Some(change) = expect_newer(server, name, key, rest)
+    {
+        return vec![(key, change)];
+    }
     let change = match (name, rest) {
         ("lpush" | "rpush" | "lpushx" | "rpushx", _) => elements(rest),
         ("linsert" | "lrem" | "zincrby", [.., element]) => elements(&[element]),
@@ -99,6 +109,23 @@ pub(super) fn expect<'a>(
         _ => return popped(server, name, &words[1..]).unwrap_or_default(),
     };
     vec![(key, change)]
+}
+
+/// [`expect`] for the commands that Redis 7.0 lacks. `words` follow the key.
+fn expect_newer(server: &Server, name: &str, key: &[u8], words: &[&[u8]]) -> Option<Change> {
+    Some(match name {
+        "hsetex" | "hgetex" | "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" => {
+            within(server, b"hmget", key, fields::named(name, words.iter().copied()))
+        }
+        "xdelex" | "xackdel" => {
+            // A word that only looks like an ID is harmless, because its entry stays.
+            let ids: BTreeSet<Id> = words.iter().filter_map(|id| streams::parse_id(id)).collect();
+            Change::Deletion(ids.iter().filter_map(|&id| streams::find(server, key, id)).collect())
+        }
+        "xnack" => of_group(server, key, words.first().copied()),
+        _ if name.starts_with("ar") => arrays::expect(server, name, key, words)?,
+        _ => return None,
+    })
 }
 
 /// A change within one consumer group, in the form that is cheaper to measure.
@@ -202,7 +229,7 @@ fn members<'a>(
     if tally.is_uniform() { Change::Elements(tally) } else { within(server, read, key, members) }
 }
 
-fn within<'a>(
+pub(super) fn within<'a>(
     server: &Server,
     read: &[u8],
     key: &[u8],
@@ -216,7 +243,7 @@ fn within<'a>(
     Change::Within(words, before)
 }
 
-/// Runs `LINDEX`, `HMGET`, `SMISMEMBER` or `ZMSCORE`, and sums up the elements that exist.
+/// Runs `LINDEX`, `HMGET`, `ARMGET`, `SMISMEMBER` or `ZMSCORE`, and sums up the elements that exist.
 fn read_named(server: &Server, words: &[Bytes]) -> Tally {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let (reply, mut tally) = (server.ask(&words), Tally::default());
@@ -229,6 +256,7 @@ fn read_named(server: &Server, words: &[Bytes]) -> Tally {
                 tally.add(name);
                 tally.add(value);
             }
+            Value::String(value) if words[0] == b"armget" => tally.add(value),
             Value::String(_) => tally.add(name),
             Value::Line(_, flag) if flag == b"1" => tally.add(name),
             _ => {}
@@ -272,6 +300,7 @@ fn measure(server: &Server, name: &[u8], kind: Kind, len: u64) -> Tally {
         // A scan may return an element twice, depending on the state of this node's hash table.
         Kind::Hash => tally = read_all(server, &[b"hgetall", name]),
         Kind::Set => tally = read_all(server, &[b"smembers", name]),
+        Kind::Array => tally = arrays::measure(server, name),
         Kind::String | Kind::Stream => tally.bytes = len,
     }
     tally
@@ -290,10 +319,17 @@ pub(super) fn refresh(
         ledger.remove(key);
         return;
     };
-    let (kind, known) = (Kind::of(kind), ledger.get(key));
+    let (mut kind, known) = (Kind::of(kind), ledger.get(key));
+    if kind == Kind::Array && !rules::at_least(5) {
+        kind = Kind::String;
+    }
+    // Older rules may have counted an array as a string.
+    let is_measured = kind != Kind::Array || known.is_some_and(|it| it.kind == kind);
+    let is_restored = matches!(change, Some(Change::Restore(..)));
+    let change = change.filter(|_| is_measured || is_restored);
     let old = known.unwrap_or_else(|| ledger.new_record(log_us));
     let mut record = Record { kind, expires, count: len.try_into().unwrap_or(u32::MAX), ..old };
-    if keeps_value && known.is_some() {
+    if keeps_value && known.is_some() && is_measured {
         return ledger.set(key, record);
     }
     if let Some(Change::Restore(idle, frequency)) = change {
@@ -307,6 +343,12 @@ pub(super) fn refresh(
                 added.iter().for_each(|&size| stream.add(server, name, size));
                 deleted.iter().for_each(|&(id, size)| stream.delete(id, size));
                 stream.trim(len);
+            }
+            Some(Change::Deletion(named)) => {
+                let gone =
+                    named.iter().filter(|(id, _)| streams::find(server, name, *id).is_none());
+                gone.for_each(|&(id, size)| stream.delete(id, size));
+                stream.measure_groups(server, name);
             }
             Some(Change::Groups) => stream.measure_groups(server, name),
             Some(Change::Group(group, before)) => {
@@ -331,6 +373,7 @@ pub(super) fn refresh(
             (Tally::default(), share(tally.bytes, before - len, tally.count))
         }
         Some(Change::Within(words, lost)) => (read_named(server, words), *lost),
+        Some(Change::Loss(lost)) => (Tally::default(), *lost),
         Some(Change::Most) => (measure(server, name, kind, len), old.bytes),
         _ => {
             (record.is_table, record.vacancies, record.width, held) = (false, 0, 0, 0);

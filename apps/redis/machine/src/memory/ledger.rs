@@ -9,6 +9,7 @@ use super::size::{BASE, Encodings, Record, number_setting, share};
 use super::streams::Stream;
 use crate::codec::{Coded, coded, put_bytes, take_bytes};
 use crate::commands::Fnv;
+use crate::machine::fields;
 use crate::server::Server;
 use crate::{Key, chance, key, rules};
 
@@ -228,7 +229,9 @@ impl Ledger {
     }
 
     pub(crate) fn accounted_under(&self, rules: u8) -> u64 {
-        BASE + self.index.total + if rules >= 4 { self.scripts } else { 0 }
+        BASE + self.index.total
+            + if rules >= 4 { self.scripts } else { 0 }
+            + if rules >= 5 { fields::size() } else { 0 }
     }
 
     /// `used_memory`: what counts toward a limit that is set now.
@@ -287,6 +290,10 @@ impl Ledger {
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Record> {
         self.records.get(key).copied()
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = (&[u8], &Record)> {
+        self.records.iter().map(|(key, record)| (&**key, record))
     }
 
     pub(super) fn set(&mut self, key: &[u8], record: Record) {

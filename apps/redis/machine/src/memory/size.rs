@@ -24,7 +24,17 @@ pub(crate) fn script_size(script: &[u8]) -> u64 {
     800 + 3 * allocation(script.len() as u64)
 }
 
-/// The type of a value. Types that only newer servers have count as strings.
+/// The time of a hash field: the server's copy, and the two tree entries of the machine's index.
+pub(crate) fn expiring_field_size(name: &[u8]) -> u64 {
+    24 + 150 + allocation(16 + name.len() as u64)
+}
+
+/// What a hash needs in addition once it has an expiring field.
+pub(crate) fn expiring_hash_size(key: &[u8]) -> u64 {
+    EXPIRY + 2 * allocation(16 + key.len() as u64)
+}
+
+/// The type of a value. Unknown types count as strings.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Kind {
     #[default]
@@ -34,6 +44,8 @@ pub(super) enum Kind {
     Set,
     SortedSet,
     Stream,
+    /// Before rules 5, it counts as a string.
+    Array,
 }
 
 impl Kind {
@@ -45,6 +57,7 @@ impl Kind {
             4 => Self::Set,
             5 => Self::SortedSet,
             7 => Self::Stream,
+            8 => Self::Array,
             _ => Self::String,
         }
     }
@@ -52,7 +65,7 @@ impl Kind {
 
 impl Coded for Kind {
     fn put(&self, out: &mut Vec<u8>) {
-        out.push([1, 2, 3, 4, 5, 7][*self as usize]);
+        out.push([1, 2, 3, 4, 5, 7, 8][*self as usize]);
     }
     fn take(bytes: &mut &[u8]) -> Option<Self> {
         u64::take(bytes).map(Self::of)
@@ -137,7 +150,7 @@ impl Encodings {
             Kind::Hash => count > self.hash.0 || some.longest > self.hash.1,
             Kind::SortedSet => count > self.sorted_set.0 || some.longest > self.sorted_set.1,
             Kind::Set => count > self.integer_set || some.has_text,
-            Kind::String | Kind::List | Kind::Stream => false,
+            Kind::String | Kind::List | Kind::Stream | Kind::Array => false,
         }
     }
 }
@@ -232,6 +245,7 @@ impl Record {
             (Kind::SortedSet, true) => 768 + padded(self.bytes) + count * (TABLE_ENTRY + 54),
             // The server allocates a stream's newest node in full.
             (Kind::Stream, _) => 4_800 + padded(self.bytes),
+            (Kind::Array, _) => 160 + padded(self.bytes) + 12 * count,
         };
         let shared_name = allocation(16 + name);
         let expiry = if self.expires { EXPIRY + shared_name } else { 0 };

@@ -194,10 +194,13 @@ impl Server {
         };
         let kind = match kind {
             0 => Type::Missing,
+            1 => Type::String,
             2 => Type::List,
+            3 => Type::Hash,
             4 => Type::Set,
             5 => Type::SortedSet,
             7 => Type::Stream,
+            8 => Type::Array,
             _ => Type::Other,
         };
         (kind, expiry.try_into().ok())
