@@ -156,13 +156,13 @@ impl Redis {
         self.upgrade_to(1);
     }
 
-    /// Like [`Self::upgrade`], for version 1 or 2.
+    /// Like [`Self::upgrade`], for version 1, 2 or 3.
     ///
     /// # Panics
     ///
     /// The version is another one.
     pub fn upgrade_to(&mut self, version: u16) {
-        assert!(matches!(version, 1 | 2), "the service cannot upgrade to version {version}");
+        assert!(matches!(version, 1..=3), "the service cannot upgrade to version {version}");
         self.server.get_mut().command(UPGRADE, version.to_string().as_bytes());
     }
 

@@ -1,8 +1,8 @@
 //! The service as a state machine with versions, one timer and one event stream.
 //!
-//! Version 0 is the service of earlier releases. Version 1 has rules 3, and version 2 has rules 4. Version 3 can
-//! switch to a patch release of the server. The server decides whom to wake and when the timer is due, and this
-//! file only passes that on.
+//! Version 0 is the service of earlier releases. Versions 1 to 3 have rules 3 to 5. Version 3 can also switch to a
+//! patch release of the server. The server decides whom to wake and when the timer is due, and this file only passes
+//! that on.
 
 use core::ops::RangeInclusive;
 
@@ -70,9 +70,9 @@ impl RedisMachine {
 
     pub(crate) fn configure<S>(&mut self, env: &mut Env<S>, previous_version: u16) {
         if previous_version == 0 && env.version() >= 2 {
-            self.0.server.get_mut().command(UPGRADE, b"2-new");
+            self.0.server.get_mut().command(UPGRADE, format!("{}-new", env.version()).as_bytes());
         } else if env.version() > previous_version {
-            self.0.upgrade_to(env.version().min(2));
+            self.0.upgrade_to(env.version());
         }
         if previous_version == 0 {
             let _ = env.open_stream(STREAM, StreamOptions::newest(STREAM_BYTES));

@@ -29,7 +29,7 @@ fn decode(mut bytes: &[u8]) -> Option<(State, Option<(Extended, u64)>)> {
 /// Refuses an RDB file whose keys the first write would evict. The new cluster is about to get the newest rules.
 fn check_limit(server: &Server) -> Result<(), String> {
     let (limit, evictable) = memory::LEDGER.with_borrow(|it| (it.limit, it.evictable()));
-    let used = super::memory::needed_limit(server, rules::OF_VERSION_2);
+    let used = super::memory::needed_limit(server, rules::OF_VERSION_3);
     if limit == 0 || evictable == 0 || used <= limit {
         return Ok(());
     }
