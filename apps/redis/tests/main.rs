@@ -6,6 +6,7 @@ mod connecting;
 mod determinism;
 mod door;
 mod index_reads;
+mod inventory;
 mod lost_users;
 mod memory;
 mod migration;
