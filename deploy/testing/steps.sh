@@ -165,6 +165,13 @@ mixed() {
     chaos --minutes 15 --wire udp --node-program "$(earlier "$1")/hovercraft-node" --other-node-program "$RELEASE/hovercraft-node" "${@:2}"
 }
 
+# redis_tests PACKAGE VERSION FILTER: runs tests, also ignored ones, with that server from conda-forge as redis-server.
+redis_tests() {
+    local prefix=$TARGET/tools/$1-$2
+    [ -x "$prefix/bin/redis-server" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$1=$2"
+    PATH=$prefix/bin:$PATH nextest debug --run-ignored all -E "$3"
+}
+
 # redis_suite PART PARTS: runs a share of the files of Redis's own test suite.
 redis_suite() {
     local source files
