@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context as _, anyhow, ensure};
 use app_common::directory::Directory;
 use hovercraft::snapshot::Beginning;
-use hovercraft_machine::{Env, Machine, Runtime};
+use hovercraft_machine::{Env, Machine, Runtime, Settings};
 use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
 use redis_machine::setup::{self, Front};
 use redis_machine::wire::MAGIC;
@@ -71,12 +71,22 @@ impl Sink {
     }
 }
 
+/// The settings name a release of the server, which an RDB file does not record.
+#[derive(Default)]
+struct Ignored;
+
+impl Settings for Ignored {
+    fn parse(_: u16, _: &str) -> Result<Self, String> {
+        Ok(Self)
+    }
+}
+
 impl Machine for Sink {
-    type Settings = ();
+    type Settings = Ignored;
 
     const VERSIONS: RangeInclusive<u16> = 0..=3;
 
-    fn execute(&mut self, _: &mut Env, _: &[u8], _: &mut Reply<'_>) -> Outcome {
+    fn execute(&mut self, _: &mut Env<Ignored>, _: &[u8], _: &mut Reply<'_>) -> Outcome {
         Outcome::Failed
     }
 
