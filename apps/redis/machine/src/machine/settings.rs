@@ -30,6 +30,11 @@ const OF_STORAGE: [&str; 8] = [
     "lazyfree-",
 ];
 
+/// Whether these arguments of `CONFIG SET` name the events of arrays, which need rules 5.
+pub(super) fn names_array_events(pairs: &[&[u8]]) -> bool {
+    pairs.chunks_exact(2).any(|it| it[0].eq_ignore_ascii_case(EVENTS) && it[1].contains(&b'a'))
+}
+
 /// The reason why a setting cannot be given this value, if any.
 fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
     if name == EVENTS {

@@ -92,6 +92,10 @@ impl Machine {
             reply.clear();
             match hooks::commands(server).check(&words).map(|command| command.name.as_str()) {
                 Ok(name @ ("config|set" | "acl|setuser" | "script|load")) => {
+                    if name == "config|set" && super::settings::names_array_events(&words[2..]) {
+                        // A new cluster gets these rules anyway, and releases without them refuse the file.
+                        self.upgrade(server, b"3-new");
+                    }
                     self.execute(server, name, &words, &mut reply);
                 }
                 Ok(_) => resp::put_error(&mut reply, "it does not belong in a setup"),
