@@ -15,7 +15,8 @@ use crate::resp::{Value, integer};
 use crate::server::{Filter, Server, Type};
 use crate::wire::{self, Place};
 use crate::{
-    Bytes, Client, acl, budget, chance, key, lexical, memory, meter, preload, rules, tracking,
+    Bytes, Client, acl, budget, chance, key, lexical, memory, meter, pending, preload, rules,
+    tracking,
 };
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
@@ -217,7 +218,7 @@ pub(crate) fn filter(filter: &mut Filter) {
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}
-                Some("spop" | "sort" | "zremrangebylex" | "zrangestore") => {
+                Some("spop" | "sort" | "zremrangebylex" | "zrangestore" | "xreadgroup") => {
                     filter.replace(0, WRITE)
                 }
                 Some("publish" | "spublish") => filter.replace(0, PUBLISH),
@@ -281,6 +282,7 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
         || memory::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady(rules::in_force()) || ties()))
+        || (may_write && pending::is_claim(&command.name, filter.words()))
         || (may_write && lexical::has_range(&command.name, filter.words()))
         || (may_write
             && rules::at_least(2)
@@ -342,6 +344,10 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
         None if memory::is_answered(&command.name) => memory::object(server, &command.name, &words),
         None if lexical::has_range(&command.name, words.iter().copied()) => {
             lexical::execute(server, &command.name, &words, server.speaks_resp3())
+        }
+        None if command.name == "xreadgroup" => {
+            pending::order_ties(server, &command.name, &words);
+            server.value(&words, server.speaks_resp3())
         }
         None => chance::for_script(server, &command.name, &words),
     }

@@ -35,6 +35,7 @@ pub mod memory;
 mod meter;
 mod paging;
 pub mod peers;
+mod pending;
 #[doc(hidden)]
 pub mod preload;
 mod ranked;

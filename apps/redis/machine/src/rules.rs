@@ -9,8 +9,8 @@
 //!   timers, wake-up events, the proxy's internal steps, and all features that need more replicated state.
 //! - Rules 4 come with version 2. They count more kinds of memory toward `maxmemory`, and add logged measurements.
 //!   They also record that the user `default` has lost its protection.
-//! - Rules 5 come with version 3. Hash fields expire, `XREADGROUP` with `CLAIM` wakes, and arrays count toward
-//!   `maxmemory`.
+//! - Rules 5 come with version 3. Hash fields expire, `XREADGROUP` with `CLAIM` wakes and breaks ties by ID, and
+//!   arrays count toward `maxmemory`.
 
 use std::cell::Cell;
 

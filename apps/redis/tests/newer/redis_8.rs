@@ -155,3 +155,56 @@ fn a_vector_set_does_not_enter_the_cluster() {
     follower.ends(1, "'vadd' is not supported");
     target.files.run(&format!("--follow {}", source.address), 1, "the module type vectorset");
 }
+
+#[test]
+#[ignore = "needs Redis 8.8"]
+fn m1_entries_of_one_millisecond_are_claimed_in_the_order_of_their_ids() {
+    const ENTRIES: &str = "flushall; xadd s 1 f v; xadd s 2 f v; xadd s 3 f v; xgroup create s g 0; \
+        xreadgroup group g c streams s >";
+    const SCRIPT: &str = "eval return~redis.call(unpack(ARGV)) 0 ";
+    let (mut log, [mut redis, mut restored]) = begin(3);
+    for (before, front, options, expected) in [
+        ("", "", "count 1", "1"),
+        ("", "", "", "123"),
+        ("", SCRIPT, "count 2", "12"),
+        ("; xdel s 1", "", "count 1", "2"),
+        ("; xclaim s g c 0 3 2 1 time 0", "", "count 2", "12"),
+        ("; xnack s g fail ids 1 3", "", "count 2", "31"),
+    ] {
+        log.write(&mut redis, 0, &format!("{ENTRIES}; xclaim s g c 0 3 2 1{before}"));
+        restored.restore(&mut *redis.snapshot()).unwrap();
+        log.context.log_time_us += 5_000;
+        let command = format!("{front}xreadgroup group g d {options} claim 0 streams s >");
+        let command = command.replace("  ", " ");
+        let reply = Log { ..log }.write(&mut restored, 0, &command);
+        assert_eq!(log.write(&mut redis, 0, &command), reply);
+        let ids = reply.match_indices("-0 ").map(|(at, _)| &reply[at - 1..at]);
+        assert_eq!(String::from_iter(ids), expected, "{before}: {reply}");
+        assert_eq!(state_hash(&restored), state_hash(&redis));
+    }
+
+    // A failed command moves no entry, and the previous consumer does not appear active.
+    log.write(&mut redis, 0, &format!("{ENTRIES}; xclaim s g c 0 3 2 1"));
+    let failed = log.write(&mut redis, 0, "xreadgroup group g d claim 0 streams s none > >");
+    assert!(failed.starts_with("-NOGROUP"), "{failed}");
+    assert!(log.write(&mut redis, 0, "xpending s g").contains("*[c 3]"));
+    log.write(&mut redis, 1, "xreadgroup group g d count 1 block 0 claim 2000 streams s >");
+    let (_, reply) = wait_for_mail(&mut log, &mut redis, 7);
+    assert!(reply.contains("*[1-0 "), "{reply}");
+    let consumers = log.write(&mut redis, 0, "xinfo consumers s g");
+    assert!(consumers.contains("name c pending :2 idle :2"), "{consumers}");
+}
+
+#[test]
+#[ignore = "needs Redis 8.8"]
+fn an_rdb_file_may_enable_the_events_of_arrays() {
+    let setup = crate::support::encoded("config set notify-keyspace-events Ka");
+    let mut dump = &b"REDIS0009\xff\0\0\0\0\0\0\0\0"[..];
+    let front = redis_machine::setup::Front::read(&mut dump).unwrap();
+    let file = [&front.with(&setup).unwrap(), dump].concat();
+    let (mut log, [mut redis]) = Log::begin();
+    redis.restore(&mut r2p2::service::SnapshotBytes::new(file)).unwrap();
+    log.greet(&mut redis);
+    let reply = log.write(&mut redis, 0, "config get notify-keyspace-events");
+    assert_eq!(reply, "*[notify-keyspace-events aK]");
+}

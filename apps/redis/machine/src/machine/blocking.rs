@@ -15,7 +15,7 @@ use crate::commands::stream_options;
 use crate::resp::{self, integer};
 use crate::server::{Server, Type};
 use crate::wire::{Mail, News};
-use crate::{Bytes, Client, Key, key};
+use crate::{Bytes, Client, Key, key, pending};
 
 mod claims;
 
@@ -318,6 +318,7 @@ impl Machine {
         let mut reply = Vec::new();
         if server.look_up(key).0 == wanted(&waiter.name) {
             let words: Vec<&[u8]> = waiter.tries[key].iter().map(Vec::as_slice).collect();
+            pending::order_ties(server, &waiter.name, &words);
             server.call(&words, waiter.resp3, &mut reply);
         } else if waiter.name == "xreadgroup" {
             resp::put_error(&mut reply, "UNBLOCKED the stream key no longer exists");

@@ -261,6 +261,10 @@ impl Machine {
                 budget::on_counted_clock(|| server.call(words, resp3, out));
                 budget::begin_anew(server);
             }
+            "xreadgroup" if !self.is_read => {
+                crate::pending::order_ties(server, name, words);
+                server.call(words, resp3, out);
+            }
             "spop" => chance::pop(server, words, resp3).put(out, resp3),
             "zremrangebylex" | "zrangestore" => {
                 lexical::execute(server, name, words, resp3).put(out, resp3)
