@@ -125,6 +125,13 @@ impl Site {
         Connection(BufReader::new(socket))
     }
 
+    /// Uses a new connection, which may fail. A restore ends the proxy's connections.
+    fn eval(&self, script: &str) -> String {
+        let host = Self::address(&self.cluster).ip();
+        let mut command = self.cluster.command("redis-cli", &format!("-h {host} eval"));
+        run(command.args([script, "0"])).stdout.trim().to_owned()
+    }
+
     /// Installs the server with each occurrence of `from` replaced by `to`, which has the same length.
     fn install_with(&self, ids: &[u8], from: &str, to: &str) {
         let mut bytes = installed_server();
@@ -299,14 +306,8 @@ fn s2_s3_failed_and_new_nodes_follow_and_an_older_backup_needs_no_old_program() 
     cluster.ctl("--timeout 20s settings apply").succeeds();
     cluster.ctl("transfer --to 2").succeeds();
     cluster.ctl("--timeout 20s snapshot restore backup --yes").succeeds();
-    // The restore ends the proxy's connections.
-    let ask = |words: &str| {
-        let address = Site::address(cluster);
-        let mut command = cluster.command("redis-cli", &format!("-h {} eval", address.ip()));
-        run(command.args([words, "0"])).stdout.trim().to_owned()
-    };
     let state = "return redis.REDIS_VERSION .. ' ' .. redis.call('get', 'writes') .. redis.call('exists', 'brief')";
-    wait_until("the backup's data", || ask(state) == format!("{new} 10"));
+    wait_until("the backup's data", || site.eval(state) == format!("{new} 10"));
     site.assert_equal();
 }
 
@@ -335,6 +336,45 @@ fn only_a_patch_release_is_accepted_and_memory_mode_needs_no_copy() {
     assert_eq!(client.ask(VERSION), *old);
     assert_eq!(site.switch("--json").succeeds().json()["changed"], true);
     assert_eq!([VERSION, WRITE].map(|it| client.ask(it)), [new, "2"]);
+
+    cluster.ctl_until("--timeout 20s snapshot save switched", Output::is_success);
+    let proxy = hovercraft_testkit::os::built("hovercraft-redis");
+    run(&mut cluster.command(proxy, "--extract-rdb switched dump.rdb")).succeeds();
+    assert!(fs::read(cluster.path("dump.rdb")).unwrap().starts_with(b"REDIS"));
+}
+
+#[test]
+fn s1_a_cluster_that_never_switched_keeps_its_release_at_a_restore() {
+    testing::needs!("redis-server");
+    let (site, source) = (Site::start(1, "disk"), Site::start(1, "memory"));
+    let Site { cluster, old, new, .. } = &site;
+    source.install(&[1], new);
+    source.switch("").succeeds();
+    source.cluster.ctl_until("--timeout 20s snapshot save backup", Output::is_success);
+    fs::copy(source.cluster.path("backup"), cluster.path("backup")).unwrap();
+    let restore = || {
+        // The cluster's log index and log time must be ahead of the backup's.
+        let mut client = site.connect();
+        (2..200).for_each(|count| assert_eq!(client.ask(WRITE), count.to_string()));
+        cluster.ctl("--timeout 20s snapshot restore backup --yes").succeeds();
+        let state = "return redis.REDIS_VERSION .. ' ' .. redis.call('get', 'writes')";
+        wait_until("the backup's data", || site.eval(state) == format!("{old} 1"));
+    };
+    restore();
+    // The backup's release is now available, and must not stay in use.
+    site.install(&[1], new);
+    restore();
+    cluster.restart(1);
+    wait_until("the replay", || site.eval("return redis.REDIS_VERSION") == *old);
+}
+
+#[test]
+fn health_notes_that_the_copy_of_a_script_lacks_the_server() {
+    testing::needs!("redis-server");
+    let site = Site::start(1, "disk");
+    put_program(&site.cluster, 1, b"#!/bin/sh\nexec redis-server \"$@\"\n");
+    site.cluster.restart(1);
+    health_says(&site.cluster, "our-redis is a script, so the copy lacks the server");
 }
 
 #[test]

@@ -79,6 +79,10 @@ pub enum ServerError {
         .0.display(), .1, recorded = .2
     )]
     OtherVersion(PathBuf, String, String),
+    /// A backup would change the cluster's release. Contains its release, the cluster's, and the remedy.
+    #[doc(hidden)]
+    #[error("the backup belongs to {0}, and the cluster runs {1}. {2}")]
+    OtherBackup(String, String, &'static str),
 }
 
 /// A node's server.
@@ -195,6 +199,9 @@ impl Redis {
         let (role, own) = (self.role(), self.server.borrow().program.name.clone());
         let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
         let name = recorded.as_ref().unwrap_or(&own);
+        if let (Role::Spare, Some(name)) = (role, &recorded) {
+            self.programs.check_backup(name)?;
+        }
         let program = self.programs.named(role, name); // R4
         let program = program.or_else(|error| self.programs.substitute(role, name).ok_or(error))?;
         let server = Server::start(role, &program, folder)?;

@@ -15,7 +15,7 @@ use redis_machine::wire::UPGRADE;
 
 use crate::Redis;
 
-pub(crate) const TIMER: u64 = 0;
+const TIMER: u64 = 0;
 
 /// Room for about 2,000 events. A proxy that misses some polls once instead.
 const STREAM_BYTES: u64 = 64 << 10;

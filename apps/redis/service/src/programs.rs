@@ -121,10 +121,25 @@ impl Program {
         id(self.path.metadata()) != id(self.file.metadata())
     }
 
+    /// Whether the file is not an ELF program.
+    fn is_script(&self) -> bool {
+        let mut magic = [0; 4];
+        let read = File::open(self.open_path()).and_then(|mut it| it.read_exact(&mut magic));
+        read.is_ok() && magic != *b"\x7fELF"
+    }
+
     /// A path to the open file that is also valid in a child process.
     fn open_path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()).into()
     }
+}
+
+/// The release that the log or a snapshot has last named.
+#[derive(Clone, Debug)]
+pub(crate) struct Confirmed {
+    pub(crate) name: String,
+    /// Whether the service's version allows a switch.
+    pub(crate) can_switch: bool,
 }
 
 /// What the instances of a node's service know together.
@@ -136,8 +151,7 @@ struct Shared {
     directories: BTreeSet<PathBuf>,
     /// The last live server, and the setting `redis.program`.
     running: Option<(Program, Option<PathBuf>)>,
-    /// The release that the log or a snapshot has last named.
-    confirmed: Option<String>,
+    confirmed: Option<Confirmed>,
     /// Why the last copy has failed.
     copy_problem: Option<String>,
     installed: Option<(Instant, Program)>,
@@ -238,7 +252,7 @@ impl Programs {
     /// The program for a server without data, which may have to execute the log from its start.
     pub(crate) fn for_empty(&self, role: Role) -> Result<Program, ServerError> {
         let known = self.shared().and_then(|it| match role {
-            Role::Live => it.confirmed.clone(),
+            Role::Live => it.confirmed.clone().map(|it| it.name),
             Role::Spare => it.running.as_ref().map(|(program, _)| program.name.clone()),
         });
         let first =
@@ -247,9 +261,23 @@ impl Programs {
         found.map_or_else(|| self.installed(role), Ok)
     }
 
-    /// The cluster's current program, if it is another patch release of `name`. It can load the data of that release.
+    /// Refuses data of the release `name`, unless the cluster runs that release or can switch the data to its own.
+    pub(crate) fn check_backup(&self, name: &str) -> Result<(), ServerError> {
+        let current = self.shared().and_then(|it| it.confirmed.clone());
+        let Some(current) = current.filter(|it| it.name != name) else { return Ok(()) };
+        let remedy = match series(&current.name) == series(name) {
+            true if current.can_switch => return Ok(()),
+            true => "Run `hovercraft-ctl upgrade` first",
+            false => {
+                "Start a new cluster from it. See \"Older backups\" in docs/guide/redis-upgrades.md"
+            }
+        };
+        Err(ServerError::OtherBackup(name.to_owned(), current.name, remedy))
+    }
+
+    /// The cluster's current program, if a switch leads to it from `name`. It can load the data of that release.
     pub(crate) fn substitute(&self, role: Role, name: &str) -> Option<Program> {
-        let current = self.shared()?.confirmed.clone()?;
+        let current = self.shared()?.confirmed.clone().filter(|it| it.can_switch)?.name;
         (series(&current)? == series(name)?).then(|| self.named(role, &current).ok())?
     }
 
@@ -262,9 +290,9 @@ impl Programs {
         }
     }
 
-    /// Notes that the cluster runs this release.
-    pub(crate) fn confirm(&self, name: &str) {
-        self.shared().into_iter().for_each(|mut it| it.confirmed = Some(name.to_owned()));
+    /// Notes the cluster's release, or that its state records none.
+    pub(crate) fn confirm(&self, release: Option<Confirmed>) {
+        self.shared().into_iter().for_each(|mut it| it.confirmed.clone_from(&release));
     }
 
     /// Stores a copy of the program. With `is_first`, the log begins with it. `health` reports a failure.
@@ -272,7 +300,19 @@ impl Programs {
         let Some(own) = &self.own else { return };
         let first = || write(&own.join(FIRST), 0o600, program.name.as_bytes());
         let stored = store(own, program).and_then(|()| if is_first { first() } else { Ok(()) });
-        let problem = stored.err().map(|error| format!("{}: {error}", own.display()));
+        let problem = match stored {
+            Err(error) => Some(format!(
+                "{}: {error}. The directory needs free space, and must allow execution",
+                own.display()
+            )),
+            Ok(()) => program.is_script().then(|| {
+                format!(
+                    "{} is a script, so the copy lacks the server. Name the server's own file as `redis.program` in \
+                     cluster.ron",
+                    program.path.display()
+                )
+            }),
+        };
         if let Some(problem) = &problem {
             warn!(
                 "no copy of {} is kept, so this node cannot restart without it: {problem}",
@@ -398,5 +438,17 @@ mod tests {
         for name in ["Redis 7.0", "Redis 7.0.1/../x", "KeyDB 7.0.1", "7.0.1", ""] {
             assert_eq!(series(name), None, "{name}");
         }
+    }
+
+    #[test]
+    fn a_backup_of_another_release_needs_a_switch_to_the_clusters() {
+        let programs = Programs { configured: None, own: None, shared: Some(Arc::default()) };
+        let refusal = |can_switch, name| {
+            programs.confirm(Some(Confirmed { name: "Redis 8.8.1".to_owned(), can_switch }));
+            programs.check_backup(name).err().map(|it| it.to_string()).unwrap_or_default()
+        };
+        assert_eq!(refusal(false, "Redis 8.8.1") + &refusal(true, "Redis 8.8.0"), "");
+        assert!(refusal(false, "Redis 8.8.0").contains("hovercraft-ctl upgrade"));
+        assert!(refusal(true, "Redis 8.6.1").contains("a new cluster"));
     }
 }

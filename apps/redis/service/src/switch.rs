@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - S1. Only the release that the state records executes entries. Another patch release may load that state, because a
-//!   restored backup gets the settings in force before its first entry.
+//!   restored backup is switched to the cluster's release before its first entry.
 //! - S2. A node that cannot switch exits. It tries again when it replays the entry.
 //! - S3. The entry is a replay floor (design HC26d), so a new node needs only the new release.
 
@@ -19,9 +19,8 @@ use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot
 use redis_machine::setup::is_server_record;
 use tracing::{error, info};
 
-use crate::machine::TIMER;
 use crate::process::Role;
-use crate::programs::{Programs, series};
+use crate::programs::{Confirmed, Programs, series};
 use crate::server::Server;
 use crate::{Redis, RedisMachine, ServerError, end, image};
 
@@ -61,8 +60,8 @@ pub struct SwitchingMachine {
     is_restored: bool,
     restore_error: Option<String>,
     switched_at: u64,
-    /// The index at which a backup has replaced the state.
-    loaded_at: Option<u64>,
+    /// The release that the state recorded before the last restore.
+    replaced: Option<String>,
 }
 
 impl SwitchingMachine {
@@ -84,7 +83,7 @@ impl SwitchingMachine {
             is_restored: false,
             restore_error: None,
             switched_at: 0,
-            loaded_at: None,
+            replaced: None,
         }))
     }
 
@@ -121,10 +120,12 @@ impl SwitchingMachine {
     #[cold]
     fn keep_program(&self, version: u16) {
         let redis = &self.machine.0;
-        if redis.role() == Role::Live && self.recorded.is_some() && !self.is_substitute {
-            let program = &redis.server.borrow().program;
-            redis.programs.confirm(&program.name);
-            if version >= SWITCHES_FROM {
+        if redis.role() == Role::Live && !self.is_substitute {
+            let (program, can_switch) = (&redis.server.borrow().program, version >= SWITCHES_FROM);
+            redis
+                .programs
+                .confirm(self.recorded.clone().map(|name| Confirmed { name, can_switch }));
+            if can_switch && self.recorded.is_some() {
                 redis.programs.store(program, self.is_first);
             }
         }
@@ -164,6 +165,16 @@ impl SwitchingMachine {
         (self.recorded, self.switched_at) = (Some(name.to_owned()), index);
         (self.is_substitute, self.is_first) = (false, false);
         Ok(())
+    }
+
+    /// S2.
+    fn switch_or_fail(&mut self, name: &str, index: u64) {
+        if let Some(why) = self.refusal(name) {
+            error!("the switch at index {index} is ignored: {why}");
+        } else if let Err(error) = self.switch(name, index) {
+            error!("cannot switch to {name} at index {index}");
+            self.fail(&error);
+        }
     }
 
     /// Loads a snapshot with the release on trial.
@@ -220,17 +231,19 @@ impl Machine for SwitchingMachine {
     }
 
     fn on_timer(&mut self, env: &mut Env<Release>, _: u64) {
-        if self.loaded_at == Some(env.index()) {
-            // S1: timers fire before the settings change. This one fires at the next entry instead.
-            let _ = env.set_timer(TIMER, env.log_time_us());
-            return;
-        }
         self.check_release();
         self.machine.tick(env);
     }
 
     fn on_backup_loaded(&mut self, index: u64, version: u16) {
-        self.loaded_at = (version >= SWITCHES_FROM).then_some(index);
+        // S1. The settings need not name the cluster's release.
+        if let Some(name) = self.replaced.take()
+            && version >= SWITCHES_FROM
+            && self.recorded.as_ref().is_some_and(|it| *it != name)
+        {
+            self.switch_or_fail(&name, index);
+        }
+        self.keep_program(version);
     }
 
     fn on_configure(&mut self, env: &mut Env<Release>, previous_version: u16) {
@@ -239,13 +252,7 @@ impl Machine for SwitchingMachine {
             name if self.machine.0.role() == Role::Spare && !self.is_restored => {
                 self.on_trial = name
             }
-            Some(name) => match self.refusal(&name) {
-                Some(why) => error!("the switch at index {} is ignored: {why}", env.index()),
-                None => self.switch(&name, env.index()).unwrap_or_else(|error| {
-                    error!("cannot switch to {name} at index {}", env.index());
-                    self.fail(&error) // S2
-                }),
-            },
+            Some(name) => self.switch_or_fail(&name, env.index()),
         }
         self.machine.configure(env, previous_version);
         self.keep_program(env.version());
@@ -273,7 +280,7 @@ impl Machine for SwitchingMachine {
             self.restore_error = self.try_release(&name, snapshot).err();
             return self.restore_error.as_ref().map_or(Ok(()), |_| Err(RestoreError { offset: 0 }));
         }
-        self.recorded = self.machine.0.load(snapshot)?;
+        self.replaced = core::mem::replace(&mut self.recorded, self.machine.0.load(snapshot)?);
         self.is_substitute = self.recorded.as_ref().is_some_and(|it| *it != self.own_name());
         (self.is_restored, self.is_first) = (true, false);
         self.keep_program(version);

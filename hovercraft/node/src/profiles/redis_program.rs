@@ -58,7 +58,7 @@ fn texts(program: &RedisProgram, is_on_disk: bool) -> Vec<String> {
     let no_copy = copy_problem.iter().map(|why| {
         format!(
             "the data directory has no working copy of {running}, which a restart needs after a package upgrade: \
-             {why}. The directory needs free space, and must allow execution. Then restart the node"
+             {why}. Then restart the node"
         )
     });
     pending.into_iter().chain(unusable).chain(no_copy).collect()
