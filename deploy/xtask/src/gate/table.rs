@@ -81,6 +81,9 @@ pub(super) const STEPS: &[Step] = &[
     long("full-servers", "install_servers; in_full nextest debug -E 'package(server-tests)'").after("build"),
     long("full-fuzz", "FUZZ_SCALE=30 FUZZ_SEED=$SEED nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
     long("full-rest", "in_full nextest debug -E 'not package(/^(hovercraft-(node|lab|fuzz)|server-tests)$/)'").after("build"),
+    long("redis-8", "redis_tests redis-server 8.8.0 'package(hovercraft-redis)'").after("build").only_with(&[X86, CONDA]),
+    long("redis-valkey-9", "redis_tests valkey-server 9.1.0 'package(hovercraft-redis) - test(newer::redis_8::)'")
+        .after("build").only_with(&[X86, CONDA]),
     long("full-api", "deploy/api.sh --all").only_with(&[DPDK]).programs("jq"),
     long("typed-outside", "nextest debug --run-ignored only -E 'test(typed::outside::)'").after("build").programs("git"),
     long("typed-cost", "cargo run --locked --release -p hovercraft-sdk --example typed_cost").programs("valgrind"),
@@ -220,6 +223,7 @@ const GUEST: &[Condition] = &[ROOT, X86, DPDK];
 const BMV2: Condition =
     ("hash p4c-bm2-ss simple_switch simple_switch_CLI", "p4c-bm2-ss and BMv2 are not on PATH");
 const TOFINO: Condition = ("hash p4c-barefoot bfas", "p4c-barefoot and bfas are not on PATH");
+const CONDA: Condition = ("hash micromamba", "needs micromamba to install the server");
 const ACTIONLINT: Condition =
     ("from_conda actionlint 1.7.12", "needs actionlint, or micromamba to install it");
 
