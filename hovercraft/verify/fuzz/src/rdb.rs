@@ -57,7 +57,7 @@ fn sealed(body: &[u8]) -> Vec<u8> {
 /// The commands that recreate a file's data, and the file's length.
 fn convert(file: impl Read) -> Result<(Vec<u8>, u64), String> {
     let text = |error: anyhow::Error| format!("{error:#}");
-    let (mut reader, mut out) = (reader::Reader::new(file).map_err(text)?, Vec::new());
+    let (mut reader, mut out) = (reader::Reader::new(file, true).map_err(text)?, Vec::new());
     while reader.next(&mut out).map_err(text)? {}
     Ok((out, reader.position))
 }
