@@ -27,6 +27,7 @@ use crate::tree::{FACT_LINKS, FACT_TIMES};
 use crate::{Answer, Host, Query};
 
 mod index;
+mod links;
 mod pack;
 mod packages;
 mod programs;

@@ -15,7 +15,8 @@ use crate::checkpoint::{Checkpoint, Pending};
 use crate::process::{Process, RUNTIME, Watch, WorkDirectory};
 use crate::protocol::{self as p, Record, put, records, word};
 use crate::{
-    Cpu, Error, Input, Interrupter, Options, Origin, Output, Program, Rules, Step, restore,
+    Cpu, Error, Input, Interrupter, Options, Origin, Output, Program, Rules, Step, VOLATILE,
+    restore,
 };
 
 mod abort;
@@ -233,11 +234,41 @@ impl Instance {
     ///
     /// If the runtime has failed, or comes from the checkpoint of a release without this function.
     pub fn changed_files(&mut self, except: &[&str]) -> Result<Vec<String>, Error> {
+        self.list_changed(&[(p::PATH, except)])
+    }
+
+    /// The changed files that are lost if only the directory `kept` survives. It leaves out those at or below `except`,
+    /// [`VOLATILE`] and `scratch`.
+    ///
+    /// Only a server on an image has `scratch`. Its volatile and scratch files count if a symbolic link in `kept` leads
+    /// to them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::changed_files`].
+    pub fn lost_files(
+        &mut self,
+        kept: &str,
+        except: &[&str],
+        scratch: &[&str],
+    ) -> Result<Vec<String>, Error> {
+        let volatile = if scratch.is_empty() { p::PATH } else { p::SCRATCH };
+        self.list_changed(&[
+            (p::DATA_DIRECTORY, &[kept]),
+            (p::PATH, except),
+            (volatile, &VOLATILE),
+            (p::SCRATCH, scratch),
+        ])
+    }
+
+    fn list_changed(&mut self, lists: &[(u8, &[&str])]) -> Result<Vec<String>, Error> {
         if self.flags & p::LISTS_CHANGED == 0 {
             return Err(Error::new("the server's runtime is too old to list changed files"));
         }
         let inputs = std::mem::replace(&mut self.message, vec![0; 4]);
-        except.iter().for_each(|path| put(&mut self.message, p::PATH, 0, 0, path.as_bytes()));
+        for &(kind, paths) in lists {
+            paths.iter().for_each(|path| put(&mut self.message, kind, 0, 0, path.as_bytes()));
+        }
         self.command(p::LIST_CHANGED, 0)?;
         self.message = inputs;
         let paths = self.records().filter(|record| record.kind == p::PATH);

@@ -113,6 +113,59 @@ fn only_data_and_the_scratch_directories_are_writable() {
 }
 
 #[test]
+fn scratch_files_that_data_links_to_are_lost_only_with_permission() {
+    let (nodes, _proxy, address) = started("");
+    let files = "touch /var/tmp/table /run/far /dev/shm/near /tmp/unlinked";
+    let links = "ln -s /var/tmp space; ln -s /run/far /var/tmp/on; ln -s /dev/shm/near /tmp/via; \
+                 ln -s ../../tmp/via chain; ln -s loop loop; ln -s /dev/stdout log";
+    assert_eq!(shell(address, &format!("{files}; {links}")), "");
+    assert_eq!(
+        server(&nodes, "status --json").json()[0]["outside_data"].to_string(),
+        r#"["/dev/shm/near","/run/far","/tmp/via","/var/tmp/on","/var/tmp/table"]"#
+    );
+    server(&nodes, "export out").exits(1).warns("/var/tmp/table");
+    server(&nodes, "restart --signal INT").exits(1).warns("/var/tmp/table");
+    let each = |flag| {
+        ["/dev/shm", "/run", "/tmp/via", "/var/tmp"]
+            .map(|path| format!("--{flag} {path}"))
+            .join(" ")
+    };
+    server(&nodes, &format!("export out {}", each("omit"))).succeeds();
+    server(&nodes, &format!("restart --signal INT {}", each("discard"))).succeeds();
+
+    // The file appears in the grace period, because the server ignores SIGTERM.
+    let line = "--timeout 30s server restart --grace 1h";
+    let mut restart = nodes.spawn("restart", &mut nodes.command(built("hovercraft-ctl"), line));
+    let (client, mut control) = (connect(address), control(&nodes));
+    wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
+    assert_eq!(ask(&client, "echo late >space/late; echo done\n", 1), "done");
+    server(&nodes, "signal INT").succeeds();
+    assert_eq!(restart.exit_code(), Some(1));
+    assert!(nodes.log("restart").contains("the restart was cancelled"));
+    assert_eq!(shell(address, "cat space/late"), "late");
+}
+
+#[test]
+fn a_start_refuses_links_whose_targets_the_server_would_lack() {
+    let nodes = &serving(SECTION).steady().start();
+    make_image(nodes, "one");
+    on_host(
+        nodes,
+        "mkdir -p files/wal; cd files; ln -s ../../space wal/relative; ln -s /mnt/wal absolute
+        ln -s /srv/archive empty; ln -s ../wal wal/fine1; ln -s /only-in-image/data/wal fine2
+        ln -s /srv/version fine3; ln -s ../shell fine4; ln -s /dev/null fine5",
+    );
+    nodes.leader();
+    let start = "start --image one.image --data files";
+    let links = "targets:\n  absolute -> /mnt/wal\n  empty -> /srv/archive\n  \
+                 wal/relative -> /only-in-image/space\nMove";
+    server(nodes, start).exits(1).warns("nothing was uploaded").warns(links);
+    server(nodes, &format!("{start} --allow-broken-links"))
+        .succeeds()
+        .warns("absolute -> /mnt/wal");
+}
+
+#[test]
 fn the_image_reaches_a_replay_a_new_node_an_observer_and_a_recovery() {
     let (nodes, proxy_process, address) = started(ON_DISK);
     let image = Image::open(nodes.path("one.image")).unwrap();
@@ -212,6 +265,12 @@ fn a_server_moves_from_the_hosts_files_to_an_image() {
     server(nodes, "restart --signal INT").exits(1).warns("restart --image FILE");
     let restart = "restart --signal INT --image one.image";
     server(nodes, restart).exits(1).warns("host/outside");
+    let links = "ln -s $H/table space; ln -s /srv/version fine; cat space";
+    on_host(nodes, "echo read >host/table");
+    assert_eq!(old.run(links), "read");
+    server(nodes, &format!("{restart} --discard {}/outside", old.host.display()))
+        .exits(1)
+        .warns(&format!("1 in all: /data/space -> {}/table.", old.host.display()));
     server(nodes, &format!("{restart} --discard {}", old.host.display())).succeeds();
     on_host(nodes, "rm -r shell host tree");
     let show = "cat a moved /srv/version";
@@ -239,6 +298,8 @@ fn an_upload_resumes_after_a_snapshot_and_wrong_bytes_are_discarded() {
     nodes.kill_all();
     nodes.start_all_with("--restore backup");
     assert_eq!(upload(nodes, &image, 0, &[]), 1_001);
+    let space = nodes.client().call(Kind::Read, b"SRV\x01\x09").unwrap().body;
+    assert!(space.ends_with(&[&image.hash()[..], &1_001_u64.to_be_bytes()].concat()));
     // The command continues after the wrong byte.
     server(nodes, "start --image one.image").exits(1).warns("has discarded the upload");
     assert_eq!(control(nodes).status().unwrap().starts, 0);

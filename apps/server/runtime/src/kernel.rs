@@ -179,7 +179,7 @@ impl Kernel {
             self.fire_timers(self.clock.now);
         }
         if command == p::LIST_CHANGED {
-            self.list_changed(records(inputs).map(|record| record.bytes));
+            self.list_changed(inputs);
         } else if command == p::PUT {
             records(inputs).for_each(|record| self.put_file(record, argument));
         } else {

@@ -119,7 +119,8 @@ pub(crate) const HAS_EXITED: u64 = 2;
 /// The runtime knows [`LIST_CHANGED`]. An earlier one would run the server instead.
 pub(crate) const LISTS_CHANGED: u64 = 4;
 /// Returns a [`PATH`] for each file and link that is in the data directory, or that the server has created, written or
-/// moved. It leaves out everything at or below each [`PATH`] of the message.
+/// moved. It leaves out everything at or below each [`PATH`] and [`DATA_DIRECTORY`] of the message. It does the same
+/// for each [`SCRATCH`], except for what the symbolic links in that data directory lead to.
 pub(crate) const LIST_CHANGED: u8 = 54;
 /// Kills the server, and removes its shared memory. If `a` is 1, it also undoes the preceding [`RUN`].
 pub(crate) const ABORT: u8 = 55;

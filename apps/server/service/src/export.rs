@@ -17,7 +17,7 @@ use r2p2::service::{Outcome, Reply, RestoreError, Service, Snapshot, SnapshotByt
 use server_host::{Answer, Exit, Host, Offline, Options, Query};
 
 use crate::images::NEEDS_START;
-use crate::restart::{OutsideData, UNKNOWN};
+use crate::restart::{HOW_TO_KEEP_LINKED, OutsideData, UNKNOWN};
 use crate::supervisor::State;
 use crate::{Env, NAME, Server, ServerSettings, snapshot};
 
@@ -149,16 +149,21 @@ impl Export {
 
     fn check_outside(&self, server: &mut Offline, state: &State) -> Result<(), String> {
         let data = state.program.data_path();
-        let omitted = self.options.omit.iter().map(String::as_str);
-        let except = Vec::from_iter(omitted.chain(state.expendable()).chain([data]));
-        let lost = server.changed_files(&except).map_err(|error| error.to_string())?;
+        let omitted = Vec::from_iter(self.options.omit.iter().map(String::as_str));
+        let lost = server
+            .lost_files(data, &omitted, &state.scratch())
+            .map_err(|error| error.to_string())?;
         if lost.is_empty() {
             return Ok(());
         }
+        let remedy = if state.roots.running.is_some() {
+            HOW_TO_KEEP_LINKED
+        } else {
+            "To include them, restart the server with a `data` that contains them"
+        };
         Err(format!(
             "an export has only {data}, and would lack these files of the server:\n  {}\nTo export without them, add \
-             `--omit PATH` for each file or directory. To include them, restart the server with a `data` that contains \
-             them",
+             `--omit PATH` for each file or directory. {remedy}",
             OutsideData::new(&lost).lines().join("\n  ")
         ))
     }

@@ -16,7 +16,7 @@ use server_host::image::Image;
 use tracing::info;
 
 pub(crate) use self::file::{Header, ImageFile};
-use crate::wire::{Hash, ImageNames, Purpose, Put, Take, UploadId};
+use crate::wire::{Hash, ImageNames, Purpose, Put, Space, Take, UploadId};
 use crate::{Env, Server, or_exit};
 
 pub(crate) const NEEDS_START: &str =
@@ -131,11 +131,21 @@ impl Server {
         Ok(slot.as_ref().map_or(0, ImageFile::stored))
     }
 
-    /// The free bytes in the file system of the work directory.
-    pub(crate) fn free_space(&self) -> Result<u64, String> {
-        let directory = self.local.options()?.directory;
-        let space = rustix::fs::statvfs(&directory).map_err(|error| error.to_string())?;
-        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    /// Answers [`FREE_SPACE`](crate::wire::FREE_SPACE).
+    pub(crate) fn space(&self) -> Result<Space, String> {
+        let measure = |path: &Path| {
+            let directory = path.display().to_string();
+            let space = rustix::fs::statvfs(path)
+                .map_err(|error| format!("cannot measure {directory}: {error}"))?;
+            Ok::<_, String>((space.f_bavail.saturating_mul(space.f_frsize), directory))
+        };
+        let work = self.local.options()?.directory;
+        let mut fullest = measure(work.parent().unwrap_or(&work))?;
+        if let Some(own) = self.local.storage.own() {
+            fullest = fullest.min(measure(&own.data_dir)?);
+        }
+        let stored = self.image_files().into_iter().flatten().map(|it| (it.hash(), it.stored()));
+        Ok(Space { free: fullest.0, directory: fullest.1, stored: stored.collect() })
     }
 
     /// The images of a snapshot, in the order of its fields.

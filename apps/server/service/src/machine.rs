@@ -232,6 +232,7 @@ impl Server {
             notices: self.local.notices.iter().cloned().chain(contradiction).collect(),
             cancellation: (env.version() >= 3).then(String::new),
             image: self.running_image().map(ImageFile::hash),
+            data_path: program(&env.settings().server).data_path().to_owned(),
             needs_image: (env.version() >= IMAGES_FROM).then(|| self.needs_image(env)),
             ..Status::default()
         };
@@ -308,10 +309,9 @@ impl Machine for Server {
             }
             Some(_) => return Err(ChangesState),
             None if request == OutsideData::REQUEST => self.outside_data(),
-            None if request == FREE_SPACE => self
-                .free_space()
-                .map(|bytes| bytes.to_be_bytes().to_vec())
-                .map_err(Refusal::Because),
+            None if request == FREE_SPACE => {
+                self.space().map(|space| encoded(|to| space.put(to))).map_err(Refusal::Because)
+            }
             None => match self.proxies.host_hashes.answer(request) {
                 Some(has_all) => Ok(vec![has_all.into()]),
                 None => Err(FOREIGN.into()),

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use server_host::{Instance, Keep, Program, VOLATILE};
+use server_host::{Instance, Keep, Program};
 
 use crate::or_exit;
 use crate::supervisor::State;
@@ -19,6 +19,9 @@ pub(crate) const UNKNOWN: &str =
 
 const HOW_TO_KEEP: &str = "To keep them, set `data` to a directory that contains all files to keep, and run \
                            `hovercraft-ctl settings apply`";
+
+pub(crate) const HOW_TO_KEEP_LINKED: &str = "Scratch files count if a symbolic link in `data` leads to them. To keep \
+                                             them, make the server move them into `data`";
 
 /// The most paths in a refusal or a status.
 const SHOWN_MAX: usize = 20;
@@ -43,8 +46,7 @@ impl OutsideData {
     }
 
     pub(crate) fn list(instance: &mut Instance, state: &State) -> Self {
-        let except = Vec::from_iter(state.expendable().chain([state.program.data_path()]));
-        Self::new(&or_exit(instance.changed_files(&except)))
+        Self::new(&or_exit(instance.lost_files(state.program.data_path(), &[], &state.scratch())))
     }
 
     /// The paths, and a last line that counts the omitted ones.
@@ -96,10 +98,9 @@ pub(crate) struct Restarts {
 }
 
 impl State {
-    /// The directories whose files a restart or an export may lose without permission.
-    pub(crate) fn expendable(&self) -> impl Iterator<Item = &str> {
-        let scratch = self.program.scratch_paths().filter(|_| self.roots.running.is_some());
-        VOLATILE.into_iter().chain(scratch)
+    /// The scratch directories. A server on the hosts' files has none.
+    pub(crate) fn scratch(&self) -> Vec<&str> {
+        self.program.scratch_paths().filter(|_| self.roots.running.is_some()).collect()
     }
 
     /// What a restart keeps, or else what it would lose without permission.
@@ -113,19 +114,23 @@ impl State {
         if !self.restarts.knows_files {
             return plan_unknown([old, new], options);
         }
-        let mut outside = |paths: &[&str]| or_exit(instance.changed_files(paths));
-        let mut has_files = |path| outside(&[path]).len() < outside(&[]).len();
+        let mut count = |except: &[&str]| or_exit(instance.changed_files(except)).len();
+        let mut has_files = |path| count(&[path]) < count(&[]);
         let moves = old == new || (has_files(old) && !has_files(new));
         let (keep, kept) = if moves { (Keep::Data, old) } else { (Keep::NewData, new) };
         let discarded = || options.discard.iter().map(String::as_str);
-        let lost = outside(&discarded().chain(self.expendable()).chain([kept]).collect::<Vec<_>>());
+        let lost =
+            or_exit(instance.lost_files(kept, &Vec::from_iter(discarded()), &self.scratch()));
         if !lost.is_empty() {
             let lost = OutsideData::new(&lost).lines().join("\n  ");
+            let remedy =
+                if self.roots.running.is_some() { HOW_TO_KEEP_LINKED } else { HOW_TO_KEEP };
             return Err(format!(
                 "A restart keeps only {kept}, and would discard these files of the server:\n  {lost}\n\
-                 {HOW_TO_KEEP}. To discard them, add `--discard PATH` for each file or directory"
+                 {remedy}. To discard them, add `--discard PATH` for each file or directory"
             ));
         }
+        let mut outside = |paths: &[&str]| or_exit(instance.changed_files(paths));
         // A path above the old data directory, such as /, is no permission to lose that directory.
         let named: Vec<_> =
             discarded().filter(|it| Path::new(it).starts_with(old)).chain([kept]).collect();

@@ -83,7 +83,8 @@ impl Trial {
                     Duration::from_micros(intent.grace_us),
                 )?;
                 if let Some(image) = new {
-                    copy.probe_image(&on_image(program), keep, &image)?;
+                    let discarded = old.is_none().then_some(&intent.options.discard[..]);
+                    copy.probe_image(&on_image(program), keep, &image, discarded)?;
                     (Manifest::without_files(), Vec::new())
                 } else {
                     copy.probe_restart(program, keep, imported)?

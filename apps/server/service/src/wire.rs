@@ -20,7 +20,7 @@ mod records;
 mod status;
 
 pub(crate) use codec::{Put, Take};
-pub(crate) use images::{FREE_SPACE, Hash, IMAGES_FROM, ImageNames, Purpose, UploadId};
+pub(crate) use images::{FREE_SPACE, Hash, IMAGES_FROM, ImageNames, Purpose, Space, UploadId};
 pub use launch::RestartOptions;
 pub(crate) use launch::{Description, Intent, Launch};
 pub(crate) use operations::{FOR_OPERATORS, Operation};

@@ -45,6 +45,9 @@ pub(super) enum ServerCommand {
         /// A directory on this machine with the initial content of `data`. Default: no files
         #[arg(long, value_name = "DIRECTORY")]
         data: Option<PathBuf>,
+        /// Start even if symbolic links lead out of that directory to targets that the image lacks
+        #[arg(long, requires = "data")]
+        allow_broken_links: bool,
     },
     /// Restart the server on all members, with the settings in force and optionally a new image
     ///
@@ -152,7 +155,9 @@ fn section(heading: &str, lines: &[String]) -> String {
 pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
     let done = Target::find(cli).and_then(|target| match command {
         ServerCommand::Status => Ok(status(cli, &target)),
-        ServerCommand::Start { image, data } => start::first(cli, &target, image, data.as_deref()),
+        ServerCommand::Start { image, data, allow_broken_links } => {
+            start::first(cli, &target, image, data.as_deref(), *allow_broken_links)
+        }
         ServerCommand::Restart { image, grace, signal, discard } => {
             let mut options = RestartOptions::default();
             (options.signal, options.discard) = (*signal, discard.clone());

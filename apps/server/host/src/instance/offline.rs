@@ -74,6 +74,20 @@ impl Offline {
         self.0.changed_files(except)
     }
 
+    /// See [`Instance::lost_files`].
+    ///
+    /// # Errors
+    ///
+    /// As that function.
+    pub fn lost_files(
+        &mut self,
+        kept: &str,
+        except: &[&str],
+        scratch: &[&str],
+    ) -> Result<Vec<String>, Error> {
+        self.0.lost_files(kept, except, scratch)
+    }
+
     /// Like [`Manifest::probe`], for a restart on this server's data. The manifest lacks the data directory.
     ///
     /// It also returns the files in the host's data directory that are newer than `since` and differ from the server's.
@@ -100,18 +114,25 @@ impl Offline {
 
     /// Like [`Image::probe`], for a restart on this server's data.
     ///
+    /// A server that leaves the host's files needs `discarded`, the paths at or below which files may be lost.
+    ///
     /// # Errors
     ///
-    /// As [`Image::probe`].
+    /// As [`Image::probe`]. With `discarded`, also if the image lacks another target of a symbolic link in the data.
     pub fn probe_image(
         mut self,
         program: &Program,
         keep: Keep,
         image: &Image,
+        discarded: Option<&[String]>,
     ) -> Result<(), Error> {
         let origin = Origin { image: Some(image.clone()), ..trial_origin(Some(Attributes::ALL)) };
+        let layout = self.0.replace_runtime(program, &origin, keep)?;
+        if let Some(discarded) = discarded {
+            check_links(&self.0.exported(), program.data_path().as_ref(), image, discarded)?;
+        }
         self.0.last_lines.clear();
-        self.0.restart(program, &origin, keep)?;
+        self.0.relaunch(program, &origin, &layout)?;
         await_listening(self.0, program, |_| {})
     }
 
@@ -140,6 +161,34 @@ impl Offline {
         };
         deliver().map_err(|error| Error::new(format!("cannot write {}: {error}", to.display())))
     }
+}
+
+/// Fails if the image lacks the target of a link in an exported tree, which the server sees at `data`.
+fn check_links(top: &Path, data: &Path, image: &Image, discarded: &[String]) -> Result<(), Error> {
+    let mut links = Vec::new();
+    let walked = walk(top, |path, metadata| {
+        links.extend(metadata.is_symlink().then(|| below("".as_ref(), path)));
+    });
+    let unreadable = |error| Error::new(format!("cannot read {}: {error}", top.display()));
+    walked.map_err(unreadable)?;
+    let mut broken = Vec::new();
+    for link in links {
+        let path = link.as_os_str().as_encoded_bytes();
+        let target = fs::read_link(below(top, path)).map_err(unreadable)?;
+        let missing = image.missing_target(data, &link, &target);
+        let lost = missing.filter(|it| !discarded.iter().any(|path| it.starts_with(path)));
+        broken
+            .extend(lost.map(|it| format!("{} -> {}", below(data, path).display(), it.display())));
+    }
+    if broken.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new(format!(
+        "the image lacks the targets of symbolic links in `data`, {} in all: {}. Make the server move those files into \
+         `data`, or add them to the image if it only reads them. To lose them, add `--discard TARGET` for each",
+        broken.len(),
+        broken[..broken.len().min(20)].join(", ")
+    )))
 }
 
 /// Gives an exported tree its exact times and permissions. The bits that would run a program as another user stay off.

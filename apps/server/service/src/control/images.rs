@@ -11,9 +11,10 @@ use server_host::image::Image;
 
 use super::{Control, ControlError, Occasion, failed, foreign, result_of};
 use crate::images::{HAS_STARTED, NEEDS_START};
+use crate::restart::OutsideData;
 use crate::wire::{
-    FREE_SPACE, ImageNames, Intent, Operation, Phase, Purpose, Request, RestartOptions, Take,
-    UploadId,
+    FREE_SPACE, ImageNames, Intent, Operation, Phase, Purpose, Request, RestartOptions, Space,
+    Take, UploadId,
 };
 
 /// The most bytes of one request. The server's clients wait for each, so a larger `request_max` is not used.
@@ -36,21 +37,29 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A warning about the symbolic links in `data` whose absolute targets the server will lack.
-fn broken_links(data: &Image, root: &Image, directory: &Path) -> Option<String> {
-    let is_broken = |target: &Path| {
-        let mut ends = target.ancestors().filter_map(|top| target.strip_prefix(top).ok());
-        // The settings name the path of `data`, so any ancestor of the target may be that directory.
-        let is_in_data =
-            ends.any(|end| end != "" && data.find(&Path::new("/").join(end)).is_some());
-        target.has_root() && root.find(target).is_none() && !is_in_data
-    };
-    let links = data.entries().filter(|entry| entry.target.is_some_and(is_broken));
-    let links = Vec::from_iter(links.map(|entry| entry.path.display().to_string()).take(20));
+/// Describes the symbolic links in `data` whose targets the server will lack. It sees that directory at `path`.
+fn broken_links(data: &Image, root: &Image, path: &Path) -> Option<String> {
+    let links = data.entries().filter_map(|entry| {
+        let target = root.missing_target(path, entry.path, entry.target?)?;
+        Some(format!("{} -> {}", entry.path.strip_prefix("/").ok()?.display(), target.display()))
+    });
+    let links = OutsideData::new(&Vec::from_iter(links)).lines().join("\n  ");
     (!links.is_empty()).then(|| {
-        let (directory, links) = (directory.display(), links.join(", "));
-        format!("the targets of these symbolic links in {directory} are not uploaded: {links}")
+        let path = path.display();
+        format!("these symbolic links lead out of `data` ({path}), and the image lacks their targets:\n  {links}")
     })
+}
+
+/// The free bytes that a node needs for an upload of which it has `stored` bytes.
+///
+/// One file system usually holds the upload's file, its log entries and two snapshots. The server also gets a copy of
+/// each file that it opens, and a start stages another one of `data`.
+fn space_for(id: UploadId, stored: u64) -> u64 {
+    let at_start = if id.purpose == Purpose::Data { 2 } else { 1 };
+    id.size
+        .saturating_sub(stored)
+        .saturating_mul(4)
+        .saturating_add(id.size.saturating_mul(at_start))
 }
 
 impl Control {
@@ -61,11 +70,13 @@ impl Control {
     /// # Errors
     ///
     /// The server does not start if a file is unreadable, if a member cannot run it, or if the key may not operate. It
-    /// is also an error if it has started before, or if it exits.
+    /// is also an error if it has started before, or if it exits. Without `allows_broken_links`, nothing is uploaded if
+    /// a symbolic link leads out of `data` to a target that the image lacks.
     pub fn start_on(
         &mut self,
         path: &Path,
         data: Option<&Path>,
+        allows_broken_links: bool,
     ) -> Result<Vec<String>, ControlError> {
         let image = Image::open(path).map_err(failed)?;
         if self.has_started()? {
@@ -81,10 +92,21 @@ impl Control {
                 failed(format!("cannot write to {}: {error}. Set TMPDIR", parent.display()))
             })?;
             archive = temporary.path().join("data");
+            let data_path = self.status()?.data_path;
             // Packing can outlast the session.
             self.close();
             let packed = Image::pack(data, &archive).map_err(failed)?;
-            warnings.extend(broken_links(&packed, &image, data));
+            match broken_links(&packed, &image, data_path.as_ref()) {
+                Some(links) if !allows_broken_links => {
+                    return Err(failed(format!(
+                        "nothing was uploaded, because {links}\nMove the targets into {}, and make the links relative. \
+                         Or add the targets to the image, if the server only reads them. To start without them, add \
+                         `--allow-broken-links`",
+                        data.display()
+                    )));
+                }
+                links => warnings.extend(links),
+            }
             sources.push(Source::new(Purpose::Data, &archive, &packed));
         }
         self.upload(&sources)?;
@@ -134,17 +156,15 @@ impl Control {
 
     fn upload(&mut self, sources: &[Source<'_>]) -> Result<(), ControlError> {
         let total: u64 = sources.iter().map(|it| it.id.size).sum();
-        self.check_space(total)?;
+        self.check_space(sources)?;
         self.close();
         self.slack = Duration::from_secs(total / CHECK_RATE_MIN);
         sources.iter().try_for_each(|source| self.send(source))
     }
 
     /// A full disk would stop every node at the same entry. A member that does not answer is not checked.
-    fn check_space(&mut self, upload: u64) -> Result<(), ControlError> {
+    fn check_space(&mut self, sources: &[Source<'_>]) -> Result<(), ControlError> {
         self.members.refresh(0);
-        // The server gets its own copy of each file that it opens.
-        let needed = upload.saturating_mul(2);
         let impatient =
             self.builder.clone().request_timeout(self.builder.get_request_timeout() / 5);
         for admin in self.members.addresses().iter().copied() {
@@ -153,13 +173,19 @@ impl Control {
                 continue;
             };
             let node = self.members.name(admin);
-            let free =
+            let body =
                 result_of(&answer.body).map_err(|error| failed(format!("{node} {error}")))?;
-            let free = free.and_then(|mut body| body.u64()).ok_or_else(foreign)?;
+            let Space { free, directory, stored } =
+                body.and_then(|mut it| Space::take(&mut it)).ok_or_else(foreign)?;
+            let needs = sources.iter().map(|Source { id, .. }| {
+                let same = stored.iter().filter(|(hash, _)| *hash == id.hash);
+                space_for(*id, same.map(|&(_, bytes)| bytes).max().unwrap_or(0))
+            });
+            let needed = needs.fold(0, u64::saturating_add);
             if free < needed {
                 return Err(failed(format!(
-                    "nothing was uploaded. {node} has {} MiB free in its server.work_dir, and needs {} MiB. Free some \
-                     space there",
+                    "nothing was uploaded. {node} has {} MiB free in {directory}, and needs {} MiB for the \
+                     upload and its copies in the log and in snapshots. Free some space there",
                     free >> 20,
                     needed.div_ceil(1 << 20)
                 )));
@@ -200,5 +226,20 @@ impl Control {
             failed(format!("the upload was interrupted: {error}. Repeat the command to resume it"))
         })?;
         result_of(&answer.body)?.and_then(|mut body| body.u64()).ok_or_else(foreign)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upload_needs_space_for_the_copies_that_a_node_lacks() {
+        let needs = |purpose| {
+            [0, 50, 100]
+                .map(|stored| space_for(UploadId { purpose, hash: [0; 32], size: 100 }, stored))
+        };
+        assert_eq!(needs(Purpose::Root), [500, 300, 100]);
+        assert_eq!(needs(Purpose::Data), [600, 400, 200]);
     }
 }

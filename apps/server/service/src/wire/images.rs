@@ -5,11 +5,40 @@ use super::{Put, Take};
 /// The first version of the service that has images.
 pub(crate) const IMAGES_FROM: u16 = 4;
 
-/// The read that returns the free bytes in a node's `work_dir`.
+/// The read that returns a node's [`Space`].
 pub(crate) const FREE_SPACE: &[u8] = b"SRV\x01\x09";
 
 /// The SHA-256 hash of an image's file.
 pub(crate) type Hash = [u8; 32];
+
+/// What a node knows about the space for an upload.
+pub(crate) struct Space {
+    /// The free bytes in `directory`.
+    pub(crate) free: u64,
+    /// Its `work_dir` or its data directory, whichever has less.
+    pub(crate) directory: String,
+    /// The bytes that it has of each image.
+    pub(crate) stored: Vec<(Hash, u64)>,
+}
+
+impl Space {
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.put_u64(self.free);
+        to.put_bytes(self.directory.as_bytes());
+        to.put_list(&self.stored, |to, (hash, bytes)| {
+            to.extend(hash);
+            to.put_u64(*bytes);
+        });
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            free: from.u64()?,
+            directory: from.text()?,
+            stored: from.list(|from| Some((from.array()?, from.u64()?)))?,
+        })
+    }
+}
 
 /// What an upload is for. The cluster holds one upload of each kind.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

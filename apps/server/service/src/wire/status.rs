@@ -86,6 +86,8 @@ pub struct Status {
     pub image: Option<[u8; 32]>,
     /// Whether a start from the hosts' files is refused. It is `None` before version 4 of the service.
     pub(crate) needs_image: Option<bool>,
+    /// The path of `data` in the settings. It is empty before version 4 of the service.
+    pub(crate) data_path: String,
 }
 
 impl Status {
@@ -115,6 +117,7 @@ impl Status {
         let Some(needs_image) = self.needs_image else { return };
         to.push(needs_image.into());
         to.put_bytes(self.image.as_ref().map_or(&[], |hash| &hash[..]));
+        to.put_bytes(self.data_path.as_bytes());
     }
 
     /// Parses a whole reply. Later releases may append fields.
@@ -143,9 +146,11 @@ impl Status {
             limits: Limits::new(take_limit(&mut from), take_limit(&mut from)),
             image: None,
             needs_image: None,
+            data_path: String::new(),
         };
         let Some((needs_image, hash)) = from.u8().zip(from.sized()) else { return Some(status) };
-        Some(Self { image: hash.try_into().ok(), needs_image: Some(needs_image != 0), ..status })
+        let (image, data_path) = (hash.try_into().ok(), from.text()?);
+        Some(Self { image, needs_image: Some(needs_image != 0), data_path, ..status })
     }
 }
 

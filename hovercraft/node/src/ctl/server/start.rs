@@ -18,8 +18,9 @@ pub(super) fn first(
     target: &Target,
     image: &Path,
     data: Option<&Path>,
+    allows_broken_links: bool,
 ) -> Result<u8, Failure> {
-    let started = target.operator(cli)?.start_on(image, data);
+    let started = target.operator(cli)?.start_on(image, data, allows_broken_links);
     let warnings = started.map_err(|error| (REFUSED, error.to_string()))?;
     let content =
         data.map_or("an empty `data`".to_owned(), |it| format!("a copy of {}", it.display()));
