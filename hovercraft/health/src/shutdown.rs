@@ -43,6 +43,8 @@ const SAVE_MIN: Duration = Duration::from_secs(5);
 /// How long a snapshot waits for an entry that the service holds. That entry may never end.
 const HELD_MAX: Duration = Duration::from_secs(1);
 
+const DISPUTED: &str = "the members' states differ";
+
 /// What a durable node has measured about its next start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
@@ -55,6 +57,8 @@ pub struct Replay {
     pub snapshot_fails: bool,
     /// The entry that is slow, or that waits for its verdict. No snapshot is taken before its end.
     pub held_entry: Option<u64>,
+    /// Whether an alarm about different states is open. A snapshot would make a wrong state outlive a restart.
+    pub is_disputed: bool,
 }
 
 impl Replay {
@@ -182,6 +186,8 @@ impl Saving {
         }
         let why = if !replay.is_worth_a_snapshot() {
             return Some(Event::Saved { took: now.saturating_sub(self.since) });
+        } else if replay.is_disputed {
+            DISPUTED
         } else if replay.snapshot_fails {
             "its last snapshot has failed"
         } else if replay.held_entry.is_some() && now >= self.held_since + HELD_MAX {
@@ -280,6 +286,10 @@ impl Shutdown {
         let replay = facts.map(|facts| facts.replay).unwrap_or_default();
         let has_tried = matches!(self.phase, Phase::Saving(_));
         if has_tried || self.stop_wait.is_zero() || !replay.is_worth_a_snapshot() {
+            return false;
+        }
+        if replay.is_disputed {
+            actions.push(Action::Report(Event::NotSaved { replay: replay.time, why: DISPUTED }));
             return false;
         }
         let within = replay.time.max(SAVE_MIN);

@@ -90,6 +90,7 @@ fn e2_a_snapshot_that_fails_hangs_or_waits_for_a_slow_entry_is_abandoned() {
         })
     };
     assert_eq!(end(|replay, _| replay.snapshot_fails = true), Some(2));
+    assert_eq!(end(|replay, _| replay.is_disputed = true), Some(2));
     assert_eq!(end(|replay, _| replay.held_entry = Some(9)), Some(3));
     assert_eq!(end(|replay, second| replay.held_entry = Some(second)), Some(61));
     let mut silent = after_permission(&granted(60, 7)).0;
@@ -97,4 +98,12 @@ fn e2_a_snapshot_that_fails_hangs_or_waits_for_a_slow_entry_is_abandoned() {
     assert_eq!(silent.on_facts(seconds(61), None).last(), Some(&RECORDED));
     let mut interrupted = after_permission(&granted(60, 7)).0;
     assert_eq!(interrupted.on_second_request(), [Report(Event::Interrupted), UNRECORDED]);
+}
+
+#[test]
+fn a_stop_writes_no_snapshot_of_a_disputed_state() {
+    let mut facts = granted(60, 7);
+    facts.replay.is_disputed = true;
+    let skipped = Report(Event::NotSaved { replay: seconds(60), why: DISPUTED });
+    assert_eq!(after_permission(&facts).1, [skipped, RECORDED]);
 }

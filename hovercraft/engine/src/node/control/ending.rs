@@ -72,7 +72,8 @@ fn facts(handle: &Handle) -> Option<Facts> {
     let status = handle.view().ok()?.status;
     let progress = handle.ask_network(|to| NetworkQuestion::Progress(ProgressQuery::default(), to));
     let disk = handle.boards().disk.as_ref().filter(|_| handle.is_serving());
-    let replay = disk.map(|disk| disk.replay()).unwrap_or_default();
+    let mut replay = disk.map(|disk| disk.replay()).unwrap_or_default();
+    replay.is_disputed = handle.boards().divergence.open().is_some();
     Some(Facts::new(&status, progress.ok()?).with_replay(replay))
 }
 
