@@ -95,9 +95,9 @@ impl Peer {
         self.answers
     }
 
-    /// Whether it answers, and keeps up with the log (P1, P2).
-    pub(super) fn keeps_up(&self) -> bool {
-        self.answers && self.stores
+    /// Whether it answers, keeps up with the log (P1, P2), and has applied the entry at `through`.
+    pub(super) fn keeps_up(&self, through: LogIndex) -> bool {
+        self.answers && self.stores && self.applied.unwrap_or_default() >= through
     }
 
     /// Whether an entry may name it as the replier. An entry names only an ID, so that must be unambiguous (HC3a).

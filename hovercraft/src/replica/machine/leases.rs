@@ -28,6 +28,9 @@ pub(super) const LEASE: Duration = Duration::from_secs(3);
 /// The longest time between two ticks, so that a lease is renewed before it ends.
 pub(super) const RENEW_AFTER: Duration = Duration::from_secs(1);
 
+/// A lessee's service may lag behind the leader's by this time. A node without a lease lags, because it waits for ticks.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
 const NODES: usize = NodeId::MAX_NODES as usize;
 
 #[derive(Clone, Debug, Default)]
@@ -44,6 +47,20 @@ pub(super) struct Leases {
     promised: [Option<(Member, Position)>; NODES],
     /// When this node may repeat its promise.
     promise_at: Instant,
+    /// What the leader had applied at two ticks that are at least [`LAG_MAX`] apart, oldest first.
+    marks: [Mark; 2],
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    stamp_us: u64,
+    applied: LogIndex,
+}
+
+impl Mark {
+    fn is_old(self, now_us: u64) -> bool {
+        now_us.saturating_sub(self.stamp_us) >= micros(LAG_MAX)
+    }
 }
 
 fn end_us(stamp_us: u64) -> u64 {
@@ -66,18 +83,23 @@ impl Replica {
         Some(Lease { after: lease.after.max(self.storage.resumed_to()), ..lease }) // L3
     }
 
-    /// The voters that this leader's next tick gives a lease.
-    pub(super) fn next_lessees(&self) -> NodeSet {
+    /// The voters that this leader's next tick gives a lease. One whose service hangs would never promise.
+    pub(super) fn next_lessees(&self, now: Instant) -> NodeSet {
         if !self.has_leases() {
             return NodeSet::EMPTY;
         }
-        self.peers_that(|peer| peer.is_voter && peer.keeps_up())
+        let [older, newer] = self.machine.leases.marks;
+        let mark = if newer.is_old(self.log_time_us(now)) { newer } else { older };
+        self.peers_that(|peer| peer.is_voter && peer.keeps_up(mark.applied))
     }
 
     /// Notes the leases of a committed tick.
     pub(super) fn note_leases(&mut self, (index, stamp_us): (LogIndex, u64), number: u64) {
-        let lessees = Verdict::from_number(number).map_or(NodeSet::EMPTY, |it| it.lessees);
+        let Some(Verdict { lessees, position, .. }) = Verdict::from_number(number) else { return };
         let (leases, until_us) = (&mut self.machine.leases, end_us(stamp_us));
+        if position.is_end() && leases.marks[1].is_old(stamp_us) {
+            leases.marks = [leases.marks[1], Mark { stamp_us, applied: position.index() }];
+        }
         for id in lessees.iter() {
             let Some(member) = self.core.configuration_at(index).incarnation_of(id) else {
                 continue;

@@ -262,7 +262,7 @@ impl Replica {
             return self.dispatch_without_log(now, what, body);
         }
         if what == ServiceEntry::Tick && self.has_steps() {
-            let lessees = self.next_lessees();
+            let lessees = self.next_lessees(now);
             return self.append_verdict(now, Verdict { lessees, ..self.keep_applied() });
         }
         if what == ServiceEntry::Configure

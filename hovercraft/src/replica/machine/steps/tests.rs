@@ -35,6 +35,8 @@ struct Node {
     has_used: bool,
     /// Whether it becomes mute at that moment, so that the leader never learns of it.
     falls_silent: bool,
+    /// Whether its service executes nothing.
+    hangs: bool,
 }
 
 struct Cluster {
@@ -49,7 +51,7 @@ fn address(place: usize) -> SocketAddr {
 impl Node {
     fn execute(&mut self, now: Instant) {
         self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
-        while let Some(command) = self.commands.front() {
+        while let Some(command) = self.commands.front().filter(|_| !self.hangs) {
             let applied = command.entry_index().unwrap_or_default();
             let step = Position::new(applied, 0);
             let is_leased = || {
@@ -107,6 +109,7 @@ impl Cluster {
                 is_mute: false,
                 has_used: false,
                 falls_silent: false,
+                hangs: false,
             }
         };
         let mut cluster = Self { nodes: ids().map(node).collect(), now };

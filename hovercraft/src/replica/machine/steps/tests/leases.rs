@@ -53,6 +53,32 @@ fn hc29_a_node_that_has_long_been_unheard_holds_even_a_short_step() {
 }
 
 #[test]
+fn hc29_a_node_whose_service_hangs_loses_its_lease_until_it_has_caught_up() {
+    let (mut cluster, [_, hung, _]) = leased();
+    cluster.nodes[hung].hangs = true;
+    cluster.run(LEASE_MS + 3_000);
+    cluster.write();
+    assert_eq!(abort(&mut cluster, StepWish::AbortIfConfirmed), Some(StepFate::Aborted));
+    cluster.nodes[hung].hangs = false;
+    cluster.run(1_500);
+    let replica = &cluster.nodes[hung].replica;
+    assert!(replica.lease().unwrap().until_us > replica.log_time_us(cluster.now));
+}
+
+#[test]
+fn hc29_a_node_whose_service_lags_briefly_keeps_its_lease() {
+    let (mut cluster, [leader, lagging, _]) = leased();
+    for _ in 0..8 {
+        cluster.nodes[lagging].hangs = true;
+        cluster.run(900);
+        cluster.nodes[lagging].hangs = false;
+        cluster.run(10);
+        let [own, other] = [leader, lagging].map(|it| cluster.nodes[it].replica.lease().unwrap());
+        assert!(own.until_us.abs_diff(other.until_us) < micros(LEASE) / 2);
+    }
+}
+
+#[test]
 fn hc29_a_short_step_needs_no_verdict_on_an_idle_cluster() {
     let (mut cluster, _) = leased();
     cluster.nodes.iter_mut().for_each(|node| node.wish = None);
