@@ -41,8 +41,7 @@ pub(super) struct Leases {
     unknown_until_us: u64,
     /// An earlier process may have had a lease up to this timestamp (L2).
     inherited_until_us: u64,
-    /// This node's lease, and the last tick that has extended it.
-    own: Option<(Lease, LogIndex)>,
+    own: Grants,
     /// For each ID, the last step that it has promised to hold.
     promised: [Option<(Member, Position)>; NODES],
     /// When this node may repeat its promise.
@@ -63,6 +62,29 @@ impl Mark {
     }
 }
 
+/// This node's lease after three of the ticks that have granted it, and their indexes, oldest first.
+///
+/// The first tick is on disk. The second stays until it is on disk too, so a disk that always lags still yields a lease.
+#[derive(Clone, Debug, Default)]
+struct Grants([Option<(Lease, LogIndex)>; 3]);
+
+impl Grants {
+    fn add(&mut self, (index, stamp_us): (LogIndex, u64), durable: LogIndex) {
+        let [_, awaited, newest] = self.0;
+        let running = newest.filter(|(lease, _)| lease.until_us >= stamp_us);
+        let after = running.map_or(index, |(lease, _)| lease.after);
+        if awaited.is_none_or(|(_, tick)| tick <= durable) {
+            self.0.rotate_left(1);
+        }
+        self.0[2] = Some((Lease { after, until_us: end_us(stamp_us) }, index));
+    }
+
+    /// L1.
+    fn usable(&self, durable: LogIndex) -> Option<Lease> {
+        self.0.iter().flatten().rfind(|(_, tick)| *tick <= durable).map(|&(lease, _)| lease)
+    }
+}
+
 fn end_us(stamp_us: u64) -> u64 {
     stamp_us.saturating_add(micros(LEASE))
 }
@@ -79,7 +101,7 @@ impl Replica {
         if self.is_alone() {
             return Some(Lease::UNLIMITED);
         }
-        let (lease, _) = self.machine.leases.own.filter(|it| it.1 <= self.core.durable())?; // L1
+        let lease = self.machine.leases.own.usable(self.core.durable())?;
         Some(Lease { after: lease.after.max(self.storage.resumed_to()), ..lease }) // L3
     }
 
@@ -110,9 +132,7 @@ impl Replica {
                 leases.unknown_until_us = leases.unknown_until_us.max(old_us);
             }
             if member == self.core.me() {
-                let running = leases.own.filter(|(lease, _)| lease.until_us >= stamp_us);
-                let after = running.map_or(index, |(lease, _)| lease.after);
-                leases.own = Some((Lease { after, until_us }, index));
+                leases.own.add((index, stamp_us), self.core.durable());
             }
         }
     }
@@ -184,5 +204,38 @@ impl Replica {
             self.drain_core(now, now);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK_US: u64 = 100_000;
+
+    #[test]
+    fn l1_a_disk_that_always_lags_yields_a_lease_but_only_from_durable_ticks() {
+        for lag in [0, 1, 2, 9] {
+            let mut grants = Grants::default();
+            for tick in 1..100_u64 {
+                let (index, stamp_us) = (LogIndex::from_wire(tick), tick * TICK_US);
+                let durable = LogIndex::from_wire(tick.saturating_sub(lag));
+                grants.add((index, stamp_us), durable);
+                let lease = grants.usable(durable);
+                assert_eq!(lease.is_some_and(|it| it.covers(index.next(), stamp_us)), tick > lag);
+                assert!(lease.is_none_or(|it| it.until_us <= end_us(durable.to_wire() * TICK_US)));
+            }
+        }
+    }
+
+    #[test]
+    fn l1_no_lease_covers_the_gap_between_two_grants() {
+        let (mut grants, late_us) = (Grants::default(), 2 * micros(LEASE));
+        let [first, between, second] = [1, 2, 3].map(LogIndex::from_wire);
+        grants.add((first, 0), first);
+        grants.add((second, late_us), first);
+        for durable in [first, second] {
+            assert!(!grants.usable(durable).unwrap().covers(between, late_us - 1));
+        }
     }
 }
