@@ -250,7 +250,9 @@ impl Shutdown {
             Phase::Saving(ref mut saving) => match saving.on_facts(now, facts) {
                 Some(result) => {
                     actions.push(Action::Report(result));
-                    Action::Stop { record_until: saving.record_until }
+                    // The snapshot takes no time from the record.
+                    let took = now.saturating_sub(saving.since);
+                    Action::Stop { record_until: saving.record_until.map(|until| until + took) }
                 }
                 None => Action::Check { after: CHECK_EVERY },
             },

@@ -62,7 +62,12 @@ fn after_permission(facts: &Facts) -> (Shutdown, Vec<Action>) {
     (shutdown, actions)
 }
 
-const RECORDED: Action = Stop { record_until: Some(Duration::from_secs(8)) };
+const RECORDED: Action = recorded_after(0);
+
+/// The stop after a wait of this many seconds for a snapshot.
+const fn recorded_after(saving_s: u64) -> Action {
+    Stop { record_until: Some(Duration::from_secs(8 + saving_s)) }
+}
 
 #[test]
 fn a_snapshot_delays_the_stop_only_if_it_is_cheaper_than_the_replay() {
@@ -73,7 +78,7 @@ fn a_snapshot_delays_the_stop_only_if_it_is_cheaper_than_the_replay() {
     assert_eq!(actions, [Report(Event::Saving { replay }), Action::Snapshot { within }, LATER]);
     assert_eq!(shutdown.on_facts(seconds(5), Some(&granted(62, 7))), [LATER]);
     let saved = Report(Event::Saved { took: seconds(8) });
-    assert_eq!(shutdown.on_facts(seconds(9), Some(&granted(4, 8))), [saved, RECORDED]);
+    assert_eq!(shutdown.on_facts(seconds(9), Some(&granted(4, 8))), [saved, recorded_after(8)]);
     let mut hurried = Shutdown::new(Duration::ZERO, Duration::ZERO);
     assert_eq!(hurried.on_facts(Duration::ZERO, Some(&granted(60, 7))), [UNRECORDED]);
 }
@@ -86,7 +91,7 @@ fn e2_a_snapshot_that_fails_hangs_or_waits_for_a_slow_entry_is_abandoned() {
             let mut facts = granted(60, 7);
             change(&mut facts.replay, second);
             let actions = shutdown.on_facts(seconds(second), Some(&facts));
-            matches!(actions[..], [Report(Event::NotSaved { .. }), RECORDED])
+            matches!(&actions[..], [Report(Event::NotSaved { .. }), stop] if *stop == recorded_after(second - 1))
         })
     };
     assert_eq!(end(|replay, _| replay.snapshot_fails = true), Some(2));
@@ -95,7 +100,7 @@ fn e2_a_snapshot_that_fails_hangs_or_waits_for_a_slow_entry_is_abandoned() {
     assert_eq!(end(|replay, second| replay.held_entry = Some(second)), Some(61));
     let mut silent = after_permission(&granted(60, 7)).0;
     assert_eq!(silent.on_facts(seconds(60), None), [LATER]);
-    assert_eq!(silent.on_facts(seconds(61), None).last(), Some(&RECORDED));
+    assert_eq!(silent.on_facts(seconds(61), None).last(), Some(&recorded_after(60)));
     let mut interrupted = after_permission(&granted(60, 7)).0;
     assert_eq!(interrupted.on_second_request(), [Report(Event::Interrupted), UNRECORDED]);
 }

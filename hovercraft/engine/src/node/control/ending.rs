@@ -79,7 +79,8 @@ fn facts(handle: &Handle) -> Option<Facts> {
 
 fn request_snapshot(handle: &Handle, within: Duration) {
     if handle.plan().owns_process {
-        notify::ending(within + THREADS_MAX + END_SPARE);
+        // The record of the final state follows, and has what is left of `stop_wait`.
+        notify::ending(within + handle.plan().group.node.stop_wait + THREADS_MAX + END_SPARE);
     }
     let applied = LogIndex::from_wire(handle.boards().network.get("applied").max(1));
     handle.boards().disk.iter().for_each(|disk| disk.replace_snapshot_after(applied.prev()));
