@@ -8,6 +8,8 @@
 //! - L2. A node promises to hold a step only if no earlier process of its incarnation can have used that step.
 //! - L3. A promise outlives a restart. It is given only for an entry on disk, and a new process has no lease for those.
 //! - L4. A leader that has not seen all ticks whose leases may cover an entry confirms none of its steps.
+//!
+//! L2 and L3 assume that the disk keeps what it has synced.
 
 use core::time::Duration;
 
@@ -150,6 +152,18 @@ impl Replica {
         }
     }
 
+    /// Notes that the disk has lost entries (HC18b). An earlier process may have used any that the leader has (L2).
+    pub(in crate::replica) fn inherit_lost_leases(&mut self, now: Instant) {
+        let until_us = end_us(self.log_time_us(now));
+        let inherited_us = &mut self.machine.leases.inherited_until_us;
+        *inherited_us = until_us.max(*inherited_us);
+    }
+
+    /// Whether an earlier process may have used the steps of an entry with this timestamp (L2).
+    pub(super) fn is_inherited(&self, stamp_us: u64) -> bool {
+        stamp_us <= self.machine.leases.inherited_until_us
+    }
+
     pub(super) fn stamp_of(&self, step: Position) -> Option<u64> {
         let Payload::Command(request) = self.core.entry(step.index())?.payload else { return None };
         Some(request.stamp_us)
@@ -157,8 +171,7 @@ impl Replica {
 
     /// Tells the leader that the service waits for the verdict on this step.
     pub(super) fn promise(&mut self, now: Instant, step: Position) {
-        let inherited_us = self.machine.leases.inherited_until_us;
-        let is_first = self.stamp_of(step).is_some_and(|stamp_us| stamp_us > inherited_us); // L2
+        let is_first = self.stamp_of(step).is_some_and(|stamp_us| !self.is_inherited(stamp_us));
         if !self.has_leases() || !is_first || step.index() > self.core.durable() {
             return; // L3
         }

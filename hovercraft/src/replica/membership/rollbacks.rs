@@ -114,6 +114,7 @@ impl Replica {
         let (last_term, last_index) = self.log_end();
         if is_expected && (last_index < notice.acknowledged || last_term < notice.acknowledged_term)
         {
+            self.inherit_lost_leases(now);
             self.core.abstain_until(notice.required);
             self.drain_core(now, now);
         }

@@ -4,6 +4,7 @@ use hovercraft_types::steps::LEASES_FROM;
 
 use super::*;
 use crate::replica::machine::leases::LEASE;
+use crate::wire::Rollback;
 
 const LEASE_MS: u64 = LEASE.as_secs() * 1_000;
 
@@ -116,6 +117,21 @@ fn l2_a_restarted_node_promises_nothing_that_its_last_process_may_have_used() {
         let expected =
             if is_aborted { Some(StepFate::Aborted) } else { unconfirmed(&cluster, restarted) };
         assert_eq!(abort(&mut cluster, StepWish::AbortIfConfirmed), expected);
+    }
+}
+
+#[test]
+fn l2_a_rolled_back_node_promises_nothing_up_to_a_lease_beyond_the_leaders_time() {
+    let (mut cluster, [leader, follower, _]) = leased();
+    let (now, leader) = (cluster.now, cluster.nodes[leader].replica.core.me());
+    let replica = &mut cluster.nodes[follower].replica;
+    replica.keep_on_disk(2);
+    let ((term, last), until_us) = (replica.log_end(), replica.log_time_us(now) + micros(LEASE));
+    for (acknowledged, is_lost) in [(last, false), (last.next(), true)] {
+        let (follower, required) = (replica.core.me(), acknowledged);
+        let notice = Rollback { term, follower, acknowledged, acknowledged_term: term, required };
+        assert!(replica.on_rolled_back(now, leader, notice));
+        assert_eq!([until_us, until_us + 1].map(|it| replica.is_inherited(it)), [is_lost, false]);
     }
 }
 
