@@ -20,11 +20,29 @@ pub(crate) fn steady_shell(fields: &str) -> Shell {
     Shell::prepared([1, 2, 3, OBSERVER].into_iter().fold(builder, with_program), |_| {})
 }
 
+/// Returns false if the suspended server blocks its node outside an entry. That happens if a comparison of states
+/// takes a checkpoint first. The node then has no slow entry, and does not answer `/status`.
+fn begins_slow_entry(shell: &Shell, id: u8) -> bool {
+    wait_for("a slow entry or a blocked node", || {
+        let is_blocked = shell.nodes.report(id).is_none();
+        let is_slow = shell.nodes.metric(id, SLOW_SECONDS)? > 0.0;
+        (is_slow || is_blocked).then_some(is_slow)
+    })
+}
+
 /// Makes one entry take at least this long on all members. Returns its connection, and an index before that entry.
 fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
-    let mut client = shell.quiesce();
-    let servers = [1, 2, 3].map(|id| shell.suspend(id));
-    client.write_all(b"echo kept >file; echo done\n").unwrap();
+    let (client, servers) = wait_for("a slow entry on all members", || {
+        let mut client = shell.quiesce();
+        let servers = [1, 2, 3].map(|id| shell.suspend(id));
+        client.write_all(b"echo kept >file; echo done\n").unwrap();
+        if (1..=3).all(|id| begins_slow_entry(shell, id)) {
+            return Some((client, servers));
+        }
+        drop(servers);
+        assert_eq!(ask(&client, "", 1), "done");
+        None
+    });
     (1..=3).for_each(|id| _ = shell.nodes.wait_for_metric(id, SLOW_SECONDS, |it| it >= seconds));
     let before = wait_for("/status", || shell.nodes.report(1)).applied;
     drop(servers);
