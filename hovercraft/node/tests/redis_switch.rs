@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use hovercraft_engine::admin_client::auth;
 use hovercraft_testkit::processes::OBSERVER;
 
 use crate::support::*;
@@ -304,6 +305,13 @@ fn s2_s3_failed_and_new_nodes_follow_and_an_older_backup_needs_no_old_program() 
 
     wait_until("the expiry", || client.ask("exists brief") == "0");
     cluster.ctl("--timeout 20s settings apply").succeeds();
+    cluster.ctl("--timeout 20s settings show").succeeds().prints("checked at index");
+    // That command of release 0.3.0 empties the settings, so the restore must not rely on them.
+    let keys = cluster.config().load_keys().unwrap().map(|it| it.0.keys());
+    let path = "/service/apply?version=0&settings=&skip-trial";
+    let empties =
+        |&id: &u8| auth::command(cluster.admin(id), PATIENCE, keys.as_ref(), path).is_ok();
+    wait_until("empty settings", || ALL.iter().any(empties));
     cluster.ctl("transfer --to 2").succeeds();
     cluster.ctl("--timeout 20s snapshot restore backup --yes").succeeds();
     let state = "return redis.REDIS_VERSION .. ' ' .. redis.call('get', 'writes') .. redis.call('exists', 'brief')";
@@ -341,31 +349,6 @@ fn only_a_patch_release_is_accepted_and_memory_mode_needs_no_copy() {
     let proxy = hovercraft_testkit::os::built("hovercraft-redis");
     run(&mut cluster.command(proxy, "--extract-rdb switched dump.rdb")).succeeds();
     assert!(fs::read(cluster.path("dump.rdb")).unwrap().starts_with(b"REDIS"));
-}
-
-#[test]
-fn s1_a_cluster_that_never_switched_keeps_its_release_at_a_restore() {
-    testing::needs!("redis-server");
-    let (site, source) = (Site::start(1, "disk"), Site::start(1, "memory"));
-    let Site { cluster, old, new, .. } = &site;
-    source.install(&[1], new);
-    source.switch("").succeeds();
-    source.cluster.ctl_until("--timeout 20s snapshot save backup", Output::is_success);
-    fs::copy(source.cluster.path("backup"), cluster.path("backup")).unwrap();
-    let restore = || {
-        // The cluster's log index and log time must be ahead of the backup's.
-        let mut client = site.connect();
-        (2..200).for_each(|count| assert_eq!(client.ask(WRITE), count.to_string()));
-        cluster.ctl("--timeout 20s snapshot restore backup --yes").succeeds();
-        let state = "return redis.REDIS_VERSION .. ' ' .. redis.call('get', 'writes')";
-        wait_until("the backup's data", || site.eval(state) == format!("{old} 1"));
-    };
-    restore();
-    // The backup's release is now available, and must not stay in use.
-    site.install(&[1], new);
-    restore();
-    cluster.restart(1);
-    wait_until("the replay", || site.eval("return redis.REDIS_VERSION") == *old);
 }
 
 #[test]

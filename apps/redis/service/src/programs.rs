@@ -295,6 +295,11 @@ impl Programs {
         self.shared().into_iter().for_each(|mut it| it.confirmed.clone_from(&release));
     }
 
+    /// The cluster's release, if its state records one.
+    pub(crate) fn confirmed_name(&self) -> Option<String> {
+        Some(self.shared()?.confirmed.clone()?.name)
+    }
+
     /// Stores a copy of the program. With `is_first`, the log begins with it. `health` reports a failure.
     pub(crate) fn store(&self, program: &Program, is_first: bool) {
         let Some(own) = &self.own else { return };

@@ -60,7 +60,7 @@ pub struct SwitchingMachine {
     is_restored: bool,
     restore_error: Option<String>,
     switched_at: u64,
-    /// The release that the state recorded before the last restore.
+    /// The cluster's release before the last restore.
     replaced: Option<String>,
 }
 
@@ -280,7 +280,9 @@ impl Machine for SwitchingMachine {
             self.restore_error = self.try_release(&name, snapshot).err();
             return self.restore_error.as_ref().map_or(Ok(()), |_| Err(RestoreError { offset: 0 }));
         }
-        self.replaced = core::mem::replace(&mut self.recorded, self.machine.0.load(snapshot)?);
+        // A node loads a backup into a new instance, which has no record yet.
+        self.replaced = self.recorded.clone().or_else(|| self.machine.0.programs.confirmed_name());
+        self.recorded = self.machine.0.load(snapshot)?;
         self.is_substitute = self.recorded.as_ref().is_some_and(|it| *it != self.own_name());
         (self.is_restored, self.is_first) = (true, false);
         self.keep_program(version);
