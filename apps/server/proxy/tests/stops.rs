@@ -91,16 +91,19 @@ fn a_stop_does_not_wait_for_a_snapshot_behind_a_slow_entry() {
 #[test]
 fn an_observer_writes_a_snapshot_after_ten_seconds_of_entries() {
     let shell = steady_shell(ON_DISK);
+    let started = std::time::Instant::now();
     shell.nodes.start(OBSERVER);
     let observed = || control(&shell.nodes).status_of(shell.nodes.admin(OBSERVER)).ok();
     wait_for("observer", observed);
+    wait_until("its first snapshot", || covered(&shell, "data/observer") > 0);
+    // The next one is also not due before ten times the duration of that one.
+    let due = (10 * started.elapsed()).max(std::time::Duration::from_secs(10));
     let client = shell.quiesce();
     wait_for("its last step", || observed().filter(|it| it.connections == 1));
-    wait_until("its first snapshot", || covered(&shell, "data/observer") > 0);
     let (before, server) = (covered(&shell, "data/observer"), shell.suspend(OBSERVER));
     assert_eq!(ask(&client, "echo done\n", 1), "done");
     // The time itself is the subject.
-    std::thread::sleep(std::time::Duration::from_secs(12));
+    std::thread::sleep(due + std::time::Duration::from_secs(2));
     drop(server);
     wait_until("its next snapshot", || covered(&shell, "data/observer") > before);
 }
