@@ -60,8 +60,10 @@ fn covered(shell: &Shell, directory: &str) -> u64 {
 #[test]
 fn a_clean_stop_writes_a_snapshot_in_place_of_a_long_replay() {
     let shell = steady_shell(&format!(r#"{ON_DISK}, stop_wait: "1s""#));
-    let (_client, before) = compute(&shell, 4.0);
-    shell.run(":");
+    let (client, before) = compute(&shell, 4.0);
+    drop(client);
+    // A node that still waits for the leader's verdict on a step writes no snapshot, if the leader stops too.
+    let _idle = shell.quiesce();
     (1..=3).for_each(|id| shell.nodes.signal(id, Signal::TERM));
     for id in 1..=3 {
         assert_eq!(shell.nodes.exit_code(id), Some(0));
