@@ -164,7 +164,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The [`Origin::keeps`] of a first start with this manifest.
+    /// The [`Origin::keeps`](crate::Origin::keeps) of a first start with this manifest.
     #[must_use]
     pub fn attributes(&self) -> Option<Attributes> {
         let has = |wanted| self.facts.keys().any(|(_, kind)| *kind == wanted);
