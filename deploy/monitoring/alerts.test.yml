@@ -27,7 +27,7 @@ tests:
               description: >-
                 If the other members are serving, restart this one. If they panicked too, do not restart any. First run
                 `hovercraft-ctl snapshot save FILE --after-panic` (docs/operations/recovery.md).
-              docs: docs/operations/health.md, check service
+              docs: docs/reference/health.md, check service
       - eval_time: 6m
         alertname: HovercraftBodyLost
         exp_alerts:
@@ -38,7 +38,7 @@ tests:
               description: >-
                 Check the other members with `hovercraft-ctl health` before you restart any. If only this member has
                 stopped, restart it.
-              docs: docs/operations/health.md, check bodies
+              docs: docs/reference/health.md, check bodies
       - eval_time: 7m
         alertname: HovercraftThreadStuck
         exp_alerts:
@@ -48,7 +48,7 @@ tests:
               description: >-
                 Read the member's log for the cause. Restart the member only while the others have its state.
                 `hovercraft-ctl health` shows whether they do.
-              docs: docs/operations/health.md, check application-thread
+              docs: docs/reference/health.md, check application-thread
 
   - name: An upgrade stops halfway
     interval: 5m
@@ -222,7 +222,7 @@ tests:
               description: >-
                 Free space on that file system, but delete nothing in the node's data directory. The cluster refuses
                 writes while a majority's disks are full.
-              docs: docs/operations/health.md, check disk-room
+              docs: docs/reference/health.md, check disk-room
       - {eval_time: 5m, alertname: HovercraftDiskSlow}
       - eval_time: 12m
         alertname: HovercraftDiskSlow
@@ -231,7 +231,7 @@ tests:
             exp_annotations:
               summary: The disk of member one:9000 of hovercraft is slow.
               description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
-              docs: docs/operations/health.md, check disk-speed
+              docs: docs/reference/health.md, check disk-speed
 
   - name: States differ, and a disk was rolled back
     interval: 1m
@@ -354,7 +354,7 @@ tests:
               description: >-
                 Check that the switch runs, and that the network passes its packets. For a P4 switch, write its tables
                 with `hovercraft-ctl switch`.
-              docs: docs/operations/health.md, check middlebox
+              docs: docs/reference/health.md, check middlebox
 
   - name: An aggregator fails for two minutes, and later for good
     interval: 1m
@@ -372,7 +372,7 @@ tests:
               description: >-
                 Check that the switch runs, and that all members reach it. For a P4 switch, write its tables with
                 `hovercraft-ctl switch`.
-              docs: docs/operations/health.md, check aggregator
+              docs: docs/reference/health.md, check aggregator
 
   - name: A NIC and a client fail briefly, and later for good. A certificate nears its expiry
     interval: 1m
@@ -397,7 +397,7 @@ tests:
               summary: The NIC of member one:9000 of hovercraft has no link, or was removed or reset.
               description: >-
                 Check the cable, the transceiver and the switch port. The node uses the NIC again when it returns.
-              docs: docs/operations/health.md, check link
+              docs: docs/reference/health.md, check link
       - {eval_time: 90s, alertname: HovercraftBondDegraded}
       - eval_time: 20m
         alertname: HovercraftBondDegraded
@@ -415,7 +415,7 @@ tests:
             exp_annotations:
               summary: A NIC queue of member one:9000 of hovercraft sends or receives nothing.
               description: Run `hovercraft-ctl health`, which names the queue and the setting to try.
-              docs: docs/operations/health.md, check nic-queue
+              docs: docs/reference/health.md, check nic-queue
       - {eval_time: 9m, alertname: HovercraftClientsRefused}
       - eval_time: 20m
         alertname: HovercraftClientsRefused

@@ -21,7 +21,7 @@ groups:
           description: >-
             A majority of the voters must be running and able to reach each other. `hovercraft-ctl health` lists the
             missing members. Do not restart a running member, because its memory may hold the only copy of your data.
-          docs: docs/operations/health.md, check leader
+          docs: docs/reference/health.md, check leader
 
       - alert: HovercraftStalled
         # The window bridges the elections that a stall can cause.
@@ -32,7 +32,7 @@ groups:
         annotations:
           summary: The leader of {{ $labels.job }} has pending requests, and commits nothing.
           description: Run `hovercraft-ctl health`. Check the voters' disks, and the network between them.
-          docs: docs/operations/health.md, check stall
+          docs: docs/reference/health.md, check stall
 
       - alert: HovercraftMemberStalled
         # HovercraftMemberNotBack covers a member that has no leader, or is still catching up after its start.
@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} runs, but does not count towards a majority.
           description: Stop no other member. Check its disk, and the network between it and the leader.
-          docs: docs/operations/health.md, check counted
+          docs: docs/reference/health.md, check counted
 
       - alert: HovercraftNoSpareMember
         # A cluster of one or two members never has a spare, so it is excluded. The leader's count comes first. The
@@ -67,7 +67,7 @@ groups:
           description: >-
             Start or replace the missing members (docs/operations/operating.md), and save a backup meanwhile. Do not
             stop another member until `hovercraft-ctl health` reports a healthy cluster.
-          docs: docs/operations/health.md, check quorum
+          docs: docs/reference/health.md, check quorum
 
       - alert: HovercraftMemberSilent
         expr: up{job=~"hovercraft.*"} == 0
@@ -79,7 +79,7 @@ groups:
           description: >-
             Start the node, and it rejoins automatically. If its machine is lost, use `hovercraft-ctl members replace`.
             If the member was removed or replaced, remove it from the Prometheus targets.
-          docs: docs/operations/health.md, check answers
+          docs: docs/reference/health.md, check answers
 
       - alert: HovercraftMemberNotBack
         # HovercraftNoLeader covers a cluster that has no leader at all.
@@ -94,7 +94,7 @@ groups:
           description: >-
             The node is not a voter, knows no leader, or has not caught up. Its `/readyz?verbose` shows which. Check its
             network and its log. If it was removed from the cluster, stop it.
-          docs: docs/operations/health.md, check member
+          docs: docs/reference/health.md, check member
 
       - alert: HovercraftMemberLags
         # An unreachable member also lags, but HovercraftMemberSilent covers it.
@@ -112,7 +112,7 @@ groups:
             Check the member's machine and network. `hovercraft-ctl top` shows whether it is catching up. If the log
             keeps wrapping around before a snapshot arrives, reduce the load until the member has caught up. Only then
             restart nodes with a larger `resources.log_entries`.
-          docs: docs/operations/health.md, check lag
+          docs: docs/reference/health.md, check lag
 
       - alert: HovercraftServiceEnded
         expr: hovercraft_service_serving == 0
@@ -125,7 +125,7 @@ groups:
           description: >-
             If the other members are serving, restart this one. If they panicked too, do not restart any. First run
             `hovercraft-ctl snapshot save FILE --after-panic` (docs/operations/recovery.md).
-          docs: docs/operations/health.md, check service
+          docs: docs/reference/health.md, check service
 
       - alert: HovercraftStatesDiffer
         expr: max by (job) (hovercraft_states_differ) == 1
@@ -134,7 +134,7 @@ groups:
         annotations:
           summary: The members of {{ $labels.job }} have diverged states.
           description: Run `hovercraft-ctl health`, which names the members and the remedy.
-          docs: docs/operations/health.md, check states
+          docs: docs/reference/health.md, check states
 
       - alert: HovercraftDiskWentBack
         expr: |
@@ -145,7 +145,7 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} has detected that a member's disk was rolled back.
           description: Run `hovercraft-ctl health` and read its advice before you remove any data directory.
-          docs: docs/operations/health.md, check history
+          docs: docs/reference/health.md, check history
 
       - alert: HovercraftSnapshotFailing
         expr: hovercraft_snapshot_failing == 1
@@ -156,8 +156,8 @@ groups:
           summary: The service on {{ $labels.instance }} of {{ $labels.job }} cannot write or restore its snapshots.
           description: >-
             Keep all data directories, and restart no node in memory mode. Find the cause in the node's log
-            (docs/operations/snapshots.md).
-          docs: docs/operations/health.md, check snapshot
+            (docs/reference/snapshots.md).
+          docs: docs/reference/health.md, check snapshot
 
       - alert: HovercraftBodyLost
         expr: hovercraft_body_lost == 1
@@ -170,7 +170,7 @@ groups:
           description: >-
             Check the other members with `hovercraft-ctl health` before you restart any. If only this member has
             stopped, restart it.
-          docs: docs/operations/health.md, check bodies
+          docs: docs/reference/health.md, check bodies
 
       - alert: HovercraftThreadStuck
         expr: hovercraft_thread_turn_age_seconds > 10
@@ -183,7 +183,7 @@ groups:
           description: >-
             Read the member's log for the cause. Restart the member only while the others have its state.
             `hovercraft-ctl health` shows whether they do.
-          docs: docs/operations/health.md, check application-thread
+          docs: docs/reference/health.md, check application-thread
 
       - alert: HovercraftRequestsRefused
         # A leader silently drops requests that it cannot order in time. Drops on a follower do not count, because the
@@ -204,7 +204,7 @@ groups:
           description: >-
             Reduce the load, or make the service faster. hovercraft_apply_duration_seconds shows the execution time per
             request. Larger `resources` help only with bursts.
-          docs: docs/operations/health.md, check room
+          docs: docs/reference/health.md, check room
 
       - alert: HovercraftLogFull
         expr: hovercraft_overloaded == 1
@@ -216,7 +216,7 @@ groups:
           description: >-
             If it is the leader, reduce the load or make the service faster. Larger `resources` help only with bursts.
             If only a follower is affected, its machine is slower than the others.
-          docs: docs/operations/health.md, check room
+          docs: docs/reference/health.md, check room
 
       - alert: HovercraftSessionsFull
         expr: sum by (job) (rate(hovercraft_nack_total{reason="above_window"}[2m])) > 0
@@ -230,7 +230,7 @@ groups:
             Close unneeded clients, or raise `limits.sessions_max` with `hovercraft-ctl limits apply`. Sessions of
             killed clients expire after `limits.session_expiry`. If few sessions are open, a custom client has more
             requests in flight than `limits.session_window` allows.
-          docs: docs/operations/health.md, check sessions
+          docs: docs/reference/health.md, check sessions
 
       - alert: HovercraftPacketsLost
         # Packets are lost in the kernel's buffers or in the network. Network loss makes a member fetch requests from
@@ -278,7 +278,7 @@ groups:
           summary: The NIC of member {{ $labels.instance }} of {{ $labels.job }} has no link, or was removed or reset.
           description: >-
             Check the cable, the transceiver and the switch port. The node uses the NIC again when it returns.
-          docs: docs/operations/health.md, check link
+          docs: docs/reference/health.md, check link
 
       - alert: HovercraftBondDegraded
         expr: hovercraft_bond_members_down > 0
@@ -298,7 +298,7 @@ groups:
         annotations:
           summary: A NIC queue of member {{ $labels.instance }} of {{ $labels.job }} sends or receives nothing.
           description: Run `hovercraft-ctl health`, which names the queue and the setting to try.
-          docs: docs/operations/health.md, check nic-queue
+          docs: docs/reference/health.md, check nic-queue
 
       - alert: HovercraftClientsRefused
         expr: |
@@ -342,7 +342,7 @@ groups:
           description: >-
             `hovercraft-ctl health` names the member whose key differs. Install the same `key_file` on every machine,
             and run `hovercraft-ctl reload`.
-          docs: docs/operations/health.md, check key
+          docs: docs/reference/health.md, check key
 
       - alert: HovercraftReleasesDiffer
         expr: count by (job) (count by (job, version) (hovercraft_build_info)) > 1
@@ -369,7 +369,7 @@ groups:
           description: >-
             Free space on that file system, but delete nothing in the node's data directory. The cluster refuses writes
             while a majority's disks are full.
-          docs: docs/operations/health.md, check disk-room
+          docs: docs/reference/health.md, check disk-room
 
       - alert: HovercraftDiskSlow
         expr: hovercraft_disk_slow > 0
@@ -379,7 +379,7 @@ groups:
         annotations:
           summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is slow.
           description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
-          docs: docs/operations/health.md, check disk-speed
+          docs: docs/reference/health.md, check disk-speed
 
       - alert: HovercraftAggregatorFailing
         expr: hovercraft_aggregator_failing == 1
@@ -391,7 +391,7 @@ groups:
           description: >-
             Check that the switch runs, and that all members reach it. For a P4 switch, write its tables with
             `hovercraft-ctl switch`.
-          docs: docs/operations/health.md, check aggregator
+          docs: docs/reference/health.md, check aggregator
 
       - alert: HovercraftMiddleboxBypassed
         expr: max by (job) (hovercraft_middlebox_bypassed) == 1
@@ -403,7 +403,7 @@ groups:
           description: >-
             Check that the switch runs, and that the network passes its packets. For a P4 switch, write its tables with
             `hovercraft-ctl switch`.
-          docs: docs/operations/health.md, check middlebox
+          docs: docs/reference/health.md, check middlebox
 
       - alert: HovercraftObserverStale
         # Observers have their own job, with a name that begins with `observer`.
@@ -419,7 +419,7 @@ groups:
         annotations:
           summary: Observer {{ $labels.instance }} does not follow its cluster.
           description: Its state and its backups are out of date. Read `problem` and `stopped` in its /status.
-          docs: docs/operations/health.md, check observer
+          docs: docs/reference/health.md, check observer
 
       - alert: HovercraftObserverMissing
         # A member that is cut off hears no observer. The window bridges elections.
@@ -431,7 +431,7 @@ groups:
           summary: An observer of {{ $labels.job }} is stopped or cut off, or the members refuse its key.
           description: >-
             `hovercraft-ctl health` names it. If it is no longer needed, run `hovercraft-ctl observers remove`.
-          docs: docs/operations/health.md, check observer-missing
+          docs: docs/reference/health.md, check observer-missing
 
       - alert: HovercraftRetentionFailing
         expr: hovercraft_observer_retention_failing == 1

@@ -49,7 +49,7 @@ pub const SNAPSHOT_FAULT: &str = "its service cannot";
 
 pub const SNAPSHOT: &str = "Backups, log compaction and catching up depend on snapshots. Keep all data \
     directories, and restart no node in memory mode. Find the cause in the node's log. Then remove the offending data \
-    with a request, or correct the service or its machine (docs/operations/snapshots.md)";
+    with a request, or correct the service or its machine (docs/reference/snapshots.md)";
 
 pub const REORDERED: &str = "the replay of the log has reached the recorded bytes in another order";
 

@@ -1,4 +1,4 @@
-//! The checks of `/readyz` and `health`, with their rows in docs/operations/health.md.
+//! The checks of `/readyz` and `health`, with their rows in docs/reference/health.md.
 //!
 //! Scripts depend on the names, so a released name stays. A test keeps the page equal to this table.
 
@@ -61,7 +61,7 @@ checks! {
     Member {
         Answers = "answers" {
             cause: "The node's admin address does not answer. The node is stopped or cut off, or its machine is lost.",
-            remedy: "Start the node, or [replace it](operating.md#replacing-a-broken-node).",
+            remedy: "Start the node, or [replace it](../operations/operating.md#replacing-a-broken-node).",
         }
         Status = "status" {
             cause: "The node answers `/livez`, but not `/status`. Its threads are stuck, or long TCP packets from it \
@@ -83,34 +83,35 @@ checks! {
         Replay = "replay" {
             cause: "The node is starting, and may be replaying its log. The finding names the current entry.",
             remedy: "Wait. If it stays at one entry, [skip that \
-                request](recovery.md#a-request-hangs-or-kills-the-service).",
+                request](../operations/recovery.md#a-request-hangs-or-kills-the-service).",
         }
         Diverged = "diverged" {
             cause: "The node's state differs from the majority's, so it does not reply to clients.",
-            remedy: "See [States differ](recovery.md#states-differ).",
+            remedy: "See [States differ](../operations/recovery.md#states-differ).",
         }
         RolledBack = "rolled-back" {
             cause: "The node lacks entries that it acknowledged, and does not vote.",
             remedy: "Wait for the leader to repair it. See [A disk went back in \
-                time](recovery.md#a-disk-went-back-in-time).",
+                time](data-directories.md#a-disk-went-back-in-time).",
         }
         History = "history" {
             cause: "The node has stopped because the leader's log contradicts its own.",
-            remedy: "See [A disk went back in time](recovery.md#a-disk-went-back-in-time).",
+            remedy: "See [A disk went back in time](data-directories.md#a-disk-went-back-in-time).",
         }
         Replaced = "replaced" {
             cause: "The data directory belongs to an incarnation that was replaced.",
-            remedy: "See [A volume was not mounted](recovery.md#a-volume-was-not-mounted).",
+            remedy: "See [A volume was not mounted](data-directories.md#a-volume-was-not-mounted).",
         }
         Born = "born" {
-            cause: "The node has not [bootstrapped](operating.md#bootstrapping-a-cluster) or joined a cluster yet.",
+            cause: "The node has not [bootstrapped](../operations/operating.md#bootstrapping-a-cluster) or joined a \
+                cluster yet.",
             remedy: "Start all members in the file. Give them the same mode, and the same `--restore` file or none. If \
-                the cluster already runs, [add the node](operating.md#adding-and-removing-nodes).",
+                the cluster already runs, [add the node](../operations/operating.md#adding-and-removing-nodes).",
         }
         Member = "member" {
             cause: "The node is not a voter. It restarted and is catching up, or it was removed.",
             remedy: "Wait after a restart. Stop a removed node, or restart it without its state and [add \
-                it](operating.md#adding-and-removing-nodes).",
+                it](../operations/operating.md#adding-and-removing-nodes).",
         }
         Life = "life" {
             cause: "The node lost its state, and its new incarnation is receiving the log.",
@@ -127,7 +128,7 @@ checks! {
         }
         Lag = "lag" {
             cause: "The node is more than 10,000 entries behind the leader.",
-            remedy: "Wait. If the lag persists, its machine or [network](networks.md) is slow.",
+            remedy: "Wait. If the lag persists, its machine or [network](../operations/networks.md) is slow.",
         }
         Counted = "counted" {
             cause: "The leader gets no durable acknowledgements from this voter. Its packets are lost, or its disk \
@@ -150,43 +151,44 @@ checks! {
         }
         NicQueue = "nic-queue" {
             cause: "A NIC queue sends or receives nothing.",
-            remedy: "Try the [setting](nics.md#when-a-nic-does-not-work) that the finding names.",
+            remedy: "Try the [setting](../operations/nics.md#when-a-nic-does-not-work) that the finding names.",
         }
         Route = "route" {
             cause: "A DPDK node has no route to a member or a switch, or had none to an admitted client within the \
                 last 30 s. Or its gateway or a running member [does not answer \
-                ARP](networks.md#next-hops-that-do-not-answer).",
-            remedy: "Correct [`dpdk.prefix` and `dpdk.gateway`](networks.md#routes-on-dpdk), and restart the node.",
+                ARP](../operations/networks.md#next-hops-that-do-not-answer).",
+            remedy: "Correct [`dpdk.prefix` and `dpdk.gateway`](../operations/networks.md#routes-on-dpdk), and restart \
+                the node.",
         }
         DuplicateAddress = "duplicate-address" {
             cause: "Another host has claimed the address of a DPDK node within the last 30 s.",
-            remedy: "Give that host [another address](networks.md#duplicate-addresses).",
+            remedy: "Give that host [another address](../operations/networks.md#duplicate-addresses).",
         }
         Neighbours = "neighbours" {
             cause: "The node's or the kernel's neighbour table has overflowed within the last 30 s.",
-            remedy: "See [Large subnets](networks.md#large-subnets).",
+            remedy: "See [Large subnets](../operations/networks.md#large-subnets).",
         }
         Multicast = "multicast" {
             cause: "Client multicast does not reach the node, or the node uses another multicast address than the \
                 others.",
-            remedy: "See [networks.md](networks.md).",
+            remedy: "See [networks.md](../operations/networks.md).",
         }
         Mtu = "mtu" {
             cause: "Long packets from another node do not arrive, because a link has an MTU below 1,500 and drops \
                 fragments. A saturated link can have the same effect. That node sends smaller packets meanwhile.",
             remedy: "Reduce the load of a saturated link. Otherwise raise the link's MTU, or [set \
-                `mtu`](networks.md#mtu) in every cluster.ron.",
+                `mtu`](../operations/networks.md#mtu) in every cluster.ron.",
         }
         Key = "key" {
             cause: "The node uses another cluster key than the others.",
             remedy: "Finish `keys rotate`, or restart it with the others' key file. It may [need its old \
                 key](manual-procedures.md#a-node-that-has-missed-a-rotation) as the second line. If the others have no \
-                key, see [the first key](encryption.md#encrypting-a-running-cluster).",
+                key, see [the first key](../operations/encryption.md#encrypting-a-running-cluster).",
         }
         Encryption = "encryption" {
             cause: "The node sends clear text to nodes that require encryption, or it requires encryption before the \
                 others use it.",
-            remedy: "Restart it with the [setting](encryption.md) that the finding names.",
+            remedy: "Restart it with the [setting](../operations/encryption.md) that the finding names.",
         }
         HashKey = "hash-key" {
             cause: "The node lacks a cluster key, or has not caught up with a rotation.",
@@ -194,7 +196,7 @@ checks! {
         }
         Release = "release" {
             cause: "The node's release is too old for the rules that the cluster has enabled.",
-            remedy: "[Upgrade it](operating.md#upgrading) to the release of the other nodes.",
+            remedy: "[Upgrade it](../operations/operating.md#upgrading) to the release of the other nodes.",
         }
         ServiceVersion = "service-version" {
             cause: "The node's program lacks the [version of the service](../guide/state-machines.md#versions) that is \
@@ -204,19 +206,19 @@ checks! {
         Service = "service" {
             cause: "The service panicked.",
             remedy: "Restart this node if the others serve. Otherwise [save the state \
-                first](recovery.md#a-request-hangs-or-kills-the-service).",
+                first](../operations/recovery.md#a-request-hangs-or-kills-the-service).",
         }
         Bodies = "bodies" {
             cause: "The log refers to a request body that no node has. Only a bug can cause this.",
             remedy: "Read the findings for the other nodes before you restart any node.",
         }
         Room = "room" {
-            cause: "The node is [overloaded](congestion.md#overload), and refuses requests.",
+            cause: "The node is [overloaded](../operations/congestion.md#overload), and refuses requests.",
             remedy: "Reduce the load, or make the service faster. Larger `resources` help only with bursts.",
         }
         Stays = "stays" {
             cause: "The node was asked to stop, and [waits until the cluster can spare \
-                it](operating.md#restarting-nodes).",
+                it](../operations/operating.md#restarting-nodes).",
             remedy: "Wait. A second signal stops it immediately.",
         }
     }
@@ -230,7 +232,7 @@ checks! {
         Quorum = "quorum" {
             cause: "Fewer than a majority of the voters are running.",
             remedy: "Bring the voters back first. If you cannot, [recover from a lost \
-                majority](recovery.md#recovering-from-a-lost-majority).",
+                majority](../operations/recovery.md#recovering-from-a-lost-majority).",
         }
         Stall = "stall" {
             cause: "A majority is running, but the [probe](#progress) was not committed.",
@@ -238,7 +240,7 @@ checks! {
                 leader is at fault, run `transfer`.",
         }
         Observer = "observer" {
-            cause: "An observer has reported to a member that it is [stale](observers.md#monitor-an-observer).",
+            cause: "An observer has reported to a member that it is [stale](observers.md#status).",
             remedy: "Read the reason in the finding, and the observer's log. Stop and remove an observer that is no \
                 longer needed.",
         }
@@ -249,12 +251,12 @@ checks! {
         }
         Entry = "entry" {
             cause: "No majority serves, and the service has been executing one entry for over a second.",
-            remedy: "Wait, [abort a server's entry](slow-entries.md), or [skip that \
-                request](recovery.md#a-request-hangs-or-kills-the-service).",
+            remedy: "Wait, [abort a server's entry](../operations/slow-entries.md), or [skip that \
+                request](../operations/recovery.md#a-request-hangs-or-kills-the-service).",
         }
         Server = "server" {
-            cause: "A [replicated server](servers.md#status) does not listen on all its ports. It is starting, or \
-                keeps crashing.",
+            cause: "A [replicated server](../operations/servers.md#status) does not listen on all its ports. It is \
+                starting, or keeps crashing.",
             remedy: "Wait if it is starting. Otherwise read its log in `server status`, correct the cause, and run \
                 `server restart`.",
         }
@@ -281,23 +283,23 @@ checks! {
             remedy: "[Replace the users](../guide/redis-users.md#regaining-access) through another proxy.",
         }
         Aggregator = "aggregator" {
-            cause: "The leader replicates directly, because its [aggregator](switch.md#aggregator-failure) keeps \
-                failing.",
+            cause: "The leader replicates directly, because its \
+                [aggregator](../operations/switch.md#aggregator-failure) keeps failing.",
             remedy: "Start the switch, or write its tables.",
         }
         Middlebox = "middlebox" {
-            cause: "Clients report that they [bypass the middlebox](switch.md#middlebox-failure).",
+            cause: "Clients report that they [bypass the middlebox](../operations/switch.md#middlebox-failure).",
             remedy: "Start the switch, or write its tables. Check that the network passes its packets.",
         }
         Address = "address" {
             cause: "A node ignores a member that sends from an unknown address.",
-            remedy: "Stop the [copy](recovery.md#a-copy-of-a-cluster). If the member has moved, run the `members \
-                replace` command in the finding. Without a leader, update cluster.ron and restart the node that \
-                ignores it.",
+            remedy: "Stop the [copy](data-directories.md#a-copy-of-a-cluster). If the member has moved, run the \
+                `members replace` command in the finding. Without a leader, update cluster.ron and restart the node \
+                that ignores it.",
         }
         Certificate = "certificate" {
             cause: "A member's certificate of `admin_tls` is invalid, has expired, or expires soon.",
-            remedy: "[Renew it](admin-tls.md#renewal).",
+            remedy: "[Renew it](../operations/admin-tls.md#renewal).",
         }
         Number = "number" {
             cause: "Two nodes have the same ID. The finding names both addresses.",
@@ -305,11 +307,11 @@ checks! {
         }
         Sessions = "sessions" {
             cause: "The session limit is reached, and new clients are refused.",
-            remedy: "Close clients, or [raise](operating.md#changing-limits) `limits.sessions_max`.",
+            remedy: "Close clients, or [raise](../operations/operating.md#changing-limits) `limits.sessions_max`.",
         }
         States = "states" {
             cause: "The members' snapshots differ at the same log index.",
-            remedy: "See [States differ](recovery.md#states-differ).",
+            remedy: "See [States differ](../operations/recovery.md#states-differ).",
         }
         UndoneChange = "undone-change" {
             cause: "A member's snapshot does not cover an [undone \
@@ -326,7 +328,7 @@ checks! {
         }
         ReplayOrder = "replay-order" {
             cause: "A member's replay has reached the recorded bytes in another order.",
-            remedy: "See [A replay that differs](recovery.md#a-replay-that-differs).",
+            remedy: "See [A replay that differs](../operations/recovery.md#a-replay-that-differs).",
         }
         Snapshot = "snapshot" {
             cause: "The service of a member or an observer cannot write or restore a snapshot.",
@@ -363,7 +365,7 @@ mod tests {
     #[test]
     fn the_page_lists_every_check() {
         const HEAD: &str = "| check | cause | remedy |\n|---|---|---|\n";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/health.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/health.md");
         let page = std::fs::read_to_string(path).unwrap();
         let parts = Vec::from_iter(page.split(HEAD));
         assert_eq!(parts.len(), 3, "the page has one table for each scope");

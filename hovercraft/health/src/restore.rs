@@ -153,7 +153,7 @@ impl fmt::Display for Refusal {
             Self::NotUpgraded => RestoreRefusal::NotUpgraded.fmt(f),
             Self::BackupAhead => f.write_str(
                 "the backup's log index or log time is ahead of this cluster's, so it comes from another history. \
-                 Bootstrap a new cluster from it with `--restore` (docs/operations/manual-procedures.md)",
+                 Bootstrap a new cluster from it with `--restore` (docs/operations/recovery.md)",
             ),
             Self::ServiceStopped => {
                 f.write_str("the leader's service has stopped. Run `hovercraft-ctl health`")

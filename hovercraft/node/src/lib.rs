@@ -56,7 +56,7 @@ pub mod switch;
 #[allow(dead_code, reason = "the engine's tests use the rest")]
 mod testing;
 
-/// Authentication of commands on the admin endpoint. docs/operations/monitoring.md describes the endpoint.
+/// Authentication of commands on the admin endpoint. docs/reference/admin-endpoints.md describes the endpoint.
 pub mod admin {
     pub use hovercraft_engine::CHALLENGE_LIFE;
     pub use hovercraft_engine::admin_client::auth::command_mac;

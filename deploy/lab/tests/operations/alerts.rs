@@ -132,9 +132,9 @@ impl Watched {
             let is_listed = |prefix, path| {
                 metric.starts_with(prefix) && page(path).contains(&format!("\n| `{metric}` |"))
             };
-            let is_known = is_listed("hovercraft_disk_", "docs/operations/monitoring.md")
-                || is_listed("hovercraft_certificate_", "docs/operations/monitoring.md")
-                || is_listed("hovercraft_observer_", "docs/operations/observers.md");
+            let is_known = is_listed("hovercraft_disk_", "docs/reference/metrics.md")
+                || is_listed("hovercraft_certificate_", "docs/reference/metrics.md")
+                || is_listed("hovercraft_observer_", "docs/reference/metrics.md");
             let is_known = is_known || has(metric) || has(&format!("{metric}_bucket"));
             assert!(is_known, "nodes have no {metric}");
         }

@@ -141,7 +141,7 @@ impl Routes {
         if summary.head.cluster_id != status.cluster_id && plan.trials().is_isolated() {
             return Err(conflict(
                 "the backup comes from another cluster, so the server's date would jump ahead. Bootstrap a new \
-                 cluster from it with `--restore` (docs/operations/manual-procedures.md)",
+                 cluster from it with `--restore` (docs/operations/recovery.md)",
             ));
         }
         let service = self.handle.ask_application(ApplicationQuestion::Service);

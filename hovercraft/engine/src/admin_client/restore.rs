@@ -32,7 +32,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
 pub fn lack_of_memory(node: &str, needed: u64) -> String {
     format!(
         "{node} has less than the {} of available memory that this backup needs. Free some memory, or bootstrap a \
-         new cluster from it with `--restore` (docs/operations/manual-procedures.md)",
+         new cluster from it with `--restore` (docs/operations/recovery.md)",
         size(needed)
     )
 }

@@ -400,7 +400,7 @@ fn log_bootstrap(view: &View, last: Option<&View>, told: &mut LoggedBootstrap) {
         warn!(
             node = id.number(),
             "that node has another `durability` (memory, disk) than this one, so they cannot form a cluster. See \
-             docs/operations/storage.md for how to change the durability"
+             docs/reference/storage.md for how to change the durability"
         );
     }
     if let Some((id, other)) = view.other_leader.filter(|one| told.leaders.insert(one.0)) {

@@ -88,7 +88,7 @@ pub fn run(
         Ended::Asked => return Ok(()),
         Ended::DiskFailed => {
             "a write to the data directory failed, and the log has the details. Repair the disk, and start the node \
-             again (docs/operations/storage.md)"
+             again (docs/reference/storage.md)"
         }
         Ended::Broken => {
             "a thread violated an invariant and panicked. Start the node again, and report the panic's message"

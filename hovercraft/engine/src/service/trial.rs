@@ -1,5 +1,5 @@
 //! Trial restores: a spare instance of the service restores a snapshot, and must give that snapshot again
-//! (docs/operations/snapshots.md).
+//! (docs/reference/snapshots.md).
 //!
 //! ```text
 //!   checkpoint, backup or probe ── blocks ──► hc-trial

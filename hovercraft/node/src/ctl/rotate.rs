@@ -24,7 +24,7 @@ use super::{AdminError, LATE, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, WRONG, 
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
-const MANUAL: &str = "docs/operations/manual-procedures.md#rotating-the-cluster-key";
+const MANUAL: &str = "docs/reference/manual-procedures.md#rotating-the-cluster-key";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum KeysCommand {

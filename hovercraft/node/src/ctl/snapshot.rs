@@ -236,7 +236,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         let place =
             saved_as.as_ref().map(|file| format!(", so it was saved as {}", file.display()));
         eprintln!(
-            "THE BACKUP DOES NOT RESTORE{}. Keep the nodes running, and see docs/operations/snapshots.md",
+            "THE BACKUP DOES NOT RESTORE{}. Keep the nodes running, and see docs/reference/snapshots.md",
             place.unwrap_or_default()
         );
     }

@@ -1,7 +1,9 @@
-//! The commands of docs/operations/recovery.md, and the manual procedure that it refers to.
+//! The commands of docs/operations/recovery.md, and of the reference page on data directories.
 
-const PAGE: &str = include_str!("../../../../docs/operations/recovery.md");
-const MANUAL: &str = include_str!("../../../../docs/operations/manual-procedures.md");
+const PAGES: [&str; 2] = [
+    include_str!("../../../../docs/operations/recovery.md"),
+    include_str!("../../../../docs/reference/data-directories.md"),
+];
 
 /// Defines a variant for each block of commands: its section, and its place there.
 macro_rules! steps {
@@ -36,7 +38,7 @@ steps! {
 impl Step {
     pub(super) fn command(self) -> &'static str {
         let (title, place) = BLOCKS[self as usize];
-        let section = [PAGE, MANUAL]
+        let section = PAGES
             .iter()
             .flat_map(|page| page.split("\n## "))
             .find(|it| it.starts_with(title))
@@ -47,6 +49,8 @@ impl Step {
 
 #[test]
 fn every_command_of_the_page_is_a_step() {
-    let is_on_page = |(title, _): &&(&str, usize)| PAGE.contains(&format!("\n## {title}"));
-    assert_eq!(PAGE.matches("```sh").count(), BLOCKS.iter().filter(is_on_page).count());
+    for page in PAGES {
+        let is_on_page = |(title, _): &&(&str, usize)| page.contains(&format!("\n## {title}"));
+        assert_eq!(page.matches("```sh").count(), BLOCKS.iter().filter(is_on_page).count());
+    }
 }

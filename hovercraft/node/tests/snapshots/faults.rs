@@ -1,4 +1,4 @@
-//! A service whose snapshots fail, as docs/operations/snapshots.md describes it.
+//! A service whose snapshots fail, as docs/reference/snapshots.md describes it.
 
 use std::panic::resume_unwind;
 

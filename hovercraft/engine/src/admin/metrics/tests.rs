@@ -88,7 +88,7 @@ fn a_back_end_s_own_gauges_are_shown_where_it_has_them() {
     assert_eq!(shown(snapshot)[name], 0.0);
 }
 
-/// docs/operations/monitoring.md lists every metric. `REWRITE=1` regenerates the list.
+/// docs/reference/metrics.md lists every metric. `REWRITE=1` regenerates the list.
 #[test]
 fn the_page_lists_every_metric() {
     const HEAD: &str = "| metric | kind | |\n|---|---|---|\n";
@@ -108,8 +108,8 @@ fn the_page_lists_every_metric() {
         format!("| `{name}{total}` | {} | {help} |\n", kinds[name])
     };
     let rows: String = described("# HELP ").into_iter().map(row).collect();
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs/operations/monitoring.md");
+    let path =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (before, behind) = page.split_once(HEAD).unwrap();
     let behind = behind.split_once("\n\n").map_or("", |(_, behind)| behind);
