@@ -57,7 +57,7 @@ for pattern in '*.rs' '*.sh' '*.md' '*.toml' '*.ron'; do
     over "$pattern" grep -nHE "(^|[^[:alnum:]_])($words)|[[:blank:]]+$"
 done
 
-# The docs use the standard terms of docs/guide/glossary.md. Released names may appear as code or in links.
+# The docs use the standard terms of docs/reference/glossary.md. Released names may appear as code or in links.
 # shellcheck disable=SC2016
 over '*.md' awk '
     FNR == 1 { fenced = 0 }
@@ -65,7 +65,7 @@ over '*.md' awk '
     fenced || FILENAME ~ /glossary/ { next }
     { text = tolower($0); gsub(/`[^`]*`|\]\([^)]*\)/, "", text) }
     match(" " text " ", /[^a-z](doors?|born|births?|torments?|deputy|mandates?|strangers?|folders?|short way|whoever)[^a-z]/) {
-        print FILENAME ":" FNR ": use the standard term for \"" substr(text, RSTART, RLENGTH - 2) "\": see docs/guide/glossary.md"
+        print FILENAME ":" FNR ": use the standard term for \"" substr(text, RSTART, RLENGTH - 2) "\": see docs/reference/glossary.md"
     }'
 
 for file in LICENSE-MIT LICENSE-APACHE README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md deny.toml; do

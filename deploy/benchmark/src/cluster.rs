@@ -98,6 +98,6 @@ Do the same with mode raft, and unreplicated with the first member alone. Then, 
 Core {first} and the next must be on the NIC's NUMA node. `doctor` and `host.sh` warn if they are not.
 
 To run the papers' experiments on these machines with one command, see `hovercraft-lab figures --hosts` in
-docs/guide/papers.md."
+docs/guide/benchmarking.md."
     )
 }

@@ -48,7 +48,7 @@ const PAPER_SLO_US: u32 = 500;
 /// Reproduce the figures of the HovercRaft and Electrode papers.
 ///
 /// Writes NAME.csv and NAME.svg for each figure, with the published numbers beside the measured ones. The files are
-/// updated after each experiment. docs/guide/papers.md describes the figures and the hosts file.
+/// updated after each experiment. docs/reference/papers.md describes the figures and the hosts file.
 #[derive(Args, Clone, Debug)]
 #[command(group(ArgGroup::new("method").required(true).args(["simulated", "namespaces", "hosts"])))]
 pub struct Options {

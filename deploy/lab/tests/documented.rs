@@ -113,7 +113,7 @@ fn a_broken_node_is_replaced_as_readme_says() {
 #[test]
 fn the_labs_page_can_be_typed() {
     let _alone = alone();
-    for block in blocks(&docs().join("guide/lab.md")) {
+    for block in blocks(&docs().join("reference/lab.md")) {
         let first = block.iter().position(|line| line.contains("hovercraft-lab up"));
         let Some(first) = first else { continue };
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
@@ -135,6 +135,31 @@ fn the_readme_session_reads_its_key_after_the_leader_is_killed() {
     assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
     let get = commands.iter().position(|line| line.contains(" get ")).unwrap();
     assert_eq!(said[get].1, "hello\n", "{all}");
+}
+
+#[test]
+fn the_first_cluster_keeps_its_key_through_a_failover_and_a_power_cut() {
+    let _alone = alone();
+    let mut commands = blocks(&docs().join("guide/first-cluster.md")).concat();
+    // The test's programs are already built.
+    commands.retain(|line| !line.starts_with("deploy/quickstart.sh"));
+    let (said, all) = Apart::new().run(&commands);
+    let mut reads = 0;
+    for (line, (code, text)) in commands.iter().zip(&said) {
+        if line.contains("reports the dead node") {
+            assert!([1, 3, 4].contains(code) && text.contains("answers:"), "{all}");
+        } else if line.ends_with(" health") {
+            // A busy machine can cause a finding, such as a slow disk.
+            assert!([0, 1].contains(code) && text.contains("(voter)"), "{all}");
+        } else {
+            assert_eq!(*code, 0, "{all}");
+        }
+        if line.contains(" get ") {
+            assert_eq!(text, "hello\n", "{all}");
+            reads += 1;
+        }
+    }
+    assert_eq!(reads, 3, "{all}");
 }
 
 /// What a program says of itself, or of one of its commands.
@@ -162,7 +187,7 @@ fn every_documented_option_exists() {
         .into_iter()
         .map(|page| root.join(page))
         .collect();
-    for audience in ["guide", "operations", "internals"] {
+    for audience in ["guide", "operations", "reference", "internals"] {
         pages.extend(fs::read_dir(docs().join(audience)).unwrap().map(|page| page.unwrap().path()));
     }
     let (mut known, mut options) = (BTreeMap::new(), 0);

@@ -1,7 +1,7 @@
 //! `bench --failures`: how a cluster of real processes performs when things go wrong, in one table.
 //!
 //! Each case starts its own clusters of three nodes with default settings, loads them, and returns its rows.
-//! docs/guide/lab.md defines the figures.
+//! docs/reference/lab-benchmarks.md defines the figures.
 //!
 //! Invariants:
 //! 1. A case always returns the same rows. A figure that could not be measured has a reason and no value.

@@ -1,4 +1,4 @@
-//! The file of `figures --hosts`. docs/guide/papers.md describes it.
+//! The file of `figures --hosts`. docs/reference/papers.md describes it.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
@@ -89,7 +89,7 @@ impl HostsFile {
         let parser = ron::Options::default().with_default_extension(Extensions::IMPLICIT_SOME);
         let file: Self = parser
             .from_str(&text::straight(source))
-            .context("not a valid hosts file (docs/guide/papers.md has an example)")?;
+            .context("not a valid hosts file (docs/guide/benchmarking.md has an example)")?;
         for (index, entry) in file.hosts.iter().enumerate() {
             let checked = entry.check(&file.hosts[..index]);
             checked.with_context(|| format!("host {} ({:?})", index + 1, entry.ssh))?;
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_documented_example_is_valid() {
-        let page = include_str!("../../../../docs/guide/papers.md");
+        let page = include_str!("../../../../docs/guide/benchmarking.md");
         let example = page.split("```ron\n").nth(1).unwrap().split("```").next().unwrap();
         assert_eq!(HostsFile::parse(example).unwrap().hosts.len(), 5);
     }
