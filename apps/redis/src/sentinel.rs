@@ -1,5 +1,5 @@
 //! Sentinel discovery: a second port on which the proxy answers like a Redis Sentinel. See
-//! docs/guide/redis-sentinel.md.
+//! docs/reference/redis-proxy.md.
 //!
 //! Every proxy can serve every client, so the choice of a master only keeps clients from reconnecting. The master
 //! announces an epoch in its heartbeats, which pass through the log. All proxies name the live one with the highest

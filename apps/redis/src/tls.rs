@@ -1,4 +1,4 @@
-//! The proxy's TLS settings and certificates. See docs/guide/redis-tls.md.
+//! The proxy's TLS settings and certificates. See docs/reference/redis-proxy.md.
 //!
 //! Invariants:
 //! - T1. A reload replaces the certificate, the key and the CAs together, or changes nothing.

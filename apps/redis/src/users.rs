@@ -1,6 +1,6 @@
 //! What the proxy knows about the cluster's users, the hashing of passwords, and the ACL file.
 //!
-//! The nodes keep the users and check the commands. See [`redis_machine::users`] and docs/guide/redis-users.md.
+//! The nodes keep the users and check the commands. See [`redis_machine::users`] and docs/reference/redis-users.md.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

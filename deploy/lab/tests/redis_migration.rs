@@ -204,7 +204,7 @@ fn an_incomplete_import_is_not_exported_silently() {
     lab.down().unwrap();
 }
 
-/// The procedure of "Another minor version or flavor" in docs/guide/redis-upgrades.md.
+/// The procedure of "Another minor version or flavor" in docs/reference/redis-servers.md.
 #[test]
 fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
     testing::needs!("redis-server");
@@ -239,7 +239,7 @@ fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
     lab.down().unwrap();
 }
 
-/// "Keeping the settings in memory mode" in docs/guide/redis-migration.md.
+/// "Keeping the settings in memory mode" in docs/reference/redis-import-export.md.
 #[test]
 fn a_restart_of_all_nodes_keeps_the_files_settings_and_health_reports_a_lost_password() {
     testing::needs!("redis-server");

@@ -1,4 +1,4 @@
-//! The section `redis` of a group (docs/guide/redis-upgrades.md).
+//! The section `redis` of a group (docs/reference/redis-servers.md).
 
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 //! The library is preloaded to control the server's clock and hash seed. It is also loaded as a module to execute log
 //! entries: it calls the server's own commands and observes which keys they change. State that Redis ties to a TCP
 //! connection (watched keys, blocked clients, subscriptions) is kept here instead, so that it is replicated and
-//! included in snapshots. See docs/guide/redis.md.
+//! included in snapshots. See docs/reference/redis-servers.md.
 //!
 //! Invariants:
 //! - M1. A write's effect depends only on the state and its entry, never on a clock, randomness or hash table order.

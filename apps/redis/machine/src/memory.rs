@@ -1,4 +1,4 @@
-//! Memory accounting for `maxmemory`. See docs/guide/redis-memory.md.
+//! Memory accounting for `maxmemory`. See docs/reference/redis-memory.md.
 //!
 //! The memory that a server really uses differs between nodes. The limit therefore applies to a size that is computed
 //! from the data. This module observes commands and keyspace events, and keeps the `Ledger` up to date. Like the

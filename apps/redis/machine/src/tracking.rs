@@ -8,7 +8,7 @@
 //! | `tracking off` | Disables tracking. |
 //! | `tracking next COUNT` | Records the keys that the next `COUNT` commands of the job read. |
 //!
-//! See docs/guide/redis-caching.md.
+//! See docs/reference/redis-commands.md.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! What a proxy and the machine exchange about users. See docs/guide/redis-users.md.
+//! What a proxy and the machine exchange about users. See docs/reference/redis-users.md.
 //!
 //! Each constant is the first word of an internal step. Passwords appear only as SHA-256 hashes in hexadecimal.
 

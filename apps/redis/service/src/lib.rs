@@ -75,7 +75,7 @@ pub enum ServerError {
     #[error(
         "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
         Put {recorded} first on this node's PATH, or name it as `redis.program` in cluster.ron. Then start the node \
-        again. To move the whole cluster to another server, see docs/guide/redis-upgrades.md",
+        again. To move the whole cluster to another server, see docs/reference/redis-servers.md",
         .0.display(), .1, recorded = .2
     )]
     OtherVersion(PathBuf, String, String),

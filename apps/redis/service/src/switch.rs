@@ -138,7 +138,7 @@ impl SwitchingMachine {
             format!(
                 "{name} is not a patch release of {own}. Its commands and its RDB format may differ, which running \
                  proxies and a switch back cannot follow. See \"Another minor version or flavor\" in \
-                 docs/guide/redis-upgrades.md"
+                 docs/reference/redis-servers.md"
             )
         })
     }

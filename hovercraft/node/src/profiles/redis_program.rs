@@ -42,7 +42,7 @@ fn texts(program: &RedisProgram, is_on_disk: bool) -> Vec<String> {
         let remedy = if program.is_same_series {
             "When all hosts have it, run `hovercraft-ctl redis switch`"
         } else {
-            "That change needs a new cluster (docs/guide/redis-upgrades.md)"
+            "That change needs a new cluster (docs/reference/redis-servers.md)"
         };
         let risk = if is_on_disk || installed == running {
             ""

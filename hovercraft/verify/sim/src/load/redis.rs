@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-/// The run that docs/guide/redis.md shows.
+/// The run that docs/reference/redis-performance.md shows.
 pub const MEASURED: &str = include_str!("redis.json");
 
 #[derive(Debug, Deserialize)]
