@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the Debian packages of the DPDK drivers that the package hovercraft-dpdk depends on, separated by commas. The EAL loads
-# them as plug-ins, so the programs do not name them. They are the mempool driver and those in docs/operations/nics.md,
+# them as plug-ins, so the programs do not name them. They are the mempool driver and those in docs/reference/nics.md,
 # except the bonding driver, which the programs link.
 #
 # A NIC driver that this DPDK lacks is reported and left out. Debian 12 has no net_mana, and DPDK 25.11 has no net_igc.

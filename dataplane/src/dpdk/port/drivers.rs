@@ -1,4 +1,4 @@
-//! What DPDK's drivers really support, where that differs from what they report. docs/operations/nics.md has the same
+//! What DPDK's drivers really support, where that differs from what they report. docs/reference/nics.md has the same
 //! table.
 //!
 //! A driver that is not listed gets one transmit queue: several drivers advertise more, and then lose packets.

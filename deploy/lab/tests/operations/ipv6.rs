@@ -1,4 +1,4 @@
-//! Moves a running cluster from IPv4 to IPv6 node by node, as docs/operations/ipv6.md describes. Meanwhile clients of
+//! Moves a running cluster from IPv4 to IPv6 node by node, as docs/reference/ipv6.md describes. Meanwhile clients of
 //! both families increment one counter, with a client key.
 
 use std::fs;
