@@ -15,6 +15,10 @@
 //! The crate does not depend on the R2P2 or Raft crates, and does not interpret requests. Two modules do know the start
 //! of the R2P2 header: [`coalesce`] packs several packets into one datagram, and [`pieces`] splits a datagram that
 //! exceeds the path MTU. Both write R2P2-style headers, and both leave packets for standard R2P2 programs unchanged.
+//!
+//! A queue has one address, and optionally a second in the other family. It sends each packet from the address in the
+//! destination's family. The modules that face the kernel form layers: `xdp` uses `udp`, which uses `bpf`, which uses
+//! `interface`, which uses `net`.
 #![deny(unsafe_code)]
 
 pub mod backend;

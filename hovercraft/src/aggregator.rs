@@ -13,6 +13,10 @@
 //! The leader configures it with an *order*. Each order has a number, and indexes are relative to the order's base. So
 //! 32-bit values identify a packet's order and its index.
 //!
+//! `hovercraft-switch`, the simulator and the script tests drive it. A majority at an acknowledgement's index is
+//! announced to all voters, if that index is above the last announced one or was requested again. An order is confirmed
+//! with the message *configured*, which also answers an append with another order's number.
+//!
 //! Invariants:
 //! - A1. Acknowledgements are a set of voters per (cluster, term, order), never a count (HC9a). A packet that does not
 //!   match the current order changes nothing. An order has one epoch.

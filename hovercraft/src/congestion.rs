@@ -3,6 +3,9 @@
 //! The receiver asks for chunks, so it holds the window, and the source needs no change. The window follows the
 //! queueing delay, as in LEDBAT (RFC 6817): a transfer fills an idle link and adds about [`TARGET`] to the latency of
 //! heartbeats and clients on it. Where buffers are too shallow for that, loss shrinks the window.
+//!
+//! These transfers use the data path and not TCP, because the kernel of a DPDK host may have only a slow management
+//! network.
 
 use core::time::Duration;
 

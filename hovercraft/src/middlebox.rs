@@ -11,6 +11,10 @@
 //! request. It keeps one counter for the group and one per server, and touches each once per packet, so a switch can do
 //! the same.
 //!
+//! Repliers send feedback once per turn, with a running count of finished requests, so the next feedback makes up for a
+//! lost one. The leader reports its own count and the list of servers once per `resync`. Between two leaders, the
+//! higher term wins.
+//!
 //! Invariants:
 //! - M1. An error in the count lasts only until the leader's next report, which replaces the count (HC10).
 //! - M2. Without a leader, the count restarts once all counted requests have expired unordered, and no sooner. At most

@@ -1,4 +1,19 @@
 //! An estimator of the round-trip time, as in RFC 9002, section 5.
+//!
+//! Retries, admission and bulk transfers follow measured delays. Their code is in these files:
+//!
+//! | file | job |
+//! |---|---|
+//! | `r2p2/src/client/loss.rs` | retries after a gap or a probe timeout |
+//! | `r2p2/src/client/congestion.rs` | the client's window under overload, and cancellations (HC20) |
+//! | `r2p2/src/client/upload.rs` | the client's window for long requests (HC20g) |
+//! | `r2p2/src/client/reply_window.rs`, `pause.rs` | the client's window and pause on a slow link (HC20d) |
+//! | `r2p2/src/pacing/feedback.rs` | the sending rate of long messages |
+//! | `hovercraft/src/replica/scheduler/link.rs` | paces a node's long replies (HC20e) |
+//! | `hovercraft/src/replica/intake/overload.rs` | admission by queueing delay (HC20) |
+//! | `hovercraft/src/replica/replication/tail_probe.rs` | the leader's tail-loss probe (HC21b) |
+//! | `hovercraft/src/congestion.rs` | the window for snapshots and missing bodies (HC21a) |
+//! | `hovercraft/src/replica/catch_up/throttle.rs` | slows writers while a node catches up (HC21c) |
 
 use core::time::Duration;
 

@@ -3,6 +3,9 @@
 //! All followers get the hint at about the same time. To avoid a split vote they rank each other, and only the best
 //! one continues.
 //!
+//! The leader does not name a successor in advance. That node could lack the newest entries by the time it is needed,
+//! and naming it would need a new message.
+//!
 //! Invariants:
 //! - D1. A hint changes no term, vote, entry or timer. An election still needs a majority that hears no leader (I5), or
 //!   has had the hint too.

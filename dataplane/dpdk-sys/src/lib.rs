@@ -10,6 +10,9 @@
 //! - [`rx_burst`] and [`tx_burst`] call through `rte_eth_fp_ops`, as DPDK's own inline functions do.
 //!
 //! `dataplane::dpdk` is the safe interface to these bindings.
+//!
+//! The burst functions bypass DPDK's packet capture, so use `dataplane::capture` instead. The build never detects DPDK
+//! silently, because CI could then pass without it.
 #![cfg_attr(not(feature = "bindings"), forbid(unsafe_code))]
 
 #[cfg(feature = "bindings")]

@@ -10,6 +10,9 @@
 //!   at the end  the target of the first probe
 //! ```
 //!
+//! A connection has a queue pair and a ring for each sending thread, so the threads share no lock. A flush posts all
+//! messages for a peer as one write.
+//!
 //! Invariants:
 //! - L1. No call blocks. A message that finds the ring or the send queue full is refused.
 //! - L2. A connection carries messages only after a write of the largest packet size has succeeded. A smaller write

@@ -1,4 +1,7 @@
 //! Opens the AF_XDP back end: its sockets, rings and XDP program.
+//!
+//! Zero copy always uses frames of 4,096 bytes. Intel's drivers size the NIC's receive buffers by the frame, and round
+//! down to 1 KiB. Smaller frames would limit the whole host to 1,024 bytes.
 
 use core::net::SocketAddr;
 use std::io;

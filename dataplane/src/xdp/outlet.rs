@@ -1,4 +1,7 @@
 //! The transmit path through an AF_XDP ring.
+//!
+//! Both threads transmit on the NIC's first queue, each with its own ring and frames (`XDP_SHARED_UMEM`). Sent frames
+//! return to the network thread, which passes the other thread's frames back.
 
 use core::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use core::time::Duration;

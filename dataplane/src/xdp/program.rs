@@ -1,5 +1,11 @@
 //! The XDP program that redirects a node's datagrams to its rings (`to_node.bpf.c`). It is detached when the process
 //! ends, even if the process is killed.
+//!
+//! The compiled program is in the repository, so a build needs no clang. `deploy/bpf.sh` regenerates it, and CI checks
+//! it.
+//!
+//! A sender on the same machine leaves the UDP checksum to an offload that never runs. In generic mode, the program
+//! passes such packets to the socket, because they may also be unsegmented batches (`UDP_SEGMENT`).
 
 use core::net::{IpAddr, SocketAddr};
 use std::io;

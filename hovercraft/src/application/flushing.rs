@@ -4,6 +4,9 @@
 //! and replies that leave together can share a datagram. So flushes are rationed by a token bucket. Execution time fills
 //! it, and each flush takes a *period* from it.
 //!
+//! The bucket saves up to 16 flushes. Under a heavy load of quick requests, a reply can still wait for one period and
+//! for one unexpectedly slow execution. The replies of a batch leave together.
+//!
 //! Invariants:
 //! - F1. The period is eight times the measured cost of a flush, within 2 and 50 µs.
 //! - F2. No execution begins while a reply has waited for a period, as far as the driver has read the clock.

@@ -33,6 +33,10 @@
 //! Each module except `peers` and `status` has a state struct whose fields are private to it. Other modules use the methods in its
 //! `mod.rs`, and its `Replica` methods that are marked `pub(in crate::replica)`. `turn.rs` calls the modules in order.
 //! Comments cite the rules of design.md, such as HC7c, where the code enforces them.
+//!
+//! Ordering and dispatch work on runs of consecutive requests. An unusual request ends a run and is handled alone, and
+//! the next run starts after it. In memory mode the Raft core's log is volatile: an entry is durable as soon as the
+//! core submits it.
 
 #![allow(
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! TLS 1.3 on the admin port, for both ends (docs/internals/node.md, "TLS on the admin port").
+//! TLS 1.3 on the admin port, for both ends.
 //!
 //! Our own programs need no certificate authority. Both ends derive an Ed25519 identity from a key that they share. The
 //! client names the key in its server name, and the node presents that key's identity as a raw public key (RFC 7250).

@@ -1,4 +1,7 @@
 //! Why a handshake has failed. A node that lacks the key has no tunnel to explain that in, so it chooses the alert.
+//!
+//! Until a node has learned the access list, it presents the client keys of its cluster.ron. Those get a tunnel and no
+//! rights.
 
 use std::io;
 

@@ -4,6 +4,11 @@
 //! Until it gets a reply, it tries one address after another: the group, the current servers, and the configured
 //! servers.
 //!
+//! A client keeps working while all members in its file are replaced, one at a time. A new client needs one correct
+//! address, unless a multicast group reaches the members. Nodes do not push changes, and an idle client sends no
+//! queries. So without multicast, a client is stranded if all members that it knows leave between two queries. It must
+//! then be recreated from a file with one correct address.
+//!
 //! Invariants:
 //! - D1. A list is accepted only with the nonce of the newest query. Within one cluster, it also needs a newer epoch.
 //! - D2. Another cluster's list is accepted only if every address was queried since the known cluster last replied, and

@@ -2,6 +2,8 @@
 //! table.
 //!
 //! A driver that is not listed gets one transmit queue: several drivers advertise more, and then lose packets.
+//!
+//! Virtual devices get software checksums, because their offload sends the frame without one.
 
 use core::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Supervises a port from a separate thread. It watches the link and the queues, and recovers a lost device or peer.
+//!
+//! A returning device must match its queues in offloads, segments, queue count and address. Otherwise it stays
+//! detached, and `device_refusals` counts the event.
 
 mod members;
 

@@ -1,4 +1,10 @@
 //! The receive path of the network thread.
+//!
+//! A burst has up to 32 frames, which are all prefetched. The stack's fast path compares each frame's headers with the
+//! expected ones, and its sender with a cache of valid senders. It verifies the checksums that the NIC has not. Other
+//! frames, and all of IPv6, take the general path. The callback gets each datagram in place, without an indirect call.
+//!
+//! The standby members of a bond are drained. Their frames would otherwise be delivered as new after a failover (HC8).
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;

@@ -1,5 +1,9 @@
 //! The transmit path of one thread. It builds frames and queues them until the flush.
 //!
+//! The thread allocates a burst of buffers at a time, and writes headers and payload directly into them. It caches the
+//! IPv4 headers of its destination hosts until the neighbour table changes. A short IPv4 payload for one destination is
+//! copied and summed in one pass. Any other is summed once for all its destinations.
+//!
 //! Invariants:
 //! - T1. No packet is sent twice. Each accepted packet is counted once, as sent or as dropped. A packet that waits for
 //!   ARP or in the backlog is counted when it is sent or expires. `handed.rs` describes the one exception.

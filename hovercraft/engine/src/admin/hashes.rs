@@ -9,6 +9,9 @@
 //! `&paced`, the leader applies that limit itself, so that all members are due together and a failure can be retried.
 //!
 //! `GET /output-hash?index=I` returns the service's output hash at a recent index. It takes no snapshot.
+//!
+//! A comparison names an index slightly ahead of the present. Every member receives its result and keeps the alarm. The
+//! state machines in `hovercraft-integrity` decide when to compare, at which index, and when to repair.
 
 use core::time::Duration;
 use std::sync::{Mutex, PoisonError, TryLockError};

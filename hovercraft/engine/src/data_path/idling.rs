@@ -1,4 +1,11 @@
 //! What a thread does after an idle turn: poll again, yield, or wait for a packet.
+//!
+//! With `idle: auto`, each thread decides at its start:
+//!
+//! - It spins if it is pinned to a core of its own that the scheduler avoids (`isolcpus`).
+//! - Otherwise it yields on DPDK, because two spinning threads on one core wait whole time slices for each other.
+//! - Otherwise it sleeps at once if the CPU quota of its cgroup leaves no whole core beside the polling threads.
+//! - Otherwise it polls for a short time after the last request, and then sleeps.
 
 use core::time::Duration;
 use std::thread;

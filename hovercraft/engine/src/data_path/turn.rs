@@ -4,6 +4,8 @@
 //! the same ring. If an execution takes long, a standby thread takes over the network half ([`Relief`]) until
 //! executions are short again. After an idle turn, the `idle` setting decides whether to poll again, yield, or wait for
 //! a packet.
+//!
+//! The standby thread checks up to six times per election timeout, so a long execution costs no heartbeat.
 
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};

@@ -3,6 +3,10 @@
 //! The gateway follows the streams with a [`Mirror`]. The journals reach it through a ring, each behind its length. If
 //! one does not fit, or a snapshot replaces the service, the port abandons the ring and the gateway asks for a new
 //! mirror. That loses no event which the stream still retains.
+//!
+//! The executing thread copies the journal into the ring after each entry. The gateway repeats the changes on its
+//! mirror, and serves each listener from a position in it. A new mirror is cheap, because it shares all full segments
+//! of events.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -1,4 +1,8 @@
 //! Passes connections with TLS to a thread of their own, so that handshakes delay no probe in clear text.
+//!
+//! The admin thread recognizes a handshake by the connection's first byte. The thread `hc-admin-tls` handles up to 256
+//! handshakes without blocking, and shares the workers with clear text. Open streams in clear text end when the
+//! replicated state makes the node require encryption.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

@@ -11,6 +11,8 @@
 //!
 //! [`Feed`] in `hovercraft-health` makes the decisions of all but the executor.
 //!
+//! The stream is executed on a replica that gets no packets and no ticks, as a node replays its disk (HC25).
+//!
 //! Invariants:
 //! - V1. The state is the cluster's state at one committed index, and that index never decreases.
 //! - V2. The first snapshot fixes the cluster ID. No later input of another cluster is accepted.

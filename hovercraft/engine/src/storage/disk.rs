@@ -5,6 +5,12 @@
 //!        ▲── durable, free space, snapshot request ── hc-files   preallocates and reuses files
 //!   application half ── snapshot ──► hc-checkpoint
 //! ```
+//!
+//! The leader sends an append before its own sync, so all disks work in parallel. An append through an aggregator waits
+//! for that sync (HC1c). The log also waits while a received snapshot is written.
+//!
+//! A node reads its data directory only at startup. It scans the log once, loads the snapshot, and executes the
+//! remaining entries. It serves a lagging follower from memory or by a snapshot.
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};

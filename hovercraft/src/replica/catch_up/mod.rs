@@ -6,6 +6,11 @@
 //! | `install.rs` | replacing the state and the log with a snapshot (HC3b) |
 //! | `repair.rs` | replacing a diverged state with a snapshot (HC26b) |
 //! | `throttle.rs` | slowing writers so that the receiver can catch up (HC21c) |
+//!
+//! A node needs a snapshot if the leader reports that its log no longer reaches back far enough. It also needs one if
+//! it cannot get a body that a member has applied and released (HC1d). The snapshot carries the members, and the term
+//! in which it was known to be committed. A separate thread frees a replaced state, or a snapshot that arrived too
+//! late.
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, Member};

@@ -1,6 +1,10 @@
 //! Answers clients that ask for the member list (see wire.md). Any member replies at once, without an entry or a
 //! session.
 //!
+//! The list contains only voters. A learner may not be running yet, and trying it would cost the client a timeout. The
+//! list has no mode, which never changes and is in every file. It has no admin addresses, because tools call
+//! `GET /members` on any member.
+//!
 //! Invariants:
 //! - T1. Only a committed configuration is reported. An uncommitted one may be truncated, and could have a higher epoch
 //!   than its successor.

@@ -15,6 +15,9 @@
 //! | `discovery.rs` | member lists for clients (HC13) |
 //! | `announce.rs` | notifications of a new leader for clients (HC19d) |
 //! | `deaf_leader.rs` | leadership transfer when client multicast does not reach the leader |
+//!
+//! A new session request is copied from its packet into the store. A retry, or a request that must be forwarded or
+//! refused, is first built as a message and checked by `duplicates.rs`. Every body enters through `Store::admit`.
 
 use core::net::SocketAddr;
 

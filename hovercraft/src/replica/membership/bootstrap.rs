@@ -1,4 +1,8 @@
 //! Cluster discovery: a node bootstraps a new cluster, or joins an existing one as a new incarnation (design HC11).
+//!
+//! A follower forwards a joining node's query, because the leader may be missing from that node's configuration file.
+//! If a joining node hears from a member that its file does not lead to, it queries that member too. This prevents a
+//! second cluster from bootstrapping beside the first.
 
 use core::net::SocketAddr;
 

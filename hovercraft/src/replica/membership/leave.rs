@@ -5,6 +5,8 @@
 //!                   a leader checks for itself, and transfers leadership when the others can do without it
 //! ```
 //!
+//! A voter asks every 20 ms. If its leader does not know that message, there is no reply and the wait times out.
+//!
 //! Invariants:
 //! - V1. A node that has accepted a grant sends nothing more. A later leader therefore counts it as gone without
 //!   knowing of the grant. A node that has answered a later leader has that leader's term, and rejects a grant from an

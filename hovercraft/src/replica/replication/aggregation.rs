@@ -12,6 +12,13 @@
 //! Heartbeats always go directly, so that failure detection does not depend on a switch (HC9b). Appends that the order
 //! in force does not cover also go directly, and so do appends to a follower that recently rejected one.
 //!
+//! A follower acknowledges to the append's source, while its newest configuration makes its incarnation a voter. It
+//! sends rejections to the leader. It treats an aggregate as an upper bound on the commit index (HC2b). For the leader,
+//! each voter's applied index in an aggregate is a lower bound on that voter's progress.
+//!
+//! The leader probes a silent aggregator with empty appends. The pause before it tries the next switch address doubles
+//! from 50 ms up to a minute.
+//!
 //! Invariants:
 //! - G1. An append goes through the aggregator only if its last index is under the committed configuration that the
 //!   aggregator knows. That configuration is not joint, and has the leader as a voter (HC9d).
