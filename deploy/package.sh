@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the packages that docs/operations/installing.md describes:
+# Builds the packages that docs/reference/packages.md describes:
 #
 #   hovercraft_VERSION_ARCHITECTURE.deb          the programs, systemd units and documentation
 #   hovercraft-VERSION-linux-MACHINE.tar.gz      the same files, for other distributions

@@ -1,7 +1,7 @@
 # Three members on separate machines: kubectl apply -f deploy/kubernetes/hovercraft.yaml
 #
 # The cluster authenticates its clients, encrypts its traffic and keeps its log on disk. Create the Secret with its keys
-# first. docs/operations/containers.md has the commands, and the steps for a cluster from an earlier manifest.
+# first. docs/operations/installing.md has the commands. For an older cluster, see docs/reference/upgrade-notes.md.
 #
 # Clients in the same namespace use the ConfigMap's cluster.ron. If a pod restarts with another address, the cluster
 # finds it by name and adopts the new address.
@@ -66,7 +66,7 @@ spec:
   template:
     metadata:
       labels: { app: hovercraft }
-      # The alert rules need their own scrape job instead of these annotations: docs/operations/containers.md.
+      # The alert rules need their own scrape job instead of these annotations: docs/reference/containers.md.
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9000"

@@ -53,7 +53,7 @@ has_the_value() {
     said original
 }
 
-# The move from the settings of release 0.3.0, as in docs/operations/containers.md.
+# The move from the settings of release 0.3.0, as in docs/reference/upgrade-notes.md.
 sed '/clients:/,/encryption:/d; /durability:/d; /data_dir:/d' current.ron | tee open.ron >cluster.ron
 start_pods
 eventually kvctl --config open.ron put place original

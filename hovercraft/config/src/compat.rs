@@ -1,5 +1,5 @@
 //! The released structs for cluster.ron, which lack the newer fields. Each converts to and from its part of `File`.
-#![expect(missing_docs, reason = "docs/guide/configuration.md describes the fields")]
+#![expect(missing_docs, reason = "docs/reference/configuration.md describes the fields")]
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Keeps keys out of core dumps (docs/operations/security.md, "Keys in memory").
+//! Keeps keys out of core dumps (docs/reference/threat-model.md, "Keys in memory").
 
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,

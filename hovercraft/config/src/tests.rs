@@ -64,7 +64,7 @@ fn a_short_file_has_every_default() {
 #[test]
 fn the_timing_for_dedicated_cores_is_accepted() {
     let timing = r#"timing: (heartbeat: "1ms", election_min: "4ms", election_max: "8ms")"#;
-    assert!(include_str!("../../../docs/operations/operating.md").contains(timing));
+    assert!(include_str!("../../../docs/reference/fail-over.md").contains(timing));
     let cluster = read(&SHORT.replace("members:", &format!("{timing}, members:"))).unwrap();
     assert_eq!(cluster.warnings, []);
     assert_eq!(cluster.groups[0].timing.election_min, Duration::from_millis(4));

@@ -1,4 +1,4 @@
-//! Upgrades a cluster node by node as docs/operations/operating.md says, and rotates its key, while clients of both
+//! Upgrades a cluster node by node as docs/operations/upgrading.md says, and rotates its key, while clients of both
 //! releases write.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! Checks that docs/guide/configuration.md lists every field with its real default and bounds.
+//! Checks that docs/reference/configuration.md lists every field with its real default and bounds.
 //! `REWRITE=1` regenerates both columns.
 
 use std::collections::BTreeMap;
@@ -183,7 +183,7 @@ fn columns() -> BTreeMap<String, String> {
 
 #[test]
 fn the_page_of_fields_says_what_the_code_does() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let mut missing = columns();
     let line = |line: &str| {

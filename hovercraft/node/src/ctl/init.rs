@@ -181,7 +181,7 @@ fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setu
     let [cluster, app, operator] = KEY_FILES;
     format!(
         r#"// Nodes, clients and tools all read this file. Paths are relative to it.
-// docs/guide/configuration.md lists all settings.
+// docs/reference/configuration.md lists all settings.
 (
   name: "{name}",
 

@@ -53,7 +53,7 @@ impl DerivedHasher {
     }
 
     /// The hash of a request's session, number and body. Two bodies that collide under one ID do not collide under
-    /// another. A client can still try many bodies under one ID (security.md, "The hash key").
+    /// another. A client can still try many bodies under one ID (threat-model.md, "The hash key").
     #[inline(always)]
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "the low half has the first eight bytes")]

@@ -1,4 +1,4 @@
-//! Gives a running cluster its first key and encryption, by the steps of docs/operations/encryption.md, and turns
+//! Gives a running cluster its first key and encryption, by the steps of docs/reference/encryption.md, and turns
 //! encryption off again. Meanwhile a client increments a counter.
 
 use std::fs;

@@ -167,7 +167,7 @@ fn hc30b_altered_replayed_and_downgraded_packets_change_nothing() {
     }
 }
 
-/// The steps of docs/operations/encryption.md.
+/// The steps of docs/reference/encryption.md.
 #[test]
 fn hc30d_a_cluster_without_a_key_gets_encryption_and_loses_no_request() {
     for (mode, disk) in [(Mode::Hovercraft, None), (Mode::Raft, DISK)] {
