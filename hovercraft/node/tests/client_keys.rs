@@ -261,7 +261,7 @@ fn a_restore_keeps_the_changes_before_its_backup() {
     cluster.kill_all();
     fs::remove_dir_all(cluster.path("data")).unwrap();
 
-    cluster.start_with(1, "--restore backup");
+    cluster.start_with(1, "--restore backup --restore-added-clients shop");
     assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
     assert_keys(cluster, &["operate", "shop"]);
     assert!(!is_admitted(cluster, "write.key"));
@@ -269,6 +269,28 @@ fn a_restore_keeps_the_changes_before_its_backup() {
     cluster.ctl("clients add later").succeeds().warns("using the key");
     assert_value(&mut client(cluster, "later.key"), b"k", b"v");
     cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
+}
+
+#[test]
+fn a_restore_admits_only_the_added_keys_that_the_operator_names() {
+    let cluster = &secure(1);
+    cluster.ctl("clients add leaked").succeeds();
+    cluster.ctl("clients add shop").succeeds();
+    put(&mut cluster.client(), b"k", b"v");
+    cluster.ctl("snapshot save backup").succeeds();
+    cluster.ctl("clients revoke leaked").succeeds();
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.path("data")).unwrap();
+
+    let refused = |more: &str| {
+        run(&mut cluster.node_command(1, &format!("--restore backup {more}"))).exits(1)
+    };
+    let said = refused("").warns("whether they were revoked later").stderr;
+    assert!(["leaked,shop", "shop,leaked"].iter().any(|names| said.contains(names)), "{said}");
+    refused("--restore-added-clients shop,shpo").warns(r#"names "shpo""#);
+    cluster.start_with(1, "--restore backup --restore-added-clients shop");
+    assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
+    assert!(!is_admitted(cluster, "leaked.key"));
 }
 
 #[test]

@@ -85,6 +85,8 @@ pub struct Plan {
     pub(crate) restore_open: bool,
     /// Whether it may admit clients that the backup did not.
     pub(crate) restore_changed_clients: bool,
+    /// The names of the backup's added keys that it admits.
+    pub(crate) restore_added_clients: Vec<String>,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
     /// The properties of its service.
@@ -237,6 +239,7 @@ impl Plan {
             restore: None,
             restore_open: false,
             restore_changed_clients: false,
+            restore_added_clients: Vec::new(),
             execution: Arc::default(),
             profile: Profile::default(),
             owns_process: false,

@@ -103,8 +103,16 @@ pub fn run(
 
 /// The text of an error, with the SDK's methods in place of the command-line options.
 fn text(error: &dyn Error) -> String {
-    let options =
-        ["restore-changed-clients", "restore-open", "restore", "group", "id", "dpdk", "xdp"];
+    let options = [
+        "restore-added-clients",
+        "restore-changed-clients",
+        "restore-open",
+        "restore",
+        "group",
+        "id",
+        "dpdk",
+        "xdp",
+    ];
     let words = error.to_string();
     let mut is_quoted = false;
     let words = words.split_inclusive(' ').map(|word| {

@@ -232,6 +232,7 @@ fn plan<'a>(
         restore: args.restore.clone(),
         restore_open: args.restore_open,
         restore_changed_clients: args.restore_changed_clients,
+        restore_added_clients: args.restore_added_clients.clone(),
         back_end,
         port: args.port.clone(),
         pcap: args.pcap.clone().map(|file| (file, args.pcap_max.0)),

@@ -96,6 +96,15 @@ impl Embedded {
         self
     }
 
+    /// Admits these keys of the backup, which came from `hovercraft-ctl clients add`. Omit those that were revoked later.
+    pub fn restore_added_clients(
+        mut self,
+        names: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        self.options.restore_added_clients = names.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Starts the node on threads of its own. It blocks until the node has opened its ports and replayed its log, but
     /// does not wait for a leader.
     ///

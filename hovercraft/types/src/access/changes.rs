@@ -134,16 +134,16 @@ impl AccessList {
         }
     }
 
-    /// The list of a file, after the revocations that this list records, and optionally its additions. A key of the file
-    /// displaces an added key with its name or ID. The result is open if no client is left.
+    /// The list of a file, after the revocations that this list records, and its additions with these names. A key of
+    /// the file displaces an added key with its name or ID. The result is open if no client is left.
     ///
     /// # Errors
     ///
     /// [`ListChangeError`] if the keys do not fit into a list.
-    pub fn replayed_on(&self, file: &Self, with_additions: bool) -> Result<Self, ListChangeError> {
+    pub fn replayed_on(&self, file: &Self, additions: &[String]) -> Result<Self, ListChangeError> {
         let mut keys = file.keys.clone();
         keys.retain(|one| !self.is_revoked(one.key.id()));
-        for added in self.added_keys().filter(|_| with_additions) {
+        for added in self.added_keys().filter(|one| additions.contains(&one.name)) {
             if !keys.iter().any(|one| one.name == added.name || one.key.id() == added.key.id()) {
                 keys.push(added.clone());
             }
@@ -251,8 +251,9 @@ mod tests {
         for again in [Add(key(3)), revoke(2), Replace(list(&[1, 3]))] {
             assert_eq!(now.changed(&again).as_ref(), Ok(&now));
         }
-        assert_eq!(now.replayed_on(&list(&[1, 2]), true).as_ref(), Ok(&now));
-        assert_eq!(now.replayed_on(&list(&[1, 2]), false).unwrap().keys(), [key(1)]);
+        let names = Vec::from_iter(now.keys().iter().map(|one| one.name.clone()));
+        assert_eq!(now.replayed_on(&list(&[1, 2]), &names).as_ref(), Ok(&now));
+        assert_eq!(now.replayed_on(&list(&[1, 2]), &[]).unwrap().keys(), [key(1)]);
         assert_eq!(now.changed(&Add(key(2))), Err(ListChangeError::AddsRevoked));
         let namesake = Add(KeyGrant { name: "k1".into(), ..key(4) });
         assert_eq!(now.changed(&namesake), Err(ListChangeError::NameInUse("k1".into())));

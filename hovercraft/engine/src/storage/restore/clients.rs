@@ -1,5 +1,5 @@
-//! The access list of a restored cluster (design HC16g). It is that of the node's files, after the additions and
-//! revocations that the backup records. The override leaves out the additions, which may have been revoked since.
+//! The access list of a restored cluster (design HC16g). It is that of the node's files, after the revocations that the
+//! backup records. A key that was added may have been revoked since, so only the operator can admit it again.
 
 use core::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::plan::Plan;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OVERRIDE: &str = "--restore-changed-clients";
+const ADMIT: &str = "--restore-added-clients";
 
 /// A key of the backup.
 struct SavedKey {
@@ -109,7 +110,8 @@ fn saved_list(origin: &Beginning, plan: &Plan) -> Option<AccessList> {
     })
 }
 
-/// Applies the backup's additions and revocations to the plan's list. The error is the reason to refuse a bootstrap.
+/// Applies the backup's revocations and the chosen additions to the plan's list. The error is the reason to refuse a
+/// bootstrap.
 pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
     let sealed = origin.sealed_access().unwrap_or_default();
     if plan.access.is_open() {
@@ -123,7 +125,7 @@ pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String>
     }
     let saved = saved_list(origin, plan);
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
-    let list = saved.replayed_on(&plan.access, !plan.restore_changed_clients).map_err(|why| {
+    let list = saved.replayed_on(&plan.access, &plan.restore_added_clients).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
     })?;
     if list.is_open() {
@@ -173,9 +175,6 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
         );
         return refuse(&why, plan);
     }
-    if !texts.is_empty() {
-        warn!("the restore changes the client access list: {texts}");
-    }
     let is_kept = |old: &SavedKey| {
         let is_it =
             |new: &KeyGrant| old.has_secret_of(new) || (old.key.is_none() && old.name == new.name);
@@ -183,6 +182,12 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     };
     let left_out = saved.iter().filter(|old| added.contains(&old.name) && !is_kept(old));
     let left_out = Vec::from_iter(left_out.map(|old| old.name.as_str()));
+    if let Some(why) = check_additions(plan, &added, &left_out) {
+        return refuse(&why, plan);
+    }
+    if !texts.is_empty() {
+        warn!("the restore changes the client access list: {texts}");
+    }
     if !left_out.is_empty() && !plan.access.is_open() {
         warn!(
             "the restore leaves out the added client keys [{}]. To admit one again, repeat its `hovercraft-ctl clients \
@@ -197,6 +202,32 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
         names.join(", ")
     );
     Ok(())
+}
+
+/// The reason to refuse, if the operator has not chosen among the backup's added keys, or names one that is not admitted.
+fn check_additions(plan: &Plan, added: &[String], left_out: &[&str]) -> Option<String> {
+    if plan.access.is_open() {
+        return None;
+    }
+    let chosen = &plan.restore_added_clients;
+    if let Some(name) = chosen.iter().find(|name| !added.contains(name)) {
+        let added = added.join(", ");
+        return Some(format!("{ADMIT} names {name:?}, but the backup's added keys are [{added}]"));
+    }
+    if let Some(name) = chosen.iter().find(|name| left_out.contains(&name.as_str())) {
+        return Some(format!(
+            "{ADMIT} names {name:?}, but this node lacks the backup's cluster key, or cluster.ron has another key with \
+             that name or ID. Omit the name"
+        ));
+    }
+    (chosen.is_empty() && !left_out.is_empty() && !plan.restore_changed_clients).then(|| {
+        format!(
+            "the backup has keys from `hovercraft-ctl clients add`, and cannot show whether they were revoked later. \
+             If none was, add {ADMIT} {} on all nodes. Otherwise omit the revoked names. If all were revoked, add \
+             {OVERRIDE} instead",
+            left_out.join(",")
+        )
+    })
 }
 
 /// Fails with this reason, unless the node only joins a running cluster.

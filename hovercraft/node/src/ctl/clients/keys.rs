@@ -159,7 +159,7 @@ pub(super) fn revoke(
         return Ok(format!("{}\n", json!({"who": name, "key": id})));
     }
     Ok(format!(
-        "Key {name} ({id}) is revoked. Save a new backup, because `--restore` with an earlier one admits it again.\n\
+        "Key {name} ({id}) is revoked. Save a new backup, because earlier ones do not record that.\n\
          If a cluster.ron lists the key, remove that entry before you delete the key's file. A node needs every \
          listed file when it starts without stored data.\n"
     ))
