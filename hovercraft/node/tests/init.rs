@@ -46,6 +46,26 @@ fn the_printed_commands_start_an_encrypted_cluster() {
 }
 
 #[test]
+fn a_server_keeps_its_command_and_needs_an_image() {
+    let site = nodes(1).create();
+    let init = |options: &str, words: &[&str]| {
+        let mut init = site.command(CTL, "init 10.0.0.1 10.0.0.2 10.0.0.3 --directory");
+        run(init.arg(site.path("new")).args(options.split(' ')).args(words))
+    };
+    init("--service server --ports 80", &[]).exits(2).warns("--command");
+    init("--ports 80 --command", &["nginx"]).exits(2).warns("need --service server");
+    assert!(!site.path("new").exists());
+
+    let words = ["it's", "-g", "daemon \"off\";\n\\ {id} \u{7f}é", "--json", ""];
+    let said = init("--service server --ports 80,443 --command", &words).succeeds();
+    said.prints("server.conf").prints("server start --image").prints("--port 443");
+    let cluster = Cluster::load(&site.path("new/cluster.ron")).unwrap();
+    let server = cluster.groups[0].server.as_ref().unwrap();
+    assert_eq!(server.command, words);
+    assert!(server.needs_image && server.ports == [80, 443]);
+}
+
+#[test]
 fn likely_mistakes_with_dpdk_are_named() {
     let site = nodes(1).create();
     let init = |name: &str, hosts: &str| {

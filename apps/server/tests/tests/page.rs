@@ -52,15 +52,15 @@ impl Machine {
         Self { directory, version, port, nodes }
     }
 
-    /// Replaces the test kit's files by those of `init`, and edits them as the page says.
+    /// Replaces the test kit's files by those of the page's `init`.
     fn start_nodes(&self) {
         let nodes = &self.nodes;
         let hosts = [1, 2, 3].map(|node| nodes.data(node).to_string()).join(" ");
         for name in ["cluster.ron", "cluster.key"] {
             fs::remove_file(nodes.path(name)).unwrap();
         }
-        nodes.ctl(&format!("init {hosts}")).succeeds();
-        nodes.edit(r#"service: "kv","#, &block("ports:").replace("15", &self.version));
+        let init = block("hovercraft-ctl init").replace("db1 db2 db3", &hosts);
+        self.run(&format!("cd {:?}; {init}", nodes.path(""))).succeeds();
         // The nodes share a busy machine.
         let timing = r#"timing: (heartbeat: "50ms", election_min: "2s", election_max: "3s")"#;
         nodes.edit("durability:", &format!("idle: sleep, {timing}, durability:"));
@@ -229,7 +229,7 @@ mod more_servers {
         if !cfg!(target_arch = "x86_64") || !run(&mut shell("unshare -m true")).is_success() {
             return testing::skip("needs root with mount namespaces on x86-64");
         }
-        assert_eq!(PAGE.matches("```sh").count(), 11, "the page has other commands than this test");
+        assert_eq!(PAGE.matches("```sh").count(), 12, "the page has other commands than this test");
         let machine = Machine::new();
         machine.create_old_server();
         machine.start_nodes();

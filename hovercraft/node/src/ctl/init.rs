@@ -5,6 +5,7 @@
 mod dpdk;
 mod hosts;
 pub(super) mod newcomer;
+mod server;
 mod steps;
 
 use std::fs::{self, OpenOptions};
@@ -20,6 +21,7 @@ use serde_json::json;
 use stdio::eprintln;
 
 use self::hosts::Host;
+use self::server::ServerArgs;
 use super::{REFUSED, WRONG, fail, say};
 
 const CONFIG: &str = "cluster.ron";
@@ -43,12 +45,14 @@ pub(super) struct InitArgs {
     /// Where to write the files. It is created if necessary
     #[arg(long, value_name = "DIR", default_value = ".")]
     directory: PathBuf,
-    /// The service that the nodes run: kv, redis, synthetic, or the name of your own
+    /// The service that the nodes run: kv, redis, server, synthetic, or the name of your own
     #[arg(long, value_name = "NAME", default_value = "kv", value_parser = label)]
     service: String,
     /// The cluster's name in logs, metrics and tools
     #[arg(long, value_name = "NAME", default_value = "hovercraft", value_parser = label)]
     name: String,
+    #[command(flatten)]
+    server: ServerArgs,
 }
 
 fn label(text: &str) -> Result<String, &'static str> {
@@ -80,11 +84,7 @@ pub(super) fn run(args: &InitArgs, json: bool) -> u8 {
 }
 
 fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
-    if args.service == "server" {
-        let why = "--service server also needs the server's command. Run init without --service, and then add \
-                   `service: server` and the section `server` to cluster.ron (docs/guide/servers.md)";
-        return Err((WRONG, why.to_owned()));
-    }
+    args.server.check(&args.service).map_err(|why| (WRONG, why))?;
     let parse = if args.dpdk { dpdk::parse } else { hosts::parse };
     let hosts = parse(&args.hosts).map_err(|why| (WRONG, why))?;
     let directory = path::absolute(&args.directory)
@@ -169,7 +169,8 @@ fn new_keys() -> [[u8; 32]; 3] {
 }
 
 /// The text of cluster.ron.
-fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setup) -> String {
+fn config(args: &InitArgs, hosts: &[Host], setup: Setup) -> String {
+    let (InitArgs { name, service, .. }, server) = (args, args.server.section());
     let setting = |host: &Host| host.network.map(|network| network.setting());
     // The group's setting also applies to `lancet --dpdk`, and to members that are added later.
     let is_common = hosts.iter().all(|host| setting(host) == setting(&hosts[0]));
@@ -195,7 +196,7 @@ fn config(InitArgs { name, service, .. }: &InitArgs, hosts: &[Host], setup: Setu
 
   groups: [(
     service: "{service}",
-    durability: disk,
+{server}    durability: disk,
     data_dir: "{data}/{{id}}",
 {common}
     // Clients send a copy of each long request to every node. If the network has multicast, this saves the copies:
@@ -247,7 +248,8 @@ mod tests {
         let dpdk = hosts.starts_with("--dpdk ");
         let hosts = hosts.split(' ').skip(dpdk.into()).map(str::to_owned).collect();
         let (service, name) = ("kv".to_owned(), "orders".to_owned());
-        init(&InitArgs { hosts, dpdk, directory: directory.to_owned(), service, name }, false)
+        let (directory, server) = (directory.to_owned(), ServerArgs::default());
+        init(&InitArgs { hosts, dpdk, directory, service, name, server }, false)
     }
 
     #[test]

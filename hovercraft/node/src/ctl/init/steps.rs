@@ -9,10 +9,11 @@ use hovercraft_engine::program::cli::shell_word;
 use serde::Serialize;
 
 use super::hosts::Host;
+use super::server::{SERVER, ServerArgs};
 use super::{CONFIG, InitArgs, KEY_FILES, Setup};
 
-/// The services of `hovercraft-node` that need no settings.
-const BUNDLED: [&str; 3] = ["kv", "redis", "synthetic"];
+/// The services of `hovercraft-node`.
+const BUNDLED: [&str; 4] = ["kv", "redis", SERVER, "synthetic"];
 
 /// An instruction, and its shell commands.
 #[derive(Debug, Serialize)]
@@ -41,6 +42,9 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
     if !BUNDLED.contains(&service) {
         steps.insert(0, own_program(service, setup, args.dpdk));
     }
+    if service == SERVER && setup != Setup::Local {
+        steps.insert(1, server_drop_in(args.dpdk));
+    }
     let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
     let health = format!("{} health", program("hovercraft-ctl"));
     let forms = "The cluster forms a moment after its last node has started.";
@@ -54,7 +58,38 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
         let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
         steps.push(step(format!("{forms} Try it:"), requests.chain([health])));
     }
+    if service == SERVER {
+        steps.extend(start_server(&args.server, setup));
+    }
     steps
+}
+
+fn server_drop_in(dpdk: bool) -> Step {
+    let unit = if dpdk { "hovercraft-node-dpdk" } else { "hovercraft-node" };
+    let file = format!("/etc/systemd/system/{unit}@.service.d/server.conf");
+    let commands = [
+        format!("sudo install -D -m 644 /usr/share/hovercraft/server.conf {file}"),
+        "sudo systemctl daemon-reload".to_owned(),
+    ];
+    step("On each host, allow the node's unit to run a server:", commands)
+}
+
+fn start_server(server: &ServerArgs, setup: Setup) -> [Step; 2] {
+    let program = |name: &str| match setup {
+        Setup::Local => beside_this_program(name),
+        _ => format!("{name} --config {CONFIG}"),
+    };
+    let (ctl, executable) = (program("hovercraft-ctl"), shell_word(&server.command[0]));
+    let start = [
+        format!("{ctl} server image --output server.image --program {executable}"),
+        format!("{ctl} server start --image server.image"),
+    ];
+    let text = "Start the server from a machine that has its program, cluster.ron and operator.key. If it needs more \
+                files, see docs/guide/servers.md:";
+    let proxy =
+        |port| format!("{} --port {port} --listen 127.0.0.1:{port} &", program("hovercraft-proxy"));
+    let proxies = server.ports.iter().map(proxy);
+    [step(text, start), step("Start a proxy beside each application, with app.key:", proxies)]
 }
 
 /// Where clients can run. A node's own kernel often has no route to the DPDK port.
@@ -141,10 +176,10 @@ fn own_program(service: &str, setup: Setup, dpdk: bool) -> Step {
     step(format!("hovercraft-node has no service {service}. {remedy}."), [])
 }
 
-/// What a joining node needs for a service that is not in [`BUNDLED`].
+/// What a joining node needs for its service.
 fn service_of(cluster: &Cluster, setup: Setup, dpdk: bool) -> Option<Step> {
     match cluster.groups[0].service.as_str() {
-        "server" => Some(step(
+        SERVER => Some(step(
             "Copy any `secret_file` from the members. A server without an image also needs their packages \
              (docs/guide/servers.md).",
             [],
@@ -168,7 +203,7 @@ pub(super) fn join_locally(cluster: &Cluster, text: &str, id: u8) -> Vec<Step> {
     let [file, log] =
         ["ron", "log"].map(|it| quoted(&file.with_file_name(format!("node{id}.{it}"))));
     let service = cluster.groups[0].service.as_str();
-    let is_bundled = service == "server" || BUNDLED.contains(&service);
+    let is_bundled = BUNDLED.contains(&service);
     let program = if is_bundled { &beside_this_program("hovercraft-node") } else { "YOUR_PROGRAM" };
     let start = format!("{program} --udp -- --config {file} --id {id} 2>>{log} &");
     let commands = [with_input(&format!("cat >{file}"), text), start];
