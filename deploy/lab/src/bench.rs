@@ -26,6 +26,7 @@ pub mod dpdk;
 mod etcd_client;
 pub mod failures;
 mod init;
+mod init_nodes;
 mod meter;
 mod options;
 mod quota;

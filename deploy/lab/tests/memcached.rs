@@ -64,3 +64,19 @@ fn the_benchmark_measures_each_system_and_a_checkpoint() {
     }
     assert!(text.contains(" ms per GB"), "{text}");
 }
+
+#[test]
+fn the_benchmark_compares_the_cpu_time_in_the_cluster_of_init() {
+    testing::needs!("memcached");
+    let _alone = alone();
+    let Some(text) = lab("bench-server --init memcached --connections 2 --rounds 1 --seconds 0.1")
+    else {
+        return;
+    };
+    for workload in ["memcached set", "memcached get"] {
+        let row = text.lines().find_map(|line| line.strip_prefix(workload)).unwrap();
+        let figures =
+            Vec::from_iter(row.split_whitespace().map(|word| word.parse::<f64>().unwrap()));
+        assert!(figures.len() == 8 && figures.iter().all(|figure| *figure > 0.0), "{text}");
+    }
+}

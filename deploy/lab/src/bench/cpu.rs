@@ -105,6 +105,13 @@ impl Times {
         [sum(0) / count, sum(1) / count, self.proxy]
     }
 
+    /// The times of the server and the node of the replica that needs the most.
+    pub(super) fn of_busiest_replica(&self) -> [f64; 2] {
+        let total = |[server, node]: &[f64; 2]| server + node;
+        let busiest = self.replicas.iter().max_by(|one, other| total(one).total_cmp(&total(other)));
+        busiest.copied().unwrap_or_default()
+    }
+
     /// The time of the busiest machine, if each replica and the proxy had its own.
     pub(super) fn of_busiest(&self) -> f64 {
         self.replicas.iter().map(|[server, node]| server + node).fold(self.proxy, f64::max)

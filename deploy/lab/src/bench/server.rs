@@ -12,6 +12,8 @@ use crate::{cli, memcached, redis};
 
 #[cfg(feature = "checkpoint-bench")]
 mod pause;
+mod postgresql;
+mod ratios;
 
 /// Each request's name, and its options for `lancet`. Every read is a hit.
 const WORKLOADS: [(&str, &str); 2] =
@@ -37,6 +39,9 @@ pub struct Arguments {
     /// MiB of values in the memcached whose checkpoint pause is measured. 0 skips that measurement.
     #[arg(long, value_name = "MIB", default_value_t = 1_024, value_parser = clap::value_parser!(u16).range(..=3_072))]
     checkpoint: u16,
+    /// Instead compare the CPU time of these servers, plain and in the cluster that `hovercraft-ctl init` writes.
+    #[arg(long, value_name = "SERVER,…", value_delimiter = ',')]
+    init: Vec<ratios::Server>,
 }
 
 impl Arguments {
@@ -74,6 +79,9 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         arguments.cluster.wire.is_none() && plan.faults.is_none(),
         "bench-server uses loopback: omit --wire and --faults"
     );
+    if !arguments.init.is_empty() {
+        return ratios::table(arguments, &plan.node_program);
+    }
     ensure!(
         arguments.checkpoint == 0 || cfg!(feature = "checkpoint-bench"),
         "this program was built without the Cargo feature `checkpoint-bench`. Give --checkpoint 0"

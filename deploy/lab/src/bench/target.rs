@@ -4,6 +4,7 @@
 //! median throughput is reported.
 
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use stdio::eprintln;
 use super::WARM;
 use super::beside::{Members, free};
 use super::cpu::{Sample, Times, family};
+use super::init_nodes::InitNodes;
 use super::quota::Quota;
 use super::round::with_replies;
 use crate::cluster::{Lab, Plan};
@@ -43,6 +45,8 @@ enum Processes {
     Memcached(Owned),
     Redis(Members),
     Replicated(Door, Box<Lab>),
+    /// The cluster that `init` writes.
+    Init(Door, InitNodes),
     /// A cluster of the service `kv`, which needs no proxy.
     Kv(Box<Lab>),
 }
@@ -78,6 +82,16 @@ impl Target {
         })
     }
 
+    /// Starts memcached on an image, in the cluster that `init` writes.
+    pub(super) fn memcached_on_init(node_program: &Path) -> anyhow::Result<Self> {
+        let port = memcached::PORT.to_string();
+        let options = ["--service", memcached::SERVER, "--ports", &port, "--command"];
+        let nodes = InitNodes::start(node_program, &[&options[..], &memcached::COMMAND].concat())?;
+        let proxy = nodes.start_server(&["--program", memcached::COMMAND[0]], None)?;
+        let (address, processes) = (proxy.address, Processes::Init(proxy, nodes));
+        Ok(Self { name: "init", address, protocol: "memcached", processes, cpu_quota: None })
+    }
+
     pub(super) fn redis(name: &'static str, members: Members) -> Self {
         let (address, processes) = (members.leader.into(), Processes::Redis(members));
         Self { name, address, protocol: "resp", processes, cpu_quota: None }
@@ -110,12 +124,12 @@ impl Target {
                 lab.down()
             }
             Processes::Kv(lab) => lab.down(),
-            Processes::Memcached(_) | Processes::Redis(_) => Ok(()),
+            Processes::Memcached(_) | Processes::Redis(_) | Processes::Init(..) => Ok(()),
         }
     }
 
     pub(super) fn is_replicated(&self) -> bool {
-        matches!(self.processes, Processes::Replicated(..) | Processes::Kv(_))
+        matches!(self.processes, Processes::Replicated(..) | Processes::Init(..) | Processes::Kv(_))
     }
 
     /// A load on this target. `workload` has options of `lancet`.
@@ -139,6 +153,7 @@ impl Target {
         Ok(match &self.processes {
             Processes::Memcached(server) => vec![server.0.id()],
             Processes::Redis(all) => all.identities()?.iter().map(|it| it.pid).collect(),
+            Processes::Init(_, nodes) => nodes.pids().collect(),
             Processes::Replicated(_, lab) | Processes::Kv(lab) => {
                 lab.view.state.nodes.iter().map(|(_, node)| node.pid).collect()
             }
@@ -150,7 +165,9 @@ impl Target {
         let members = self.members()?.into_iter();
         match &self.processes {
             Processes::Memcached(_) | Processes::Redis(_) => Sample::of_servers(members),
-            Processes::Replicated(proxy, _) => Sample::of_cluster(members, Some(proxy.pid())),
+            Processes::Replicated(proxy, _) | Processes::Init(proxy, _) => {
+                Sample::of_cluster(members, Some(proxy.pid()))
+            }
             Processes::Kv(_) => Sample::of_cluster(members, None),
         }
     }
