@@ -1,4 +1,4 @@
-//! A directory tree in one read-only file. See docs/operations/server-images.md.
+//! A directory tree in one read-only file. See docs/reference/server-images.md.
 //!
 //! [`Recipe::write`] and [`Image::pack`] write such a file, and [`Image::open`] checks it. [`Image::answer`] then
 //! replaces [`Query::read_host`]. The module `index` describes the format.

@@ -1,4 +1,4 @@
-//! Runs an unmodified server as a deterministic function of its inputs. See docs/internals/runtime.md.
+//! Runs an unmodified server as a deterministic function of its inputs. See docs/reference/server-runtime.md.
 //!
 //! An [`Instance`] is a server inside the runtime of the crate `server-runtime`. Instances with the same [`Program`],
 //! [`Origin`], host files and sequence of steps produce the same outputs, hashes and memory.
@@ -7,6 +7,67 @@
 //! - H1. An [`Error`] is local to this machine. Whatever the server does, including a crash, is a [`Step`].
 //! - H2. The server's processes end with their instance, and with the process that owns it.
 //! - H3. An incomplete checkpoint never appears complete.
+//!
+//! # System calls
+//!
+//! The runtime is a static program without libc, in `apps/server/runtime`. This crate embeds it, starts it, and
+//! exchanges one message with it per step. The runtime loads the server into its own process. A seccomp filter traps
+//! each system call from outside the runtime's address range. At the first trap, the runtime rewrites the call into a
+//! jump if it recognizes the instructions. The runtime's own documentation has its invariants.
+//!
+//! # Processes
+//!
+//! Each process of the server is a real process, and a futex passes the turn between them. Threads are only sets of
+//! registers. A supervisor is the parent of all processes. It ends them if one is killed from outside, or if the node
+//! is gone.
+//!
+//! # Files
+//!
+//! The runtime asks the node for the metadata, content or listing of a path, and waits for the answer within the step.
+//! The node answers from the server's image. The image is replicated state, so the answers follow from the log. Without
+//! an image, the runtime reads the host directly under `server try`, and under a node of release 0.2.0.
+//!
+//! # Undoing a step
+//!
+//! A server that was started under version 3 of the service records each step, so that an abort (design HC29) can undo
+//! it:
+//!
+//! - An inode is copied at its first change. Directories record single names.
+//! - The old bytes of each overwritten or truncated range are kept. Appends and new files need none.
+//! - The content of a removed file is deleted only at the next command.
+//! - Named files with a writable shared mapping are copied whole at the start of each step. A step that begins with
+//!   over 128 KiB of them cannot be undone. Mapping a larger file ends the step.
+//! - Shared memory and /dev/shm need no record, because an abort removes them.
+//!
+//! The node interrupts a step with `SIGUSR2`, which it repeats until the signal meets the server's own code. The
+//! runtime's state is consistent there. Killing only the computing process would not do, because it has written to
+//! shared memory up to a different point on each node.
+//!
+//! # Checkpoints
+//!
+//! Between two steps, each process forks a frozen copy that writes its private pages. The heap and all writable shared
+//! mappings are copied during the pause, so the pause grows with shared memory. Other files are copied in chunks of 64
+//! KiB, and only when the server overwrites them while the checkpoint is being read.
+//!
+//! A checkpoint contains the runtime's program, because the heap fits only that build. It also contains the files that
+//! the server has opened. It therefore restores after an upgrade of the node. The module `format` describes the format.
+//!
+//! # Rules
+//!
+//! A log replay starts the server in the node's current runtime, which must answer as the first one did. The runtime
+//! therefore has three sets of `Rules`:
+//!
+//! - `Original` is for servers that were started before version 3 of the service.
+//! - `Corrected` is for later servers without an image, also in `server try`. Every path is writable.
+//! - `Image` is for servers on an image.
+//!
+//! A server keeps its rules until `hovercraft-ctl server restart`. Once rules are released, any change that a server
+//! can observe needs new ones. That includes the number of clock readings. A test compares the original rules with
+//! digests from the runtime of 0.2.0.
+//!
+//! `deploy/tests/server-guest.sh` tests a replica on another kernel and an emulated CPU. That node is refused, because
+//! its CPU differs. If the other nodes report the same CPU, its output and files stay equal to theirs, also after it
+//! has restored their checkpoint.
 #![forbid(unsafe_code)]
 
 extern crate alloc;

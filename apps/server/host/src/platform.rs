@@ -53,7 +53,7 @@ impl Usage {
 pub enum Rules {
     /// As release 0.2.0 does, with its differences from Linux and without limits. Its logs need them.
     Original,
-    /// As docs/internals/runtime.md describes.
+    /// As docs/reference/server-runtime.md describes.
     #[default]
     Corrected,
     /// Like [`Self::Corrected`], for an [`Origin::image`](crate::Origin::image). Only the data directory and the

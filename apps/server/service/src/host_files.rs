@@ -1,7 +1,22 @@
-//! What only a server without an image needs (docs/operations/server-host-files.md).
+//! What only a server without an image needs (docs/reference/server-host-files.md).
 //!
 //! Such a server reads each host's own files, which are input that the log lacks. `journal` records them for a replay,
 //! and [`crate::host_reads`] lets a proxy compare them between nodes. A server on an image never asks the journal.
+//!
+//! The node answers a query from the first source that has the path:
+//!
+//! 1. its recordings of the same log entry,
+//! 2. the files that the members agreed on, until the new server listens,
+//! 3. the host.
+//!
+//! A proxy that sees a new host hash asks all voters whether they have had it, and holds its frames until a majority
+//! has. With `check: before`, the vote on the frame includes the hash instead.
+//!
+//! A contradicted node denies every question, and salts its output hash, its stamps and its snapshots. A repair ends
+//! that state, and so does the first proxy after a restore.
+//!
+//! The last 16,384 host hashes are replicated state. A change to when the runtime sends queries therefore needs new
+//! `server_host::Rules`.
 
 mod journal;
 mod recordings;

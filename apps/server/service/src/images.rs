@@ -1,6 +1,14 @@
-//! The images in the replicated state: those of the server, and the uploads (docs/internals/runtime.md).
+//! The images in the replicated state: those of the server, and the uploads.
 //!
 //! An image arrives through the log, and is part of each snapshot. Its file in the work directory is only a copy.
+//!
+//! An upload is a sequence of ordinary writes of at most 256 KiB. Each names the image's hash, its size and an offset,
+//! and the reply is the number of stored bytes. A node appends them to a file in `work_dir`, which it does not sync.
+//! The log and the snapshots make the image durable.
+//!
+//! A node hashes the bytes as they come from the log. It can therefore tell a wrong upload, which all nodes discard,
+//! from a fault of its own disk, which stops only that node. It also checks the hash whenever it writes or restores a
+//! snapshot.
 //!
 //! Invariants:
 //! - G1. An image is used only if its file has the hash that names it.

@@ -16,7 +16,7 @@ use crate::cluster::{assert_equal, builder, start_nodes, start_proxies};
 use crate::servers::POSTGRESQL;
 use crate::site::{self, Server, Site, postgresql_directory};
 
-/// The tests that fail, each with a line of its differences. docs/guide/servers.md explains them.
+/// The tests that fail, each with a line of its differences. docs/reference/server-testing.md explains them.
 const EXPECTED: [(&str, &str); 1] =
     [("largeobject", r#"/results/lotest.txt": No such file or directory"#)];
 

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl server`: operates the service `server` (docs/operations/servers.md).
+//! `hovercraft-ctl server`: operates the service `server` (docs/reference/server-operations.md).
 //!
 //! The server and its clients choose the text of its log, so all such text passes through [`printable`].
 

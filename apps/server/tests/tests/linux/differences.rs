@@ -1,4 +1,4 @@
-//! The known differences from Linux. The grammar avoids them, and docs/internals/runtime.md describes them.
+//! The known differences from Linux. The grammar avoids them, and docs/reference/server-runtime.md describes them.
 
 use super::script::Sequence;
 use super::{Interpreter, Kernel, runtime};
@@ -103,7 +103,7 @@ pub(super) fn differ_from_the_host(interpreter: &Interpreter) {
 
 #[test]
 fn the_manual_lists_them_and_the_runtime_has_them() {
-    let page = include_str!("../../../../../docs/internals/runtime.md");
+    let page = include_str!("../../../../../docs/reference/server-runtime.md");
     let section =
         page.split_once("\n## Differences from Linux\n").unwrap().1.split("\n#").next().unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());

@@ -73,7 +73,7 @@ fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
     site.crash_all();
 }
 
-/// Moves a running server of the earlier release to an image, as docs/operations/servers.md describes.
+/// Moves a running server of the earlier release to an image, as docs/reference/upgrade-notes.md describes.
 fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
     site.start_cluster(earlier, "--config outdated.ron");
     (1..=3).for_each(|id| site.replace(id, new));
