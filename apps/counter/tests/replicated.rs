@@ -1,4 +1,4 @@
-//! The service of docs/guide/service.md, replicated: three processes of this crate's binary on loopback.
+//! The service of byte-level-services.md, replicated: three processes of this crate's binary on loopback.
 
 use hovercraft_testkit::TestCluster;
 

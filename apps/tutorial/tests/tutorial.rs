@@ -1,5 +1,5 @@
 //! Checks docs/guide/tutorial.md: its listings are those of this crate and of apps/order-book, and its commands print
-//! what the page shows. Also runs the examples of docs/guide/service.md.
+//! what the page shows. Also runs the examples of docs/reference/byte-level-services.md.
 //!
 //! The page's `cargo` commands are not run. The workspace has already built the programs.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,4 +1,4 @@
-//! Requests, replies and events in CBOR (docs/guide/typed.md, "Other languages").
+//! Requests, replies and events in CBOR (docs/reference/typed-services.md, "Other languages").
 //!
 //! ```text
 //! request            [method, argument, …]

@@ -43,7 +43,7 @@ fn numbers_rise_across_restores_and_a_watch_cannot_continue_a_discarded_history(
     }
 }
 
-/// The procedure in kv.md.
+/// The procedure in key-value-store.md.
 #[test]
 fn a_backup_of_the_empty_store_makes_each_empty_restart_reject_old_numbers() {
     let site = nodes(1).start();

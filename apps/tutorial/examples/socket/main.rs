@@ -1,4 +1,4 @@
-//! A node whose service is another program, in any language. docs/guide/service.md defines the protocol.
+//! A node whose service is another program, in any language. byte-level-services.md defines the protocol.
 //!
 //! `SERVICE_PROGRAM` is the path of that program, such as `tickets.py` in this directory.
 

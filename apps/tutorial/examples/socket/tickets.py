@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The tutorial's ticket service, behind a socket. docs/guide/service.md defines the protocol."""
+"""The tutorial's ticket service, behind a socket. docs/reference/byte-level-services.md defines the protocol."""
 
 import socket
 import struct

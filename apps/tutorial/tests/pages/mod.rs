@@ -1,4 +1,4 @@
-//! The large state of the section on snapshots in docs/guide/service.md.
+//! The large state of the section on snapshots in docs/reference/byte-level-services.md.
 
 mod readme;
 
@@ -60,7 +60,7 @@ fn later_writes_do_not_change_a_snapshot() {
 
 #[test]
 fn the_listing_is_part_of_this_file() {
-    let listings = crate::listings("service.md", "rust");
+    let listings = crate::listings("../reference/byte-level-services.md", "rust");
     let listing = listings.iter().find(|text| text.contains("NextPiece")).unwrap();
     assert!(include_str!("mod.rs").contains(listing), "{listing}");
 }

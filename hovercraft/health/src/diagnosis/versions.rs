@@ -113,14 +113,14 @@ fn machine_notes(analysis: &Analysis<'_>, in_force: &MachineReport) -> Vec<Strin
     if reports().any(|it| it.configure_panicked) {
         notes.push(format!(
             "the service panicked while it applied version {version} and its settings, so its state was not migrated. \
-             See \"Trials of changes\" in docs/guide/state-machines.md"
+             See \"Trials of changes\" in docs/reference/state-machines.md"
         ));
     }
     let last = reports().map(|it| it.change_index).max().unwrap_or_default();
     if let Some(kept) = reports().find(|it| last > 0 && it.undone_index == last) {
         notes.push(format!(
             "the service panicked at the change at index {last}, and keeps version {} and its settings. See \"Trials \
-             of changes\" in docs/guide/state-machines.md",
+             of changes\" in docs/reference/state-machines.md",
             kept.version
         ));
     }

@@ -4,7 +4,7 @@ A restore or an empty restart creates another cluster, in which the same revisio
 else. The C library reports no cluster ID for a session. But a kept-alive session never leaves its cluster, and only one
 cluster accepts a listener's cursor.
 
-Invariants (docs/guide/kv.md, "After a restore or an empty restart"):
+Invariants (docs/reference/key-value-store.md, "After a restore or an empty restart"):
 - C1. All requests go to the cluster of the first session. A later session is used only if, after it has opened,
   the nodes still accept a cursor of that cluster.
 - C2. A forked child sends nothing, so it cannot renew or release its parent's leases.

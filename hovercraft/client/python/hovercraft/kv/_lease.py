@@ -1,6 +1,6 @@
 """A lease that a task keeps alive.
 
-Invariants (docs/guide/kv.md, "Leases" and "Locks"):
+Invariants (docs/reference/key-value-store.md, "Leases" and "Locks"):
 - L1. The time to live counts from the sending of the last confirmed renewal. The store counts from a later time.
 - L2. The lease is lost when only a third of that time remains, and it stays lost.
 - L3. The lease is revoked only after its block has ended.

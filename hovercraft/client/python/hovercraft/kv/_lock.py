@@ -1,6 +1,6 @@
 """A lock with a fencing token.
 
-Invariants (docs/guide/kv.md, "Locks"):
+Invariants (docs/reference/key-value-store.md, "Locks"):
 - K1. Each acquisition has its own lease, because the store cannot tell two users of one lease apart. Revoking that
   lease also undoes a lock request that is still in flight.
 - K2. Only a reply makes the caller the holder. An event just prompts another request, so a lost event is harmless.

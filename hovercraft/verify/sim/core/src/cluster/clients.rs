@@ -30,7 +30,7 @@ impl<W: Workload> Cluster<W> {
         let limits = &self.knobs.limits;
         let longest = limits.plain_window.saturating_sub(limits.packet_life);
         let give_up_after = match habits.mode {
-            // HC7c, as docs/guide/clients.md asks of plain clients: what waits on a node may yet be ordered.
+            // HC7c, as r2p2-clients.md asks: what waits on a node may yet be ordered.
             ClientMode::Plain => {
                 habits.give_up_after.min(longest.saturating_sub(limits.unordered_expiry))
             }
