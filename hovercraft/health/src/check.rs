@@ -103,8 +103,7 @@ checks! {
             remedy: "See [A volume was not mounted](data-directories.md#a-volume-was-not-mounted).",
         }
         Born = "born" {
-            cause: "The node has not [bootstrapped](../operations/operating.md#bootstrapping-a-cluster) or joined a \
-                cluster yet.",
+            cause: "The node has not [bootstrapped](membership.md#bootstrapping-a-cluster) or joined a cluster yet.",
             remedy: "Start all members in the file. Give them the same mode, and the same `--restore` file or none. If \
                 the cluster already runs, [add the node](../operations/operating.md#adding-and-removing-nodes).",
         }
@@ -151,22 +150,21 @@ checks! {
         }
         NicQueue = "nic-queue" {
             cause: "A NIC queue sends or receives nothing.",
-            remedy: "Try the [setting](../operations/nics.md#when-a-nic-does-not-work) that the finding names.",
+            remedy: "Try the [setting](nics.md#when-a-nic-does-not-work) that the finding names.",
         }
         Route = "route" {
             cause: "A DPDK node has no route to a member or a switch, or had none to an admitted client within the \
                 last 30 s. Or its gateway or a running member [does not answer \
-                ARP](../operations/networks.md#next-hops-that-do-not-answer).",
-            remedy: "Correct [`dpdk.prefix` and `dpdk.gateway`](../operations/networks.md#routes-on-dpdk), and restart \
-                the node.",
+                ARP](dpdk-networking.md#next-hops-that-do-not-answer).",
+            remedy: "Correct [`dpdk.prefix` and `dpdk.gateway`](dpdk-networking.md#routes), and restart the node.",
         }
         DuplicateAddress = "duplicate-address" {
             cause: "Another host has claimed the address of a DPDK node within the last 30 s.",
-            remedy: "Give that host [another address](../operations/networks.md#duplicate-addresses).",
+            remedy: "Give that host [another address](dpdk-networking.md#duplicate-addresses).",
         }
         Neighbours = "neighbours" {
             cause: "The node's or the kernel's neighbour table has overflowed within the last 30 s.",
-            remedy: "See [Large subnets](../operations/networks.md#large-subnets).",
+            remedy: "See [Large subnets](dpdk-networking.md#large-subnets).",
         }
         Multicast = "multicast" {
             cause: "Client multicast does not reach the node, or the node uses another multicast address than the \
@@ -177,18 +175,18 @@ checks! {
             cause: "Long packets from another node do not arrive, because a link has an MTU below 1,500 and drops \
                 fragments. A saturated link can have the same effect. That node sends smaller packets meanwhile.",
             remedy: "Reduce the load of a saturated link. Otherwise raise the link's MTU, or [set \
-                `mtu`](../operations/networks.md#mtu) in every cluster.ron.",
+                `mtu`](../operations/networks.md#set-the-mtu) in every cluster.ron.",
         }
         Key = "key" {
             cause: "The node uses another cluster key than the others.",
             remedy: "Finish `keys rotate`, or restart it with the others' key file. It may [need its old \
                 key](manual-procedures.md#a-node-that-has-missed-a-rotation) as the second line. If the others have no \
-                key, see [the first key](../operations/encryption.md#encrypting-a-running-cluster).",
+                key, see [the first key](encryption.md#encrypting-a-running-cluster).",
         }
         Encryption = "encryption" {
             cause: "The node sends clear text to nodes that require encryption, or it requires encryption before the \
                 others use it.",
-            remedy: "Restart it with the [setting](../operations/encryption.md) that the finding names.",
+            remedy: "Restart it with the [setting](encryption.md) that the finding names.",
         }
         HashKey = "hash-key" {
             cause: "The node lacks a cluster key, or has not caught up with a rotation.",
@@ -196,11 +194,11 @@ checks! {
         }
         Release = "release" {
             cause: "The node's release is too old for the rules that the cluster has enabled.",
-            remedy: "[Upgrade it](../operations/operating.md#upgrading) to the release of the other nodes.",
+            remedy: "[Upgrade it](../operations/upgrading.md) to the release of the other nodes.",
         }
         ServiceVersion = "service-version" {
-            cause: "The node's program lacks the [version of the service](../guide/state-machines.md#versions) that is \
-                in force.",
+            cause: "The node's program lacks the [version of the service](state-machines.md#versions) that is in \
+                force.",
             remedy: "Start it with the program that the other members run.",
         }
         Service = "service" {
@@ -213,7 +211,7 @@ checks! {
             remedy: "Read the findings for the other nodes before you restart any node.",
         }
         Room = "room" {
-            cause: "The node is [overloaded](../operations/congestion.md#overload), and refuses requests.",
+            cause: "The node is [overloaded](congestion.md#overload), and refuses requests.",
             remedy: "Reduce the load, or make the service faster. Larger `resources` help only with bursts.",
         }
         Stays = "stays" {
@@ -251,44 +249,44 @@ checks! {
         }
         Entry = "entry" {
             cause: "No majority serves, and the service has been executing one entry for over a second.",
-            remedy: "Wait, [abort a server's entry](../operations/slow-entries.md), or [skip that \
+            remedy: "Wait, [abort a server's entry](server-slow-entries.md), or [skip that \
                 request](../operations/recovery.md#a-request-hangs-or-kills-the-service).",
         }
         Server = "server" {
-            cause: "A [replicated server](../operations/servers.md#status) does not listen on all its ports. It is \
+            cause: "A [replicated server](server-operations.md#status) does not listen on all its ports. It is \
                 starting, or keeps crashing.",
             remedy: "Wait if it is starting. Otherwise read its log in `server status`, correct the cause, and run \
                 `server restart`.",
         }
         Memory = "memory" {
-            cause: "Redis data that cannot be evicted uses 80 % of [`maxmemory`](../guide/redis-memory.md) or more. \
-                Above 100 %, commands that add data get `OOM`.",
+            cause: "Redis data that cannot be evicted uses 80 % of [`maxmemory`](redis-memory.md) or more. Above 100 \
+                %, commands that add data get `OOM`.",
             remedy: "Delete keys or drain queues, raise the limit, or choose a policy that evicts.",
         }
         Resident = "resident" {
             cause: "A node's Redis server occupies more than 32 MiB plus 1.5 times `maxmemory`, and its [accounted \
-                data](../guide/redis-memory.md#what-the-limit-counts) does not explain that.",
-            remedy: "[Upgrade to version 2](../guide/redis-memory.md#upgrading-from-version-1) of the service. To \
-                release fragmented memory, restart one node at a time.",
+                data](redis-memory.md#what-the-limit-counts) does not explain that.",
+            remedy: "[Upgrade to version 2](upgrade-notes.md#the-redis-memory-limit-after-an-upgrade) of the service. \
+                To release fragmented memory, restart one node at a time.",
         }
         Import = "import" {
-            cause: "An [import from another Redis](../guide/redis-migration.md#while-the-cluster-follows) has failed, \
-                or has made no progress for 15 s.",
+            cause: "An [import from another Redis](redis-import-export.md#while-the-cluster-follows) has failed, or \
+                has made no progress for 15 s.",
             remedy: "Remove the cause and run `hovercraft-redis --follow` again, or end the import with \
                 `--stop-following`. An incomplete copy needs `--allow-incomplete`.",
         }
         Proxy = "proxy" {
             cause: "A Redis proxy refuses all clients with `DENIED`, because the cluster has [lost its \
-                users](../guide/redis-users.md#when-the-cluster-loses-its-users).",
-            remedy: "[Replace the users](../guide/redis-users.md#regaining-access) through another proxy.",
+                users](redis-users.md#when-the-cluster-loses-its-users).",
+            remedy: "[Replace the users](redis-users.md#regaining-access) through another proxy.",
         }
         Aggregator = "aggregator" {
-            cause: "The leader replicates directly, because its \
-                [aggregator](../operations/switch.md#aggregator-failure) keeps failing.",
+            cause: "The leader replicates directly, because its [aggregator](switches.md#aggregator-failure) keeps \
+                failing.",
             remedy: "Start the switch, or write its tables.",
         }
         Middlebox = "middlebox" {
-            cause: "Clients report that they [bypass the middlebox](../operations/switch.md#middlebox-failure).",
+            cause: "Clients report that they [bypass the middlebox](switches.md#middlebox-failure).",
             remedy: "Start the switch, or write its tables. Check that the network passes its packets.",
         }
         Address = "address" {
@@ -299,7 +297,7 @@ checks! {
         }
         Certificate = "certificate" {
             cause: "A member's certificate of `admin_tls` is invalid, has expired, or expires soon.",
-            remedy: "[Renew it](../operations/admin-tls.md#renewal).",
+            remedy: "[Renew it](admin-tls.md#renewal).",
         }
         Number = "number" {
             cause: "Two nodes have the same ID. The finding names both addresses.",
@@ -314,8 +312,7 @@ checks! {
             remedy: "See [States differ](../operations/recovery.md#states-differ).",
         }
         UndoneChange = "undone-change" {
-            cause: "A member's snapshot does not cover an [undone \
-                change](../guide/state-machines.md#trials-of-changes) yet.",
+            cause: "A member's snapshot does not cover an [undone change](state-machines.md#trials-of-changes) yet.",
             remedy: "Wait, and keep its program until then.",
         }
         SplitChange = "split-change" {

@@ -1,4 +1,4 @@
-//! The deterministic runtime for unmodified servers. See docs/internals/runtime.md.
+//! The deterministic runtime for unmodified servers. See docs/reference/server-runtime.md.
 //!
 //! It is a static program without libc. It loads a server into its own process, intercepts the server's system calls,
 //! and answers them from the state in `kernel::Kernel`. That state lives in a heap that all the server's processes
