@@ -2,6 +2,9 @@
 //! same definitions that read their command lines.
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod reference;
+
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
