@@ -15,13 +15,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - only: full-*,typed-*,p4-record,html
+          - only: full-*,typed-*,p4-record,book,html
           - only: search-*
           - only: sanitize-*,libfuzzer*,bpf-planted
           - only: quickstart*
           - only: cargo-test*
           - only: minimal-debian-*
-          - only: lab-*,wheel,redis-*,postgresql-suite,release-instructions
+          - only: lab-*,wheel,redis-*,postgresql-*,release-instructions
           - only: ops-*,soak
           - only: chaos-*
           - only: nics-*,debian13

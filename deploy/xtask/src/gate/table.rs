@@ -96,6 +96,7 @@ pub(super) const STEPS: &[Step] = &[
     long("cargo-test-sim", "workspace_tests sim").after("cargo-test-build"),
     long("cargo-test-crates", "test_without_programs hovercraft-c hovercraft-proxy").after("cargo-test-build"),
     long("p4-record", "deploy/p4-record.sh check"),
+    long("book", "from_conda mdbook 0.5.2; from_conda lychee 0.23.0; deploy/book.sh").only_with(&[CONDA]),
     long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
 
     long("search-tests", "in_full keeping_memory nextest proof -P background").after("build-proofs"),
@@ -141,6 +142,8 @@ pub(super) const STEPS: &[Step] = &[
     release("ops-restart", r#"deploy/tests/restart.sh 1024 32 "$RELEASE""#).only_with(&[DPDK]),
     release("wheel", r#"deploy/tests/wheel.sh "$RELEASE""#).only_with(&[PYTHON]),
     release("redis-clients", r#"deploy/tests/redis-clients.sh "$RELEASE""#).only_with(&[PYTHON]).programs("redis-server"),
+    release("postgresql-benchmark", r#""$RELEASE/hovercraft-lab" bench-server --init postgresql --connections 4 --rounds 1"#)
+        .only_with(&[X86]).programs("pg_ctlcluster:postgresql"),
     release("postgresql-suite", "HOVERCRAFT_PROGRAMS=$RELEASE nextest debug -P background --run-ignored only -E 'test(postgresql_suite::)'")
         .after("build build-release").only_with(&[X86]).programs("pg_ctlcluster:postgresql bzip2"),
     release("redis-suite-1", "redis_suite 1 3").programs("redis-server tclsh:tcl"),
@@ -223,7 +226,7 @@ const GUEST: &[Condition] = &[ROOT, X86, DPDK];
 const BMV2: Condition =
     ("hash p4c-bm2-ss simple_switch simple_switch_CLI", "p4c-bm2-ss and BMv2 are not on PATH");
 const TOFINO: Condition = ("hash p4c-barefoot bfas", "p4c-barefoot and bfas are not on PATH");
-const CONDA: Condition = ("hash micromamba", "needs micromamba to install the server");
+const CONDA: Condition = ("hash micromamba", "needs micromamba to install its programs");
 const ACTIONLINT: Condition =
     ("from_conda actionlint 1.7.12", "needs actionlint, or micromamba to install it");
 
