@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs every benchmark on this machine, and packs the results for publishing. `deploy/benchmark.sh --help` lists the options.
+# Runs every benchmark on this machine, and packs the results for publishing. With --publish, it measures the
+# figures of the documentation instead. `deploy/benchmark.sh --help` lists the options.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 . "$here/packages.sh"

@@ -1,9 +1,11 @@
 //! The program behind `deploy/benchmark.sh`: runs the benchmarks, describes the machine, and packs an anonymous archive.
+//! With `--publish` it measures the figures of the documentation instead.
 #![forbid(unsafe_code)]
 
 mod clean;
 mod cluster;
 mod machine;
+mod publish;
 mod steps;
 
 use std::net::Ipv4Addr;
@@ -29,9 +31,14 @@ A step that cannot run is listed as skipped, with the reason. The archive also i
 
 Host names, user names, MAC addresses and IP addresses are removed. Review the archive before you publish it.
 
-Exit status: 0 every step ran or was skipped, 1 a step failed or no archive was written, 2 invalid command line.
+--publish needs root, two idle cores, DPDK, nft, etcd, redis-server, memcached and PostgreSQL. It skips nothing, and
+changes no file if a measurement fails.
+
+Exit status: 0 every step ran or was skipped, 1 a step failed or nothing was written, 2 invalid command line.
 
 The procedure for several machines has never been run, and neither has DPDK on a physical NIC.";
+
+const NOT_WITH_PUBLISH: [&str; 5] = ["quick", "steps", "output", "add", "hosts"];
 
 /// Runs every benchmark on this machine, and packs results, versions and hardware details into an archive for publishing.
 #[derive(Parser)]
@@ -49,6 +56,13 @@ struct Options {
     /// Skip the build, and use the programs in the target directory
     #[arg(long)]
     built: bool,
+    /// Write no archive. Measure the figures of the documentation into docs/results.json, and regenerate its tables and
+    /// its plot
+    #[arg(long, conflicts_with_all = NOT_WITH_PUBLISH)]
+    publish: bool,
+    /// Only regenerate the tables and the plot from docs/results.json, for the tests
+    #[arg(long, hide = true, conflicts_with = "publish", conflicts_with_all = NOT_WITH_PUBLISH)]
+    pages: bool,
     /// Include a result measured elsewhere, such as lancet's --json. May be repeated
     #[arg(long, value_name = "FILE", value_parser = existing_file)]
     add: Vec<PathBuf>,
@@ -82,6 +96,8 @@ fn main() -> ExitCode {
     stdio::run(options, 2, |options| {
         let result = match &options.port {
             Some(port) => cluster::write(&options, port),
+            None if options.publish => publish::run(&options),
+            None if options.pages => publish::regenerate(),
             None => archive(&options),
         };
         result.map_or_else(
@@ -107,6 +123,12 @@ fn output_of(line: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+fn enter_checkout() -> Result<()> {
+    let checkout =
+        env::var_os("CHECKOUT").context("start this program with deploy/benchmark.sh")?;
+    Ok(env::set_current_dir(checkout)?)
+}
+
 fn archive(options: &Options) -> Result<()> {
     let date = output_of("date -u +%Y-%m-%dT%H-%M-%SZ").context("cannot run `date`")?;
     let default = format!("hovercraft-benchmark-{date}.tar.gz").into();
@@ -115,9 +137,7 @@ fn archive(options: &Options) -> Result<()> {
     let (root, work) = (&Root::new(absolute(&options.root)?), tempfile::tempdir()?);
     let pack = work.path().join("hovercraft-benchmark");
     fs::create_dir_all(pack.join("results"))?;
-    let checkout =
-        env::var_os("CHECKOUT").context("start this program with deploy/benchmark.sh")?;
-    env::set_current_dir(checkout)?;
+    enter_checkout()?;
 
     let mut runner = Runner::new(options, &pack)?;
     runner.build()?;

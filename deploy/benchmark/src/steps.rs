@@ -103,7 +103,7 @@ pub(crate) fn target_directory() -> String {
     env::var("CARGO_TARGET_DIR").ok().filter(|it| !it.is_empty()).unwrap_or("target".to_owned())
 }
 
-fn has_dpdk() -> bool {
+pub(crate) fn has_dpdk() -> bool {
     output_of("pkg-config --atleast-version=22.11 libdpdk").is_some()
 }
 
@@ -153,7 +153,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Appends a command's output to `results/NAME.txt`. Returns why it has failed, and then shows the end of that file.
-    fn execute(&self, name: &str, words: &[&str]) -> Result<Option<String>> {
+    pub(crate) fn execute(&self, name: &str, words: &[&str]) -> Result<Option<String>> {
         let path = self.pack.join(format!("results/{name}.txt"));
         let log = File::options().create(true).append(true).open(&path)?;
         let mut command = command(words.iter().copied());
@@ -172,10 +172,6 @@ impl<'a> Runner<'a> {
 
     /// Builds the programs as users do, so that the times of the steps do not include that.
     pub(crate) fn build(&self) -> Result<()> {
-        if self.options.built || self.programs.is_some() {
-            return Ok(());
-        }
-        eprintln!("building");
         let mut builds = Vec::new();
         if self.wants("operations") || self.wants("end-to-end") {
             let features = if has_dpdk() { "--features hovercraft-node/dpdk " } else { "" };
@@ -186,6 +182,15 @@ impl<'a> Runner<'a> {
         // That step may be skipped.
         let benches = benches.filter(|it| it.name != "packets-dpdk");
         builds.extend(benches.map(|it| format!("cargo bench --no-run --locked {}", it.program)));
+        self.build_with(&builds)
+    }
+
+    /// Runs these command lines, unless the programs are already built.
+    pub(crate) fn build_with(&self, builds: &[String]) -> Result<()> {
+        if self.options.built || self.programs.is_some() {
+            return Ok(());
+        }
+        eprintln!("building");
         for line in builds {
             let failure = self.execute("build", &Vec::from_iter(line.split(' ')))?;
             ensure!(failure.is_none(), "the build failed: {}", failure.unwrap_or_default());

@@ -1,6 +1,8 @@
 //! Runs the program with mocks of Cargo and the benchmarks, on the mock machine of `deploy/testing/tree.sh`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod publish;
+
 use std::fs;
 use std::process::Command;
 
@@ -54,16 +56,20 @@ impl Machine {
         self.0.path().join("out.tar.gz").exists()
     }
 
-    /// Runs the program. `fault` selects a behavior of mock.sh.
-    fn benchmark(&self, fault: &str, line: &str) -> Output {
+    /// The program. `fault` selects a behavior of mock.sh.
+    fn command(&self, fault: &str) -> Command {
         let (root, path) = (self.0.path(), std::env::var("PATH").unwrap());
-        let _ = fs::remove_file(root.join("out.tar.gz"));
         let mut command = Command::new(env!("CARGO_BIN_EXE_benchmark-archive"));
         command.env("CHECKOUT", concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-        command.args(["--root", ".", "--output", "out.tar.gz"]).args(line.split(' '));
         command.envs([("HOME", "/home/jane"), ("HOSTNAME", "bastion"), ("FAULT", fault)]);
         command.env("PATH", format!("{}/bin:{path}", root.display())).env("CARGO_TARGET_DIR", root);
-        run(command.env_remove("HOVERCRAFT_PROGRAMS").current_dir(root))
+        command.env_remove("HOVERCRAFT_PROGRAMS").current_dir(root).args(["--root", "."]);
+        command
+    }
+
+    fn benchmark(&self, fault: &str, line: &str) -> Output {
+        let _ = fs::remove_file(self.0.path().join("out.tar.gz"));
+        run(self.command(fault).args(["--output", "out.tar.gz"]).args(line.split(' ')))
     }
 
     /// The contents of a file in the archive, or of all files if the name is empty.
