@@ -420,7 +420,7 @@ fn load(arguments: &LoadArguments) -> Result<bool> {
         println!("{}: {}\n", study.bound, if study.holds { "holds" } else { "DOES NOT HOLD" });
     }
     println!(
-        "{}(of the run in docs/reference/redis-performance.md; --redis takes another)",
+        "{}(of a recorded run of `hovercraft-lab bench-redis`; --redis takes another)",
         redis::table(redis::MEASURED)?
     );
     if let Some(path) = &arguments.json {

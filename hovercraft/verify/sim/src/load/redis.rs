@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-/// The run that docs/reference/redis-performance.md shows.
+/// A recorded run of `bench-redis`. docs/reference/redis-performance.md has the method.
 pub const MEASURED: &str = include_str!("redis.json");
 
 #[derive(Debug, Deserialize)]
