@@ -48,8 +48,11 @@ struct Measurement {
 
 const CLOSED_LOOP: Report = Report::Json("mode open rate p50_us p99_us cpu_us_per_op");
 
+const SERVER: Report =
+    Report::Table("connections plain_rate rate plain_us server_us node_us proxy_us ratio");
+
 /// Together they must take at most nine minutes on two idle cores.
-const MEASUREMENTS: [Measurement; 7] = [
+const MEASUREMENTS: [Measurement; 8] = [
     Measurement {
         name: "memory",
         arguments: "bench --where loopback --modes raft,hovercraft --beside redis,etcd --clients 64 \
@@ -83,11 +86,15 @@ const MEASUREMENTS: [Measurement; 7] = [
         report: Report::Json("system connections pipeline rate p50_us p99_us"),
     },
     Measurement {
-        name: "servers",
-        arguments: "bench-server --init memcached,postgresql --connections 1,8,64 --seconds 0.5",
-        report: Report::Table(
-            "connections plain_rate rate plain_us server_us node_us proxy_us ratio",
-        ),
+        name: "memcached",
+        arguments: "bench-server --init memcached --connections 1,8,64 --seconds 0.5",
+        report: SERVER,
+    },
+    // A round of pgbench includes opening its connections, which would dominate a short one.
+    Measurement {
+        name: "postgresql",
+        arguments: "bench-server --init postgresql --connections 1,8,64 --rounds 1 --seconds 5",
+        report: SERVER,
     },
 ];
 

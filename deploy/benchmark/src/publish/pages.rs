@@ -90,13 +90,14 @@ fn latencies(row: Row<'_>) -> Result<String> {
     Ok(format!("{} · {}", figure(row, "p50_us", 1.0)?, figure(row, "p99_us", 1.0)?))
 }
 
-/// A table whose first column has labels, followed by the command that measured it.
-fn table(results: &Results, name: &str, headings: &str, rows: &[Vec<String>]) -> Result<String> {
+/// A table whose first column has labels, followed by the commands of the measurements `names`.
+fn table(results: &Results, names: &str, headings: &str, rows: &[Vec<String>]) -> Result<String> {
     let rule = "---:|".repeat(headings.matches('|').count());
     let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | ")).replace("|  |", "| |");
     let rows = Vec::from_iter(rows.iter().map(line)).concat();
-    let command = results.text(&format!("measurements/{name}/command"))?;
-    Ok(format!("| {headings} |\n|---|{rule}\n{rows}\n```sh\n{command}\n```\n"))
+    let command = |name| results.text(&format!("measurements/{name}/command"));
+    let commands = names.split(' ').map(command).collect::<Result<Vec<_>>>()?.join("\n");
+    Ok(format!("| {headings} |\n|---|{rule}\n{rows}\n```sh\n{commands}\n```\n"))
 }
 
 fn labelled(label: &str, cells: impl IntoIterator<Item = Result<String>>) -> Result<Vec<String>> {
@@ -263,13 +264,14 @@ fn redis(results: &Results) -> Result<String> {
 fn servers(results: &Results) -> Result<String> {
     let mut rows = Vec::new();
     for workload in ["memcached set", "memcached get", "pgbench TPC-B", "pgbench select"] {
+        let name = if workload.starts_with("pgbench") { "postgresql" } else { "memcached" };
         let of = |connections| {
-            let row = results
-                .row("servers", &json!({"workload": workload, "connections": connections}))?;
+            let row =
+                results.row(name, &json!({"workload": workload, "connections": connections}))?;
             let [rate, plain] = [figure(row, "rate", 1e3)?, figure(row, "plain_rate", 1e3)?];
             Ok(format!("**{}** · {rate} · {plain}", figure(row, "ratio", 1.0)?))
         };
         rows.push(labelled(workload, [1, 8, 64].map(of))?);
     }
-    table(results, "servers", "workload | 1 connection | 8 | 64", &rows)
+    table(results, "memcached postgresql", "workload | 1 connection | 8 | 64", &rows)
 }

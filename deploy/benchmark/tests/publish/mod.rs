@@ -150,7 +150,7 @@ fn p1_an_incomplete_run_changes_no_file() {
         assert_eq!(contents(machine.0.path()), before, "{message}");
     };
     let machine = Machine::with_lab();
-    fails(&machine, "bench-server", "the measurement servers failed: exit status 101");
+    fails(&machine, "bench-server", "the measurement memcached failed: exit status 101");
     fails(&machine, "build", "the build failed");
     fails(&machine, "no-dpdk", "needs these Debian packages: libdpdk-dev");
     fails(&machine, "--net", "Run it as root");
