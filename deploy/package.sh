@@ -163,7 +163,7 @@ stage() {
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
     put 644 "$target/copyright" "$root/usr/share/doc/hovercraft/copyright"
     # The same layout as in the repository, so that links and the paths in error messages are valid.
-    for page in ./*.md LICENSE-MIT LICENSE-APACHE docs/*.md docs/*/*.md; do
+    for page in ./*.md LICENSE-MIT LICENSE-APACHE docs/*.md docs/results.* docs/*/*.md; do
         put 644 "$page" "$root/usr/share/doc/hovercraft/$page"
     done
 }

@@ -103,6 +103,19 @@ impl Machine {
 }
 
 #[test]
+fn p2_the_pages_show_the_committed_results() {
+    let machine = Machine::with_pages();
+    let is_rewrite = std::env::var_os("REWRITE").is_some();
+    let checkout = if is_rewrite { CHECKOUT.as_ref() } else { machine.0.path() };
+    run(machine.command("").env("CHECKOUT", checkout).arg("--pages")).succeeds();
+    let (committed, right) = (contents(CHECKOUT.as_ref()), contents(checkout));
+    for ((file, committed), right) in FILES.iter().zip(&committed).zip(&right) {
+        assert_eq!(committed, right, "REWRITE=1 regenerates {file}");
+    }
+    assert!(right[3].len() < 20_000, "the plot has {} bytes", right[3].len());
+}
+
+#[test]
 fn the_results_reach_the_file_and_the_pages() {
     let machine = Machine::with_lab();
     machine.publish("").succeeds();
