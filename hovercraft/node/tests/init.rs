@@ -1,6 +1,6 @@
 //! The commands that `hovercraft-ctl init` prints for a cluster on one machine.
 
-use hovercraft_config::Cluster;
+use hovercraft_config::{Cluster, Idle};
 
 use crate::support::*;
 
@@ -63,6 +63,7 @@ fn a_server_keeps_its_command_and_needs_an_image() {
     let server = cluster.groups[0].server.as_ref().unwrap();
     assert_eq!(server.command, words);
     assert!(server.needs_image && server.ports == [80, 443]);
+    assert_eq!(cluster.groups[0].node.idle, Idle::Sleep);
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn new_keys() -> [[u8; 32]; 3] {
 
 /// The text of cluster.ron.
 fn config(args: &InitArgs, hosts: &[Host], setup: Setup) -> String {
-    let (InitArgs { name, service, .. }, server) = (args, args.server.section());
+    let (InitArgs { name, service, .. }, server) = (args, args.server.section(args.dpdk));
     let setting = |host: &Host| host.network.map(|network| network.setting());
     // The group's setting also applies to `lancet --dpdk`, and to members that are added later.
     let is_common = hosts.iter().all(|host| setting(host) == setting(&hosts[0]));

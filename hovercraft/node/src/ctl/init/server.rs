@@ -6,6 +6,12 @@ pub(super) const SERVER: &str = "server";
 const EXAMPLE: &str =
     "hovercraft-ctl init HOST… --service server --ports 11211 --command memcached -p 11211";
 
+/// Polling after each entry costs a node about as much CPU time as the server needs for the entry.
+const SLEEP: &str =
+    "    // Leaves the CPU to the server. With cores to spare, `auto` polls and answers sooner.
+    idle: sleep,
+";
+
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct ServerArgs {
     /// With --service server: the TCP ports on which the server listens
@@ -33,12 +39,13 @@ impl ServerArgs {
     }
 
     /// The lines of cluster.ron. They are empty for another service.
-    pub(super) fn section(&self) -> String {
+    pub(super) fn section(&self, is_dpdk: bool) -> String {
         let Self { ports, command } = self;
         if command.is_empty() {
             return String::new();
         }
+        let idle = if is_dpdk { "" } else { SLEEP };
         // RON and Rust have the same escapes.
-        format!("    server: (command: {command:?}, ports: {ports:?}, needs_image: true),\n")
+        format!("    server: (command: {command:?}, ports: {ports:?}, needs_image: true),\n{idle}")
     }
 }
