@@ -269,7 +269,10 @@ fn servers(results: &Results) -> Result<String> {
             let row =
                 results.row(name, &json!({"workload": workload, "connections": connections}))?;
             let [rate, plain] = [figure(row, "rate", 1e3)?, figure(row, "plain_rate", 1e3)?];
-            Ok(format!("**{}** · {rate} · {plain}", figure(row, "ratio", 1.0)?))
+            let plain_us = row.number("plain_us")?;
+            let [member, server] =
+                [figure(row, "ratio", 1.0)?, figure(row, "server_us", plain_us)?];
+            Ok(format!("**{member}** ({server}) · {rate} · {plain}"))
         };
         rows.push(labelled(workload, [1, 8, 64].map(of))?);
     }

@@ -126,7 +126,7 @@ fn the_results_reach_the_file_and_the_pages() {
         "| DPDK echo | 10.0 µs | 2,560,000 | 50 % | 0.440 µs |",
         "| leader killed: write gap | 3.25 ms | 1,190 ms |",
         "| lock hand-overs/s, four clients | 4,250 | 40.0 |",
-        "| pgbench select | **1.50** · 1.00 · 2.00 | **1.50** · 1.00 · 2.00 | **1.50** · 1.00 · 2.00 |",
+        "| pgbench select | **1.50** (0.800) · 1.00 · 2.00 | **1.50** (0.800) · 1.00 · 2.00 | **1.50** (0.800) · 1.00 · 2.00 |",
         "hovercraft-lab bench-watch --seconds 0.5 --name publish",
     ] {
         assert!(page.lines().any(|it| it == line), "{line} is not in {page}");

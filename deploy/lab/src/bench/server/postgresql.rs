@@ -1,6 +1,7 @@
 //! Runs pgbench against a plain PostgreSQL, and against a copy of it in the cluster that `init` writes.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
@@ -160,7 +161,7 @@ impl Pair {
     ) -> anyhow::Result<Cost> {
         // The first process takes the place of the node.
         let sample = || Sample::of_cluster([self.plain.0.0.id()].into_iter(), None);
-        measure(&mut self.pgbench(self.plain_at, script, connections, seconds), sample)
+        measure(self.pgbench(self.plain_at, script, connections), seconds, sample)
     }
 
     pub(super) fn measure_cluster(
@@ -170,32 +171,57 @@ impl Pair {
         seconds: f64,
     ) -> anyhow::Result<Cost> {
         let sample = || Sample::of_cluster(self.nodes.pids(), Some(self.proxy.pid()));
-        measure(&mut self.pgbench(self.proxy.address, script, connections, seconds), sample)
+        measure(self.pgbench(self.proxy.address, script, connections), seconds, sample)
     }
 
-    fn pgbench(&self, at: SocketAddr, script: &str, connections: u16, seconds: f64) -> Command {
+    fn pgbench(&self, at: SocketAddr, script: &str, connections: u16) -> Command {
         let mut pgbench = self.installation.client("pgbench", at);
         pgbench.args(["--no-vacuum", "--builtin", script, "--client", &connections.to_string()]);
-        pgbench.args(["--time", &seconds.ceil().to_string()]);
         pgbench
     }
 }
 
+/// Measures from pgbench's first report of progress, so that opening the connections does not count.
 fn measure(
-    pgbench: &mut Command,
+    mut pgbench: Command,
+    seconds: f64,
     sample: impl Fn() -> anyhow::Result<Sample>,
 ) -> anyhow::Result<Cost> {
-    wait::check_interrupt()?;
-    let before = sample()?;
-    let report = output(pgbench)?;
-    let after = sample()?;
-    let word_after = |label: &str| {
-        let word = report.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
-        word.with_context(|| format!("pgbench's report lacks {label:?}: {report}"))
+    let limit = (seconds.ceil() + PATIENCE.as_secs_f64()).to_string();
+    pgbench.args(["--progress", "1", "--time", &limit]);
+    ffi::prepare(pgbench.stdout(Stdio::null()).stderr(Stdio::piped()), None, true);
+    let mut pgbench = Owned(spawn(&mut pgbench)?);
+    let mut lines = BufReader::new(pgbench.0.stderr.take().context("pgbench has no pipe")?).lines();
+    let mut next = || {
+        wait::check_interrupt()?;
+        let line = lines.next().context("pgbench has ended early")??;
+        Progress::parse(&line).with_context(|| format!("pgbench failed: {line}"))
     };
-    let transactions: u64 = word_after("transactions actually processed:")?.parse()?;
-    ensure!(transactions > 0, "pgbench completed no transaction. Raise --seconds");
-    Ok(Cost { rate: word_after("tps =")?.parse()?, cpu: after.per_request(&before, transactions) })
+    let (start, before) = (next()?.seconds, sample()?);
+    let (mut end, mut transactions) = (start, 0.0);
+    while end - start < seconds || transactions < 1.0 {
+        let progress = next()?;
+        transactions += progress.rate * (progress.seconds - end);
+        end = progress.seconds;
+    }
+    let cpu = sample()?.per_request(&before, transactions.round() as u64);
+    Ok(Cost { rate: transactions / (end - start), cpu })
+}
+
+/// A line such as `progress: 2.0 s, 412.5 tps, lat 19.3 ms stddev 4.1`.
+struct Progress {
+    /// The time since the start.
+    seconds: f64,
+    /// The transactions per second since the previous line.
+    rate: f64,
+}
+
+impl Progress {
+    fn parse(line: &str) -> Option<Self> {
+        let (seconds, rest) = line.strip_prefix("progress: ")?.split_once(" s, ")?;
+        let (rate, _) = rest.split_once(" tps")?;
+        Some(Self { seconds: seconds.parse().ok()?, rate: rate.parse().ok()? })
+    }
 }
 
 fn output(command: &mut Command) -> anyhow::Result<String> {
