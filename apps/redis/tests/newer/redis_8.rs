@@ -6,6 +6,7 @@ use super::{assert_account_is_exact, begin, rdb_file, used_memory};
 use crate::commands::Draw;
 use crate::migration::support::{Standalone, Target};
 use crate::replicas::Log;
+use crate::servers::Plain;
 use crate::support::{Running, server};
 
 const DELIVERED: &str = "xadd s 1 f v; xgroup create s g 0; xreadgroup group g dead streams s >";
@@ -62,7 +63,8 @@ fn a_client_of_a_proxy_claims_the_entry_of_a_dead_consumer() {
 #[ignore = "needs Redis 8.8"]
 fn the_account_of_memory_follows_arrays() {
     const CHANGES: &str = "arset a@ # ^ ^% %|armset a@ % ^ 0# ^% # ^|ardel a@ # # %|ardelrange a@ % # # %|arinsert a@ ^ ^%|\
-        arring a@ 9 ^ ^%|arring a@ # ^ ^ ^%|arring r 5 ^%|arseek a@ #|copy a@ a@ replace|rename a@ a@|arset a@ 18446744073709551614 ^";
+        arring a@ 9 ^ ^%|arring a@ # ^ ^ ^%|arring r 5 ^%|arseek a@ #|copy a@ a@ replace|rename a@ a@|arset a@ 18446744073709551614 ^|\
+        arset a@ 409% ^ ^ ^ ^|armset a@ #000 ^ 838860% ^ #0000000 ^|ardelrange a@ #00 #000000|ardel a@ 409% 18446744073709551615";
     let (mut draw, (mut log, [mut redis, mut restored])) =
         (Draw::seeds().next().unwrap(), begin(3));
     log.write(&mut redis, 0, "config set maxmemory 1gb");
@@ -82,6 +84,29 @@ fn the_account_of_memory_follows_arrays() {
         log.write(&mut redis, 0, "eval return~redis.call('arinfo','r') 0")
             .contains("another reply")
     );
+}
+
+#[test]
+#[ignore = "needs Redis 8.8"]
+fn a_sparse_array_counts_about_as_much_as_the_server_allocates() {
+    let plain = Plain::start();
+    let mut client = plain.client();
+    for step in [1, 300, 4_096, 1_000_003, 1_u64 << 40] {
+        let (mut log, [mut redis]) = begin(3);
+        log.write(&mut redis, 0, "config set maxmemory 1gb");
+        let before = used_memory(&mut log, &mut redis);
+        for element in 0..300 {
+            let command = format!("arset a{step} {} {}", element * step, "v".repeat(20));
+            assert_eq!(log.write(&mut redis, 0, &command), client.ask(&command));
+        }
+        let counted = used_memory(&mut log, &mut redis) - before;
+        let usage = client.ask(&format!("memory usage a{step} samples 0"));
+        let allocated: u64 = usage[1..].parse().unwrap();
+        assert!(
+            (allocated / 2..2 * allocated).contains(&counted),
+            "{step}: {counted}, {allocated}"
+        );
+    }
 }
 
 #[test]

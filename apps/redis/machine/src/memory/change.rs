@@ -4,7 +4,7 @@
 //! [`refresh`] applies that to the record. A key that changed in any other way is measured in full.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use super::ledger::Ledger;
 use super::size::{FIRST_PAGE, Kind, Record, Tally, next_page, share};
@@ -23,6 +23,8 @@ pub(super) enum Change {
     Elements(Tally),
     /// It changes only what this command reads, which had this many bytes before.
     Within(Vec<Bytes>, u64),
+    /// It changes only these indexes of an array, which had this many bytes before.
+    Indexes(Vec<RangeInclusive<u64>>, u64),
     /// It removes elements with this many bytes.
     Loss(u64),
     /// It may delete these entries of a stream, and change its consumer groups.
@@ -229,7 +231,7 @@ fn members<'a>(
     if tally.is_uniform() { Change::Elements(tally) } else { within(server, read, key, members) }
 }
 
-pub(super) fn within<'a>(
+fn within<'a>(
     server: &Server,
     read: &[u8],
     key: &[u8],
@@ -373,6 +375,7 @@ pub(super) fn refresh(
             (Tally::default(), share(tally.bytes, before - len, tally.count))
         }
         Some(Change::Within(words, lost)) => (read_named(server, words), *lost),
+        Some(Change::Indexes(ranges, lost)) => (arrays::measure_in(server, name, ranges), *lost),
         Some(Change::Loss(lost)) => (Tally::default(), *lost),
         Some(Change::Most) => (measure(server, name, kind, len), old.bytes),
         _ => {

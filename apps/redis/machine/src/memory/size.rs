@@ -245,7 +245,8 @@ impl Record {
             (Kind::SortedSet, true) => 768 + padded(self.bytes) + count * (TABLE_ENTRY + 54),
             // The server allocates a stream's newest node in full.
             (Kind::Stream, _) => 4_800 + padded(self.bytes),
-            (Kind::Array, _) => 160 + padded(self.bytes) + 12 * count,
+            // Its bytes include its slices.
+            (Kind::Array, _) => 160 + padded(self.bytes) + 4 * count,
         };
         let shared_name = allocation(16 + name);
         let expiry = if self.expires { EXPIRY + shared_name } else { 0 };
