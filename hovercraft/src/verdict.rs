@@ -3,9 +3,9 @@
 //! A verdict travels in the request number of a tick, so it needs no body and no message of its own.
 //!
 //! ```text
-//! verdict:      bit 63: set · 62: aborts · 61: renews sessions · 60 to 48: step · 47 to 0: log index
+//! verdict:      bit 63: set · 62: aborts · 61: renews sessions · 60 to 48: step · 47: silent · 45 to 0: log index
 //! with leases:  bits 63 and 62: 01 · 61 to 46: the lessees · 45 to 0: the last log index that is kept
-//! confirmation: bits 63 to 61: 001 · 60 to 48: step · 47 to 0: log index
+//! confirmation: bits 63 to 61: 001 · 60 to 48: step · 45 to 0: log index
 //! ```
 //!
 //! Invariants:
@@ -23,7 +23,8 @@ use crate::wire;
 const IS_VERDICT: u64 = 1 << 63;
 const ABORTS: u64 = 1 << 62;
 const RENEWS: u64 = 1 << 61;
-const INDEX_BITS: u32 = 48;
+const STEP_SHIFT: u32 = 48;
+const IS_SILENT: u64 = 1 << 47;
 
 const HAS_LEASES: u64 = 1 << 62;
 const LESSEES_SHIFT: u32 = 46;
@@ -69,12 +70,12 @@ impl Position {
     fn to_bits(self) -> u64 {
         let index = self.index.to_wire();
         assert!(index >> LESSEES_SHIFT == 0, "a service with steps is never renumbered");
-        u64::from(self.step) << INDEX_BITS | index
+        u64::from(self.step) << STEP_SHIFT | index
     }
 
     fn from_bits(number: u64) -> Self {
         let [high, low, ..] = number.to_be_bytes();
-        let index = LogIndex::from_wire(number % (1 << INDEX_BITS));
+        let index = LogIndex::from_wire(number % (1 << LESSEES_SHIFT));
         Self::new(index, u16::from_be_bytes([high, low]) & Self::LAST_STEP)
     }
 }
@@ -112,6 +113,11 @@ impl Confirmation {
     }
 }
 
+/// Whether the service does not execute the tick with this number (HC29i).
+pub(crate) fn is_silent(number: u64) -> bool {
+    number / IS_CONFIRMATION == 1 || Verdict::from_number(number).is_some_and(|it| it.is_silent)
+}
+
 fn tick_number(request: &Request) -> Option<u64> {
     (request.service_entry() == Some(ServiceEntry::Tick)).then_some(request.id.number)
 }
@@ -122,18 +128,21 @@ pub(crate) struct Verdict {
     pub(crate) aborts: bool,
     /// The entry counts as a request of every open session.
     pub(crate) renews: bool,
+    /// The service does not execute the entry, so no timer fires in it.
+    pub(crate) is_silent: bool,
     /// The members that get a lease. Such a verdict keeps a whole entry, and renews no session.
     pub(crate) lessees: NodeSet,
 }
 
 impl Verdict {
     pub(crate) fn keep(position: Position) -> Self {
-        Self { position, aborts: false, renews: false, lessees: NodeSet::EMPTY }
+        Self { position, aborts: false, renews: false, is_silent: false, lessees: NodeSet::EMPTY }
     }
 
     pub(crate) fn to_number(self) -> u64 {
         let position = self.position.to_bits();
         let flags = if self.aborts { ABORTS } else { 0 } | if self.renews { RENEWS } else { 0 };
+        let flags = flags | if self.is_silent { IS_SILENT } else { 0 };
         if self.lessees.is_empty() {
             return IS_VERDICT | flags | position;
         }
@@ -147,7 +156,13 @@ impl Verdict {
     pub(crate) fn from_number(number: u64) -> Option<Self> {
         if number & IS_VERDICT != 0 {
             let (aborts, renews) = (number & ABORTS != 0, number & RENEWS != 0);
-            return Some(Self { aborts, renews, ..Self::keep(Position::from_bits(number)) });
+            let is_silent = number & IS_SILENT != 0;
+            return Some(Self {
+                aborts,
+                renews,
+                is_silent,
+                ..Self::keep(Position::from_bits(number))
+            });
         }
         let [.., high, low] = (number >> LESSEES_SHIFT).to_be_bytes();
         let lessees = NodeSet::from_wire(u16::from_be_bytes([high, low]));

@@ -54,6 +54,24 @@ fn retries_during_a_slow_entry_cause_no_warning_about_routes() {
 }
 
 #[test]
+fn hc29i_a_server_that_stays_busy_over_many_slow_entries_builds_no_backlog() {
+    let shell = steady_shell("");
+    let (leader, mut busy) = (shell.nodes.leader(), connect(shell.address));
+    // Each step ends at the limit of system calls, and computes for long enough to need a verdict.
+    let computes = "n=$((n + 1)); ".repeat(40);
+    writeln!(busy, "until [ -e stop ]; do {computes} done; echo stopped").unwrap();
+    shell.nodes.wait_for_metric(leader, "service_server_slow_entry_seconds", |it| it > 0.0);
+    let first = shell.nodes.report(leader).unwrap().applied;
+    wait_until("many slow entries", || {
+        let Some(status) = shell.nodes.report(leader) else { return false };
+        assert!(status.last - status.applied < 16, "{} entries wait", status.last - status.applied);
+        status.applied > first + 20
+    });
+    assert_eq!(ask(&connect(shell.address), ": >stop; echo done\n", 1), "done");
+    assert_eq!(ask(&busy, "", 1), "stopped");
+}
+
+#[test]
 fn hc29_the_limit_aborts_an_entry_also_for_a_replay_and_an_observer() {
     let shell = Shell::new([":"; 2], ON_DISK);
     shell.nodes.edit("ports: [7000]", r#"ports: [7000], abort_after: "2s""#);

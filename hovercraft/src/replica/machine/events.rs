@@ -10,6 +10,7 @@ use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::ring::{Command, EventKind, Events};
 use crate::table::Decision;
+use crate::verdict;
 
 impl Replica {
     fn events(&self, index: LogIndex, stamp_us: u64, kind: EventKind) -> Command {
@@ -74,6 +75,7 @@ impl Replica {
         body: &[u8],
     ) {
         let kind = match what {
+            ServiceEntry::Tick if verdict::is_silent(number) => return,
             ServiceEntry::Tick => {
                 self.note_leases((index, stamp_us), number);
                 EventKind::Tick

@@ -180,7 +180,8 @@ impl Replica {
             }
             _ => return StepFate::Undecided,
         };
-        if self.append_verdict(now, Verdict { aborts, ..Verdict::keep(step) }).is_some() {
+        let verdict = Verdict { aborts, is_silent: self.has_leases(), ..Verdict::keep(step) };
+        if self.append_verdict(now, verdict).is_some() {
             self.core.end_burst(now);
             self.drain_core(now, now);
         }
@@ -221,7 +222,8 @@ impl Replica {
         // The rest of the log is for the verdict.
         let (room, reserve) = self.core.room();
         if self.leads() && room > reserve + self.settings.log_entries as usize / 4 {
-            self.append_verdict(now, Verdict { renews: true, ..self.keep_applied() });
+            let is_silent = self.has_leases();
+            self.append_verdict(now, Verdict { renews: true, is_silent, ..self.keep_applied() });
         }
     }
 }

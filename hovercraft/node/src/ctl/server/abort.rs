@@ -32,6 +32,9 @@ const NOTHING: &str = "nothing was aborted, because the leader's server is not b
 const UNREPORTED: &str = "nothing was aborted. The leader has not applied its log, but reports no slow entry of the \
                           server. Run `hovercraft-ctl health`";
 
+const STILL_BUSY: &str = ". If the server stays busy, it takes input between its entries. Cancel the request through \
+                          the server, or with `hovercraft-ctl server signal`";
+
 fn slow_entry(admin: SocketAddr, timeout: Duration) -> Result<Option<SlowEntry>, AdminError> {
     let noticed = serde_json::from_slice::<Noticed>(&get(admin, "/noticed", timeout)?);
     Ok(noticed.map_err(|_| AdminError::Strange("the report has an unknown format"))?.slow_entry)
@@ -116,10 +119,9 @@ fn decide(cli: &Context<'_>, force: bool, end: Instant) -> Result<u64, Failure> 
                 }
                 (Ok(None), _) => (REFUSED, NOTHING.to_owned()),
                 (Err(AdminError::Refused { status: 409, text, .. }), Some(index)) => {
-                    return Err((
-                        REFUSED,
-                        format!("entry {index} was not aborted, because {text}"),
-                    ));
+                    let advice = if text == "it has ended" { STILL_BUSY } else { "" };
+                    let why = format!("entry {index} was not aborted, because {text}{advice}");
+                    return Err((REFUSED, why));
                 }
                 (
                     Err(error @ (AdminError::Refused { status: 503, .. } | AdminError::Silent(_))),

@@ -203,6 +203,12 @@ fn hc29_a_verdict_has_the_documented_bits() {
     assert_eq!(Verdict::from_number(0x6001_8000_0000_0005), Some(leasing));
     assert_eq!(Confirmation(Position::new(position.index(), 3)).to_number(), 0x2003_0000_0000_0005);
     assert_eq!(Verdict::from_number(0x2003_0000_0000_0005), None);
+
+    let silent = Verdict { is_silent: true, ..Verdict::keep(position) };
+    assert_eq!(silent.to_number(), 0x9FFF_8000_0000_0005);
+    assert_eq!(Verdict::from_number(0x9FFF_8000_0000_0005), Some(silent));
+    let numbers = [silent.to_number(), 0x2003_0000_0000_0005, leasing.to_number(), 1 << 47];
+    assert_eq!(numbers.map(crate::verdict::is_silent), [true, true, false, false]);
 }
 
 #[test]
