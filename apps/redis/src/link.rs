@@ -307,7 +307,8 @@ impl Link {
         Err(match self.trouble {
             Some(refusal @ CallError::Refused(_)) => refusal.to_string(),
             _ => format!(
-                "the cluster has not answered for {:?}. Check that a majority of the nodes is running",
+                "the cluster has not answered for {:?}. Check that a majority of the nodes is running, and \
+                 that the proxy's key is not revoked",
                 self.timeout
             ),
         })

@@ -11,6 +11,9 @@ use redis_machine::actions::{STREAM, WRITE};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use stdio::eprintln;
 
+const REACH: &str = "Check that this host reaches the nodes' admin ports";
+const KEY: &str = "Restart the proxy with a key that `hovercraft-ctl clients list` shows";
+
 /// The most events that are read in one turn.
 const BURST: usize = 256;
 
@@ -59,7 +62,8 @@ impl Wakeups {
         if self.listener.as_ref().is_none_or(|(_, before)| *before != name) {
             self.has_started = false;
             let opened = self.open(name, epoll, token);
-            self.listener = opened.inspect_err(|error| self.warn(error)).ok().map(|it| (it, name));
+            self.listener =
+                opened.inspect_err(|error| self.warn(error, REACH)).ok().map(|it| (it, name));
         }
         for _ in 0..BURST {
             let Some((listener, _)) = &mut self.listener else { return };
@@ -72,7 +76,8 @@ impl Wakeups {
                     if !matches!(error, ListenError::Unavailable(..)) {
                         (self.listener, self.due) = (None, now + PAUSE);
                     }
-                    return self.warn(&error);
+                    let is_forbidden = matches!(error, ListenError::Forbidden(_));
+                    return self.warn(&error, if is_forbidden { KEY } else { REACH });
                 }
             }
         }
@@ -101,11 +106,11 @@ impl Wakeups {
         }
     }
 
-    fn warn(&mut self, error: &impl core::fmt::Display) {
+    fn warn(&mut self, error: &impl core::fmt::Display, advice: &str) {
         if !core::mem::replace(&mut self.has_warned, true) {
             eprintln!(
                 "hovercraft-redis: warning: cannot receive the cluster's events, so the proxy polls for blocked \
-                 clients and subscribers: {error}. Check that this host reaches the nodes' admin ports"
+                 clients and subscribers: {error}. {advice}"
             );
         }
     }

@@ -14,7 +14,7 @@ pub enum Refusal {
     /// The node has other keys.
     #[error(
         "the node does not know this key. The key is wrong, or it was removed. Compare the key file with the \
-         cluster's. A new cluster key takes effect only through the steps of a rotation (docs/operations/operating.md)"
+         cluster's. A new cluster key takes effect only through the steps of a rotation (docs/operations/security.md)"
     )]
     UnknownKey,
     /// The node does not know the access list yet.

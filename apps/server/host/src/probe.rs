@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use crate::image::Image;
-use crate::{Attributes, Cpu, Error, Instance, Options, Origin, Program};
+use crate::{Attributes, Cpu, Error, Exit, Instance, Options, Origin, Program};
 
 /// The longest trial start, on the server's clock and on the real one.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
@@ -39,6 +39,8 @@ pub(crate) fn await_listening(
         observe(&instance);
         let step = instance.step();
         match (step.exit, step.next_us.filter(|&next| Duration::from_micros(next) < PATIENCE)) {
+            // The log names the missing file.
+            (Some(exit @ Exit::Status(127)), _) => break format!("{exit} while it started"),
             (Some(exit), _) => {
                 break format!("{exit} while it started. It must stay in the foreground");
             }

@@ -157,9 +157,19 @@ impl Kernel {
         let path = paths.find(|path| self.resolve(AT_FDCWD, path, true).is_ok());
         let (name, search) = (String::from_utf8_lossy(&name), String::from_utf8_lossy(&search));
         let path = path.ok_or_else(|| {
-            format!("cannot find `{name}` in {search}. Install it, or give its absolute path")
+            if self.has_image {
+                format!(
+                    "the image lacks `{name}`. Add it with `hovercraft-ctl server image --program`"
+                )
+            } else {
+                format!("cannot find `{name}` in {search}. Install it, or give its absolute path")
+            }
         })?;
         self.execute_program(path, arguments, &environment).map_err(|stop| match stop {
+            ENOENT if self.has_image => format!(
+                "the image lacks the interpreter or dynamic loader of `{name}`. An image from a directory \
+                 needs libc too"
+            ),
             ENOENT => format!("the interpreter of `{name}` is missing"),
             EACCES => format!("`{name}` is not a file that the node's user can read and execute"),
             _ => format!(

@@ -154,7 +154,8 @@ fn imported<S: Service + Send + 'static>(
         return Err(error.to_string());
     }
     restored.map_err(
-        |_| "the Redis server cannot load this RDB file. If the log has no reason, check it with `redis-check-rdb`",
+        |_| "the Redis server cannot load this RDB file. It may come from a newer release, or from another flavor \
+             such as Valkey. If the log has no reason, check it with `redis-check-rdb`",
     )?;
     info!(
         file = %file.display(),

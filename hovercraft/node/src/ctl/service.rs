@@ -226,9 +226,13 @@ pub(super) fn ask_leader(
     advice: &str,
     ask: &dyn Fn(SocketAddr) -> Result<Vec<u8>, AdminError>,
 ) -> Result<Vec<u8>, Failure> {
+    let mut is_outcome_unknown = false;
     loop {
         let seen = survey(cli.group, cli.timeout);
         let mut failure = no_leader(&seen);
+        if is_outcome_unknown {
+            failure.1 = format!("{}. {advice}", failure.1);
+        }
         if let Some((at, leader)) = seen.leader() {
             let error = match ask(at) {
                 Ok(answer) => return Ok(answer),
@@ -240,6 +244,7 @@ pub(super) fn ask_leader(
             };
             failure = match error {
                 AdminError::Refused { status: 503, .. } | AdminError::Silent(_) => {
+                    is_outcome_unknown = true;
                     (LATE, format!("{why}. {advice}"))
                 }
                 AdminError::Refused { status: 404, .. } => {

@@ -85,7 +85,7 @@ fn start_server(server: &ServerArgs, setup: Setup) -> [Step; 2] {
         format!("{ctl} server start --image server.image"),
     ];
     let text = "Start the server from a machine that has its program, cluster.ron and operator.key. If it needs more \
-                files, see docs/guide/servers.md:";
+                files or has data, see docs/guide/servers.md, or docs/guide/postgresql.md for PostgreSQL:";
     let proxy =
         |port| format!("{} --port {port} --listen 127.0.0.1:{port} &", program("hovercraft-proxy"));
     let proxies = server.ports.iter().map(proxy);
