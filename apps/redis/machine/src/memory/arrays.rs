@@ -103,8 +103,10 @@ impl Array<'_> {
     /// The index of the first element on the way from `from` to `to`, in either direction.
     fn find(&self, from: u64, to: u64) -> Option<u64> {
         let [from, to] = [from, to].map(|it| it.to_string());
-        let words = [b"arscan", self.name, from.as_bytes(), to.as_bytes(), b"limit", b"1"];
-        index(self.server.ask(&words).elements().first()?.at(0).bytes())
+        // Every value matches. Unlike `ARSCAN`, this copies none.
+        let (from, to) = (from.as_bytes(), to.as_bytes());
+        let words = [b"argrep", self.name, from, to, b"match", b"", b"limit", b"1"];
+        index(self.server.ask(&words).elements().first()?.bytes())
     }
 
     /// Visits each aligned run of `len` indexes that overlaps `ranges` and has an element. `visit` gets the index of
