@@ -204,6 +204,7 @@ fn measure(
         transactions += progress.rate * (progress.seconds - end);
         end = progress.seconds;
     }
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
     let cpu = sample()?.per_request(&before, transactions.round() as u64);
     Ok(Cost { rate: transactions / (end - start), cpu })
 }
