@@ -7,9 +7,10 @@
 //! Without the runner, a missed time limit panics. Plain `cargo test` only prints it, because that command runs other
 //! tests beside one that measures time. It gets `HOVERCRAFT_TIME_LIMITS=warn` from `.cargo/config.toml`.
 //!
-//! The crate also has what the tests of several crates share: [`scripts`] and [`Random`].
+//! The crate also has what the tests of several crates share: [`scripts`], [`Page`] and [`Random`].
 #![forbid(unsafe_code)]
 
+mod page;
 mod random;
 pub mod scripts;
 
@@ -18,6 +19,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::panic::Location;
 
+pub use page::Page;
 pub use random::Random;
 
 /// Names the file that the runner reads after the test. Each line is a kind, a tab and a text.
