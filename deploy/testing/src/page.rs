@@ -8,6 +8,8 @@ use std::path::Path;
 pub struct Page {
     path: String,
     blocks: Vec<Block>,
+    /// The `ron` and `ini` blocks, which a test need not cover.
+    settings: Vec<Block>,
 }
 
 #[derive(Debug)]
@@ -32,7 +34,7 @@ impl Page {
     }
 
     fn parse(path: &str, text: &str) -> Self {
-        let mut blocks = Vec::new();
+        let (mut blocks, mut settings) = (Vec::new(), Vec::new());
         let mut heading = "";
         let mut lines = text.lines();
         while let Some(line) = lines.next() {
@@ -47,12 +49,15 @@ impl Page {
                 commands.push_str(line.strip_prefix(indentation).unwrap_or(line));
                 commands.push('\n');
             }
-            if language == "sh" {
-                let heading = heading.to_owned();
-                blocks.push(Block { heading, commands, is_covered: Cell::new(false) });
+            let block =
+                Block { heading: heading.to_owned(), commands, is_covered: Cell::new(false) };
+            match language {
+                "sh" => blocks.push(block),
+                "ron" | "ini" => settings.push(block),
+                _ => {}
             }
         }
-        Self { path: path.to_owned(), blocks }
+        Self { path: path.to_owned(), blocks, settings }
     }
 
     /// Returns the commands of a block. `place` counts the blocks below `heading`, from 0.
@@ -68,6 +73,26 @@ impl Page {
             panic!("{} has no block {place} below {heading:?}", self.path)
         };
         block.is_covered.set(true);
+        &block.commands
+    }
+
+    /// Returns the commands of each block. This does not count as asking for them.
+    pub fn all_commands(&self) -> impl Iterator<Item = &str> {
+        self.blocks.iter().map(|block| &*block.commands)
+    }
+
+    /// Returns the text of a `ron` or `ini` block. `place` counts those blocks below `heading`, from 0.
+    ///
+    /// # Panics
+    ///
+    /// When the page has no such block.
+    #[must_use]
+    #[track_caller]
+    pub fn settings(&self, heading: &str, place: usize) -> &str {
+        let found = self.settings.iter().filter(|block| block.heading == heading).nth(place);
+        let Some(block) = found else {
+            panic!("{} has no settings {place} below {heading:?}", self.path)
+        };
         &block.commands
     }
 
@@ -125,6 +150,8 @@ first
         let page = Page::parse("page.md", TEXT);
         assert_eq!(page.commands("Title", 0), "# A comment is no heading.\nfirst\n");
         assert_eq!(page.commands("Section", 0), "cat <<END\nEND\n");
+        assert_eq!(page.settings("Section", 0), "(nodes: [])\n");
+        assert_eq!(page.all_commands().count(), 2);
         page.assert_covered();
     }
 

@@ -36,7 +36,7 @@ fn a_recovery_and_a_restore() {
     assert_eq!(fs::read(&backup).unwrap(), first);
     site.run(Step::RecoverSurvivors, 1, &[DIRS]);
 
-    let start = |site: &Site, id| site.spawn_by(Step::StartRestored.command(), id);
+    let start = |site: &Site, id| site.spawn_by(&Step::StartRestored.command(), id);
     assert_eq!(start(&site, 1).exit_code(), Some(1));
     site.wait_for_log(1, "--restore would bootstrap another one");
 

@@ -80,7 +80,8 @@ fn a_backup_is_restored_while_a_proxy_runs() {
     site.ctl("snapshot save rescue.snapshot").succeeds();
     let (second, earlier) = (proxy.count(), connect(proxy.address));
     assert_ne!(ask(&earlier, "+"), second);
-    let words = Step::Restore.command().trim().trim_start_matches("hovercraft-ctl ");
+    let restore = Step::Restore.command();
+    let words = restore.trim().trim_start_matches("hovercraft-ctl ");
     site.ctl(&format!("{words} --yes")).succeeds().prints("to undo");
     assert_eq!(ask(&earlier, ""), "", "its connections end");
     let count = wait_for("a new connection", || Some(proxy.count()).filter(|it| !it.is_empty()));

@@ -127,7 +127,7 @@ impl Site {
 
     /// Runs commands of docs/operations/recovery.md for one node.
     pub(super) fn attempt(&self, step: Step, id: u8, variables: &[(&str, &str)]) -> Output {
-        run(self.shell(step.command(), id).envs(variables.iter().copied()))
+        run(self.shell(&step.command(), id).envs(variables.iter().copied()))
     }
 
     /// Like [`Self::attempt`], for commands that must succeed.
@@ -174,7 +174,7 @@ impl Site {
             if self.directory(id).exists() {
                 self.run(Step::EmptyDirectory, id, &[]);
             }
-            self.adopt(id, self.spawn_by(Step::StartRestored.command(), id));
+            self.adopt(id, self.spawn_by(&Step::StartRestored.command(), id));
         }
     }
 
