@@ -117,7 +117,8 @@ by_systemd() {
         "ExecStart=/bin/bash -c '/units.sh >/said 2>&1'" 'ExecStopPost=/bin/systemctl poweroff --no-block' >"$root/etc/systemd/system/try.service"
     mkdir -p "$root/etc/systemd/system/multi-user.target.wants"
     ln -s /etc/systemd/system/try.service "$root/etc/systemd/system/multi-user.target.wants/"
-    timeout 400 systemd-nspawn --directory "$root" --machine "$space" --boot --private-network --register=no --keep-unit >"$work/boot.log" 2>&1 || true
+    timeout 400 systemd-nspawn --directory "$root" --machine "$space" --boot --private-network --register=no --keep-unit \
+        --capability=CAP_BPF,CAP_PERFMON --system-call-filter='bpf perf_event_open' >"$work/boot.log" 2>&1 || true
     mount -t proc proc "$root/proc"
     if [ ! -e "$root/said" ]; then
         skip 'systemd units' "this machine boots no container: $(tail -1 "$work/boot.log")"

@@ -19,6 +19,12 @@ healthy() {
         sleep 0.2
     done
 }
+# block PAGE TEXT: prints the first code block with this text of a page in docs/operations, without `sudo`.
+block() {
+    awk -v text="$2" '/^```/ { if (index(lines, text)) { printf "%s", lines; is_found = 1; exit } lines = ""; is_code = !is_code; next }
+        is_code { lines = lines $0 "\n" } END { exit !is_found }' "/usr/share/doc/hovercraft/docs/operations/$1" |
+        sed 's/sudo -u \(\w*\)/runuser -u \1 --/; s/sudo //g'
+}
 processes() { systemctl show --property MainPID hovercraft-node@1 hovercraft-node@2 hovercraft-node@3; }
 
 timeout 20 systemctl start hovercraft-node@1 || fail 'the first node is not ready without the others'
@@ -40,16 +46,22 @@ sleep 2
 healthy 'a node killed'
 [ "$(kvctl get greeting)" = hello ] || fail 'a write was lost'
 
-# The commands that `init` prints, with all three hosts on this one. Its cluster is encrypted and durable.
+# The commands of installing.md, with all three hosts on this one. Its cluster is encrypted and durable.
 systemctl stop 'hovercraft-node@*'
 mv /etc/hovercraft /etc/hovercraft.before
 install -d --mode 755 /etc/hovercraft
-for node in 1 2 3; do ip address add "10.0.0.$node/32" dev lo; done
+# The BPF program below needs an Ethernet interface.
+ip link add eth0 up type veth peer name eth1
+ip link set eth1 up
+for node in 1 2 3; do ip address add "10.0.0.$node/24" dev eth0; done
 cd "$(mktemp -d)"
-hovercraft-ctl init 10.0.0.{1,2,3} | sed -n 's/sudo //gp' >commands
-grep -v 'kvctl\|health' commands | sh -e || fail 'a command of init fails'
+block installing.md 'hovercraft-ctl init' | sh -e || fail 'init fails'
+block installing.md 'install -m 600' | sh -e || fail 'the files of init cannot be installed'
+for node in 1 2 3; do
+    block installing.md 'doctor --for udp' | sed "s/1$/$node/" | sh -e || fail "node $node of init does not start"
+done
 healthy 'the cluster of init'
-grep 'kvctl\|health' commands | sh -e || fail 'the cluster of init does not serve'
+block installing.md 'kvctl put' | sh -e || fail 'the cluster of init does not serve'
 systemctl kill --signal KILL 'hovercraft-node@*'
 sleep 2
 healthy 'all nodes killed'
@@ -59,6 +71,15 @@ echo 'OPTIONS="--retain-log 1h"' >/etc/default/hovercraft-observer
 systemctl start hovercraft-observer@10.0.0.1:9200 || fail 'an observer does not start'
 hovercraft-ctl snapshot save backup --observer 10.0.0.1:9200 || fail 'the observer does not follow'
 [ -d /var/lib/hovercraft-observer/10.0.0.1:9200/retained-log ] || fail 'the observer ignores its options'
+
+# The drop-in of switch.md must let a node load a BPF program within the unit's sandbox.
+sed -i 's/durability: disk,/& fan_out: tc,/' /etc/hovercraft/cluster.ron
+block switch.md CAP_BPF | install -D -m 644 /dev/stdin /etc/systemd/system/hovercraft-node@.service.d/override.conf
+systemctl daemon-reload
+systemctl restart hovercraft-node@1 || fail 'a node does not start with the drop-in for BPF'
+healthy 'the drop-in for BPF'
+[[ $(hovercraft-ctl status) = *'node 1: in the kernel: tc'* ]] ||
+    fail "no offload: $(journalctl -u hovercraft-node@1 | grep kernel | tail -3)"
 rm -r /etc/hovercraft
 mv /etc/hovercraft.before /etc/hovercraft
 
