@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use hovercraft_testkit::os::run;
+use testing::Page;
 
 use crate::support::{self, alone, program};
 
@@ -22,14 +23,12 @@ const PROGRAMS: [&str; 9] = [
 ];
 
 /// The lines of the commands of a page, block by block.
-fn blocks(page: &Path) -> Vec<Vec<String>> {
-    let text = fs::read_to_string(page).unwrap();
-    let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap());
-    blocks.map(|block| block.lines().map(str::to_owned).collect()).collect()
+fn blocks(page: &str) -> Vec<Vec<String>> {
+    Page::read(page).all_commands().map(lines).collect()
 }
 
-fn docs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+fn lines(commands: &str) -> Vec<String> {
+    commands.lines().map(str::to_owned).collect()
 }
 
 /// A private runtime directory, because the documented commands use the default lab name. Dropping it stops the lab.
@@ -87,9 +86,8 @@ impl Drop for Apart {
 #[test]
 fn a_broken_node_is_replaced_as_readme_says() {
     let _alone = alone();
-    let mut blocks = blocks(&docs().join("operations/operating.md")).into_iter();
-    let commands =
-        blocks.find(|block| block.iter().any(|line| line.contains(" add-node "))).unwrap();
+    let page = Page::read("docs/operations/operating.md");
+    let commands = lines(page.commands("Replacing a broken node", 1));
     let (said, all) = Apart::new().run(&commands);
     let places = |words: &str| -> Vec<usize> {
         (0..said.len()).filter(|&place| commands[place].contains(words)).collect()
@@ -111,9 +109,33 @@ fn a_broken_node_is_replaced_as_readme_says() {
 }
 
 #[test]
+fn an_upgrade_is_rehearsed() {
+    let _alone = alone();
+    let page = Page::read("docs/operations/upgrading.md");
+    let (old, new) = (support::earlier_programs(), support::programs());
+    let (old, new) = (old.display(), new.display());
+    let variables = format!("OLD='{old}' NEW='{new}' PATH='{new}':$PATH");
+    let commands = page.commands("Rehearsing an upgrade", 0);
+    let (said, all) = Apart::new().run(&[format!("(set -e; {variables}\n{commands})")]);
+    assert!(said[0].0 == 0 && said[0].1.matches("cluster: well").count() >= 3, "{all}");
+}
+
+#[test]
+fn a_lab_starts_with_both_roles_of_a_switch() {
+    let _alone = alone();
+    let page = Page::read("docs/operations/switch.md");
+    let mut commands = lines(page.commands("Run a middlebox", 1));
+    let write =
+        "target/release/hovercraft-lab exec -- kvctl --config cluster.ron put greeting hello";
+    commands.insert(1, write.to_owned());
+    let (said, all) = Apart::new().run(&commands);
+    assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
+}
+
+#[test]
 fn the_labs_page_can_be_typed() {
     let _alone = alone();
-    for block in blocks(&docs().join("reference/lab.md")) {
+    for block in blocks("docs/reference/lab.md") {
         let first = block.iter().position(|line| line.contains("hovercraft-lab up"));
         let Some(first) = first else { continue };
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
@@ -129,7 +151,7 @@ fn the_labs_page_can_be_typed() {
 #[test]
 fn the_readme_session_reads_its_key_after_the_leader_is_killed() {
     let _alone = alone();
-    let mut blocks = blocks(&docs().join("../README.md")).into_iter();
+    let mut blocks = blocks("README.md").into_iter();
     let commands = blocks.find(|block| block.concat().contains("kill --node leader")).unwrap();
     let (said, all) = Apart::new().run(&commands);
     assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
@@ -140,7 +162,7 @@ fn the_readme_session_reads_its_key_after_the_leader_is_killed() {
 #[test]
 fn the_first_cluster_keeps_its_key_through_a_failover_and_a_power_cut() {
     let _alone = alone();
-    let mut commands = blocks(&docs().join("guide/first-cluster.md")).concat();
+    let mut commands = blocks("docs/guide/first-cluster.md").concat();
     // The test's programs are already built.
     commands.retain(|line| !line.starts_with("deploy/quickstart.sh"));
     let (said, all) = Apart::new().run(&commands);
@@ -182,16 +204,16 @@ fn has(help: &str, word: &str) -> bool {
 
 #[test]
 fn every_documented_option_exists() {
-    let root = docs().join("..");
-    let mut pages: Vec<PathBuf> = ["README.md", "CONTRIBUTING.md", "p4/README.md"]
-        .into_iter()
-        .map(|page| root.join(page))
-        .collect();
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let mut pages = ["README.md", "CONTRIBUTING.md", "p4/README.md"].map(str::to_owned).to_vec();
     for audience in ["guide", "operations", "reference", "internals"] {
-        pages.extend(fs::read_dir(docs().join(audience)).unwrap().map(|page| page.unwrap().path()));
+        let names = fs::read_dir(docs.join(audience)).unwrap().map(|it| it.unwrap().file_name());
+        pages.extend(names.map(|name| format!("docs/{audience}/{}", name.to_str().unwrap())));
     }
     let (mut known, mut options) = (BTreeMap::new(), 0);
-    for page in pages.iter().filter(|page| page.extension().is_some_and(|kind| kind == "md")) {
+    for page in
+        pages.iter().filter(|page| Path::new(page).extension().is_some_and(|kind| kind == "md"))
+    {
         for line in blocks(page).concat() {
             let line = line.split("  #").next().unwrap().split(" # ").next().unwrap();
             // A program, or one that another one starts.
@@ -212,7 +234,7 @@ fn every_documented_option_exists() {
                 } else if word.starts_with("--") {
                     let option = word.split('=').next().unwrap();
                     let text = help(&mut known, &command);
-                    assert!(has(&text, option), "{}: {line}: {option}", page.display());
+                    assert!(has(&text, option), "{page}: {line}: {option}");
                     options += 1;
                     if (command[0].as_str(), option) == ("hovercraft-switch", "--dpdk") {
                         if !cfg!(feature = "dpdk") {

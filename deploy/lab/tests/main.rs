@@ -8,6 +8,7 @@ mod disks;
 mod documented;
 mod faults;
 mod kernel;
+mod manual;
 mod memcached;
 mod operations;
 mod output;

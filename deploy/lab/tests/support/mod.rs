@@ -182,6 +182,11 @@ pub(crate) fn programs() -> PathBuf {
     program("")
 }
 
+/// The directory of the previous release's programs if `EARLIER` names it, and otherwise [`programs`].
+pub(crate) fn earlier_programs() -> PathBuf {
+    std::env::var_os("EARLIER").map_or_else(programs, PathBuf::from)
+}
+
 /// A plan for three real nodes; none, with the reason on standard error, where this machine has not got the wire.
 pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
     let plan = Plan {

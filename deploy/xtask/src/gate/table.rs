@@ -193,6 +193,8 @@ pub(super) const STEPS: &[Step] = &[
     long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
     long("upgrade-600be66-listings", "HOVERCRAFT_PROGRAMS=$(earlier 600be66) nextest debug -E 'test(/^released::/) - test(/dpdk|of_the_lab|help_pages/)'")
         .after("build build-600be66").programs("redis-server"),
+    release("upgrade-600be66-manual", "EARLIER=$(earlier 600be66) HOVERCRAFT_PROGRAMS=$RELEASE nextest debug -E 'test(manual::upgrading::) | test(an_upgrade_is_rehearsed)'")
+        .after("build build-release build-600be66"),
     rooted("upgrade-600be66-memory", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" memory"#).after("build-release build-600be66"),
     rooted("upgrade-600be66-disk", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" disk"#).after("build-release build-600be66"),
     release("upgrade-600be66-services", r#"deploy/tests/upgrade-services.sh "$(earlier 600be66)" "$RELEASE""#)
