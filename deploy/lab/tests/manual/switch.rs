@@ -21,7 +21,11 @@ fn a_leader_uses_an_aggregator_and_survives_it() {
     machines.add_to_group(&[1, 2, 3, SPARE, CLIENT], page.settings(AGGREGATOR, 0));
     start_switch(&machines, &page);
     machines.bootstrap();
-    wait_until("the aggregator", || machines.ctl("status").stdout.contains("uses aggregator 1"));
+    wait_until("the aggregator", || {
+        // After a stall of the machine, an idle leader keeps replicating directly.
+        machines.kvctl("incr writes");
+        machines.ctl("status").stdout.contains("uses aggregator 1")
+    });
 
     machines.follow(SPARE, "sudo systemctl stop hovercraft-switch@1");
     wait_until("the finding", || {
