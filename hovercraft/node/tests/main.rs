@@ -19,6 +19,7 @@ mod doctor;
 mod dpdk;
 mod failover;
 mod first_release;
+mod guide;
 mod init;
 mod machines;
 mod measuring;

@@ -75,9 +75,17 @@ fn installed_server() -> Vec<u8> {
 }
 
 /// The version with another digit at this position.
-fn other(version: &str, at: usize) -> String {
+pub(crate) fn other(version: &str, at: usize) -> String {
     let digit = if version.as_bytes()[at] == b'9' { "8" } else { "9" };
     [&version[..at], digit, &version[at + 1..]].concat()
+}
+
+/// Replaces each occurrence of `from` by `to`, which has the same length.
+pub(crate) fn replace_bytes(bytes: &mut [u8], from: &str, to: &str) {
+    let places = bytes.windows(from.len()).enumerate().filter(|(_, it)| *it == from.as_bytes());
+    for at in Vec::from_iter(places.map(|(at, _)| at)) {
+        bytes[at..at + to.len()].copy_from_slice(to.as_bytes());
+    }
 }
 
 impl Site {
@@ -136,10 +144,7 @@ impl Site {
     /// Installs the server with each occurrence of `from` replaced by `to`, which has the same length.
     fn install_with(&self, ids: &[u8], from: &str, to: &str) {
         let mut bytes = installed_server();
-        let places = bytes.windows(from.len()).enumerate().filter(|(_, it)| *it == from.as_bytes());
-        for at in Vec::from_iter(places.map(|(at, _)| at)) {
-            bytes[at..at + to.len()].copy_from_slice(to.as_bytes());
-        }
+        replace_bytes(&mut bytes, from, to);
         ids.iter().for_each(|&id| put_program(&self.cluster, id, &bytes));
     }
 
