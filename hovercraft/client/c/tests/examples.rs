@@ -8,6 +8,9 @@ use std::process::{Command, Stdio};
 use hovercraft_testkit::os::{Process, built, run};
 use hovercraft_testkit::{Builder, TestCluster};
 
+#[path = "examples/guide.rs"]
+mod guide;
+
 const NUMBER: &str = "6000";
 
 fn nodes(program: &str, service: &str) -> Builder {

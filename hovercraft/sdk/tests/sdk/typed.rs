@@ -2,6 +2,7 @@
 
 mod calls;
 mod clusters;
+mod guide;
 #[allow(dead_code, unreachable_pub, reason = "it is a program")]
 #[path = "../../examples/ledger.rs"]
 mod ledger;
