@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plants Electrode's faults (docs/internals/faults.md) in the BPF programs and their loaders, one at a time, in a copy of the tree. The tests of the
+# Plants Electrode's faults (hovercraft/planted/faults.md) in the BPF programs and their loaders, one at a time, in a copy of the tree. The tests of the
 # real programs must fail with each, and pass without. As root; some minutes.
 set -euo pipefail
 . "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"

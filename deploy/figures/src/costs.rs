@@ -1,4 +1,4 @@
-//! The cost model of simulated experiments (docs/internals/benchmarks.md, "The cost model").
+//! The cost model of simulated experiments. The README of this crate describes its methods and errors.
 //!
 //! `hovercraft-bench --costs` writes [`Costs`] as JSON, and `hovercraft-sim experiment` reads it. All times are whole
 //! nanoseconds. A turn is one iteration of a thread's poll loop.

@@ -2,6 +2,7 @@
 //!
 //! A [`Figure`] has series, and a series has [`Experiment`]s. `hovercraft-lab figures` runs each experiment in the
 //! simulator or on real processes, and gets [`Point`]s. The simulator reads and writes these types as JSON.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod catalogue;

@@ -3,6 +3,7 @@
 //! It replaces `clock_gettime`. It also handles the `SIGSYS` that the supervisor's filter raises for a system call with a
 //! timeout. The handler publishes the deadline, and repeats the call without a timeout. The supervisor interrupts that
 //! call when the virtual clock has reached the deadline.
+#![doc = include_str!("../README.md")]
 #![cfg(target_arch = "x86_64")]
 #![deny(unsafe_code)]
 

@@ -13,7 +13,7 @@
 //! | `filter.rs` | selects the system calls that have a timeout |
 //! | `lib.rs`, `ffi.rs` | the preloaded library, which performs those calls |
 //!
-//! docs/internals/tests.md lists the limits.
+//! The crate's README lists the limits.
 #![deny(unsafe_code)]
 
 use core::error::Error;

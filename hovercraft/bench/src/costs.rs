@@ -1,4 +1,4 @@
-//! `--costs`: measures the CPU costs of the simulator's model (docs/internals/benchmarks.md, "The cost model").
+//! `--costs`: measures the CPU costs of the simulator's model (deploy/figures/README.md).
 //!
 //! [`halves`] times the turns of real nodes, and [`fit`] derives a cost for each kind of work from them. [`stacks`]
 //! times the back ends. The program then predicts clusters that it did not fit, and prints the errors.

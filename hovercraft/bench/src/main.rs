@@ -5,6 +5,7 @@
 //! share is measured by replaying its received packets to a copy of it. With `--wire inproc` (feature `dpdk`), all
 //! packets pass through the DPDK queues, network stack and ports of real nodes, connected by an in-process link that
 //! copies frames.
+#![doc = include_str!("../README.md")]
 
 #![forbid(unsafe_code)]
 

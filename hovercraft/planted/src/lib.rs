@@ -5,6 +5,8 @@
 //! feature `on`, which no shipped program enables, the call is a constant and generates no code. The checks do not know
 //! which bug is active. `plant` affects the whole process. Tests share a process, so they use `during`, which affects
 //! only the calling thread.
+// Only rustdoc reads the file, so that an edit of it does not rebuild the protocol crates.
+#![cfg_attr(doc, doc = include_str!("../faults.md"))]
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -19,7 +21,7 @@ use core::{
 
 macro_rules! plants {
     ($($name:ident $text:literal $rules:literal $what:literal,)+) => {
-        /// A bug that can be planted. `R` and `H` are the numbers of docs/internals/faults.md, `HC` the rules of
+        /// A bug that can be planted. `R` and `H` are the numbers of faults.md, `HC` the rules of
         /// docs/internals/design.md.
         #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
         #[repr(u8)]

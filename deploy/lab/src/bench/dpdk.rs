@@ -1,5 +1,5 @@
-//! `bench --where dpdk`: measures a node process that has one core to itself. docs/internals/benchmarks.md has the
-//! method.
+//! `bench --where dpdk`: measures a node process that has one core to itself. docs/reference/lab-benchmarks.md has
+//! the method.
 //!
 //! ```text
 //!   the server's core            the other core

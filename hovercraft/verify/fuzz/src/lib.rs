@@ -6,12 +6,13 @@
 //! - libFuzzer, which looks for new ways through the code (`fuzz/`, driven by `cargo xtask fuzz`);
 //! - regression tests, with bytes that once failed.
 //!
-//! [`TARGETS`] lists them, and docs/internals/fuzzing.md describes their properties. A parser that is private to its
+//! [`TARGETS`] lists them, and the sections below describe their properties. A parser that is private to its
 //! crate is compiled here from its source file, with `#[path]`, so that it does not become public API.
 //!
 //! Invariants:
 //! - F1. A body depends on its bytes alone: no clock, no randomness, no file.
 //! - F2. A body says whether its bytes got past the first check, so that a run which tries nothing is noticed.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod access;

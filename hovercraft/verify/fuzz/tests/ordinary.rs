@@ -1,4 +1,4 @@
-//! Runs every fuzz target with seeded inputs. docs/internals/fuzzing.md describes the environment variables.
+//! Runs every fuzz target with seeded inputs. The crate's README describes the environment variables.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::env;

@@ -1,4 +1,4 @@
-//! Every order of events of a small cluster of the real replicas (design, section 8; docs/internals/model.md).
+//! Every order of events of a small cluster of the real replicas (design, section 8).
 //!
 //! Some nodes, each both halves of the real one, all that a switch between them could say ([`switch`]), and packets that may arrive at any time, any number of times or never:
 //! [`explore::Explorer`] goes breadth first through all states of a [`scope::Scope`] and checks every step and every state
@@ -11,6 +11,7 @@
 //!   what was committed and by whom are the same.
 //! - M2. No event is left out but those that change nothing, or whose packets can never again have an effect.
 //! - M3. A violation that is reported as confirmed happened to real nodes that were merged with none.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 pub mod beginning;

@@ -1,7 +1,7 @@
 //! Runs an experiment of the papers' figures on the [`timed`] cluster, with the costs of a real machine.
 //!
 //! This module turns the experiment into a cluster and a workload, and `loads.rs` measures them. The same input always
-//! gives the same points. docs/internals/benchmarks.md describes the cost model and its errors.
+//! gives the same points. deploy/figures/README.md describes the cost model and its errors.
 
 use core::fmt::Debug;
 use core::ops::RangeInclusive;

@@ -10,6 +10,7 @@
 //! queues do to clients there, and [`experiment`] runs the papers' experiments.
 //!
 //! The binary is `cargo xtask sim`, `plant`, `load` and `progress`, and `hovercraft-sim experiment`.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![allow(
     clippy::expect_used,

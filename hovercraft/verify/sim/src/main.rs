@@ -476,7 +476,7 @@ fn reads(arguments: &ReadsArguments) -> Result<bool> {
 fn run_experiment(arguments: &ExperimentArguments) -> Result<bool> {
     let costs = read_costs(arguments.costs.as_deref())?;
     let wanted = serde_json::from_reader(io::stdin().lock()).context(
-        "standard input is not an experiment in JSON. docs/internals/benchmarks.md has an example",
+        "standard input is not an experiment in JSON. deploy/figures/README.md has an example",
     )?;
     let effort = if arguments.quick { Effort::Quick } else { Effort::Full };
     println!("{}", serde_json::to_string(&experiment::run(&wanted, &costs, effort)?)?);
