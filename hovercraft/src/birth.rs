@@ -401,8 +401,7 @@ impl Birth {
 
     /// Its nonce.
     fn new_question(&mut self, now: Instant) -> u64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let nonce = scramble(self.random);
+        let nonce = hovercraft_splitmix::next(&mut self.random);
         let limit = self.settings.election_timeout_max;
         self.questions.retain(|&(_, asked_at)| now.saturating_sub(asked_at) <= limit);
         self.questions.push_back((nonce, now));
@@ -467,11 +466,4 @@ fn admits(configuration: &Configuration<GroupConfig>, head: &Head, me: Member) -
     let named = configuration.names(me)
         || (planted::is(Plant::R2) && configuration.incarnation_of(me.id).is_some());
     genuine && named && configuration.names(sender)
-}
-
-/// The finalizer of splitmix64.
-fn scramble(mut number: u64) -> u64 {
-    number = (number ^ (number >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    number = (number ^ (number >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    number ^ (number >> 31)
 }

@@ -171,11 +171,7 @@ impl Roster {
     /// Handles a query from an incarnation that is not in the configuration. Returns the nonce for querying it in turn,
     /// if that is due (M2).
     pub(crate) fn asks(&mut self, now: Instant, life: Member) -> Option<u64> {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut nonce = self.random;
-        nonce = (nonce ^ (nonce >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        nonce = (nonce ^ (nonce >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        nonce ^= nonce >> 31;
+        let nonce = hovercraft_splitmix::next(&mut self.random);
         let place = &mut self.applicants[life.id.place()];
         let too_soon = |one: Applicant| match one.life == life.incarnation {
             true => now < one.asked + ASK_EVERY,

@@ -32,15 +32,7 @@ pub fn stream(seed: u64, thread: u32, purpose: Purpose) -> Stream {
 #[must_use]
 pub fn stream_seed(seed: u64, thread: u32, purpose: Purpose) -> u64 {
     let place = (u64::from(thread) << 8) | purpose as u64;
-    mix(seed ^ mix(place))
-}
-
-/// The finaliser of `SplitMix64`. It is a bijection, so different inputs never collide.
-pub(crate) fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
+    hovercraft_splitmix::first(seed ^ hovercraft_splitmix::first(place))
 }
 
 #[cfg(test)]

@@ -126,13 +126,9 @@ impl Election {
         self.saving_since.get_or_insert(now);
     }
 
-    /// Uniform below `span` (splitmix64).
+    /// Uniform below `span`.
     fn random_below(&mut self, span: Duration) -> Duration {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^= mixed >> 31;
+        let mixed = hovercraft_splitmix::next(&mut self.random);
         let span = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX).max(1);
         Duration::from_nanos(mixed % span)
     }

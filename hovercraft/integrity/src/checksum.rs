@@ -57,11 +57,7 @@ impl<'a> Counted<'a> {
 const BYTE_WEIGHTS: [u64; 256] = {
     let (mut letters, mut place, mut state) = ([0; 256], 0, 0_u64);
     while place < letters.len() {
-        // SplitMix64.
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        letters[place] = mixed ^ (mixed >> 31);
+        letters[place] = hovercraft_splitmix::next(&mut state);
         place += 1;
     }
     letters

@@ -12,8 +12,6 @@ use std::io::Write as _;
 
 use rand::{Rng, RngExt};
 
-use crate::random::mix;
-
 /// Longest name of a key, in bytes.
 pub const KEY_MAX: usize = 9;
 
@@ -62,11 +60,13 @@ impl Key {
 pub fn value(thread: u32, count: u64, len: usize, value: &mut String) {
     let mut bytes = core::mem::take(value).into_bytes();
     bytes.resize(len.next_multiple_of(8), 0);
-    let mut state = mix(mix(thread.into()) ^ count);
+    let mut state = hovercraft_splitmix::first(hovercraft_splitmix::first(thread.into()) ^ count);
     for word in bytes.as_chunks_mut().0 {
         state = state.wrapping_add(1);
         // The 64 characters from `0` to `o`.
-        *word = ((mix(state) & 0x3f3f_3f3f_3f3f_3f3f) + 0x3030_3030_3030_3030).to_le_bytes();
+        *word = ((hovercraft_splitmix::first(state) & 0x3f3f_3f3f_3f3f_3f3f)
+            + 0x3030_3030_3030_3030)
+            .to_le_bytes();
     }
     bytes.truncate(len);
     // A short value gets as much of this as fits.

@@ -14,7 +14,6 @@ use super::kv::Expected;
 use super::mix::Judgement;
 use super::{Check, Kind, keys};
 use crate::job::Job;
-use crate::random::mix;
 
 /// The length of a key.
 const KEY_LEN: u64 = 20;
@@ -93,7 +92,8 @@ impl Ycsb {
 impl Records {
     pub(crate) fn new(shape: Ycsb, job: &Job, thread: u32, inserted: u64) -> Self {
         let (key, value) = (String::new(), String::new());
-        let first_insert = u64::from(shape.keys) + (mix(job.experiment_seed) >> 1);
+        let first_insert =
+            u64::from(shape.keys) + (hovercraft_splitmix::first(job.experiment_seed) >> 1);
         Self {
             shape,
             thread,

@@ -236,11 +236,6 @@ impl<'a, M: Model> Search<'a, M> {
 /// 128 random bits of an operation (SplitMix64 twice).
 fn bits(op: usize) -> u128 {
     let seed = u64::try_from(op).unwrap_or(u64::MAX);
-    let mix = |seed: u64| {
-        let z = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    };
+    let mix = |seed: u64| hovercraft_splitmix::first(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     u128::from(mix(seed.wrapping_mul(2))) << 64 | u128::from(mix(seed.wrapping_mul(2) + 1))
 }
