@@ -8,7 +8,7 @@ use std::io;
 use std::thread;
 use std::time::Instant;
 
-use crossbeam::channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use hovercraft::replica::{RepairStatus, Role};
 use hovercraft_integrity::repair::{Action, Facts, Repairer};
 use hovercraft_integrity::schedule::OutputSchedule;

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::time::Instant;
 use std::{io, thread};
 
-use crossbeam::channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use hovercraft::replica::Role;
 use hovercraft::snapshot::BLOCK_LEN;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 use std::{fs, thread};
 
-use crossbeam::channel::{self, RecvTimeoutError};
+use crossbeam_channel::{self as channel, RecvTimeoutError};
 use hovercraft_integrity::checksum::Checksums;
 use r2p2::service::Snapshot;
 use raft_core::ids::LogIndex;

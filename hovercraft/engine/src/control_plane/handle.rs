@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
-use crossbeam::channel::{self, Receiver, Sender};
+use crossbeam_channel::{self as channel, Receiver, Sender};
 use hovercraft::replica::{FanOut, Leaving, NotNewer};
 use hovercraft::spans::SpansReader;
 use hovercraft::trace::TraceReader;

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
-use crossbeam::channel::{self, Receiver, Sender, TryRecvError};
+use crossbeam_channel::{self as channel, Receiver, Sender, TryRecvError};
 use hovercraft::leader_watch::{self, Action, Evidence, Facts};
 use raft_core::ids::Term;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

@@ -5,7 +5,7 @@
 use core::time::Duration;
 use std::sync::{MutexGuard, TryLockError};
 
-use crossbeam::channel::{self, RecvTimeoutError};
+use crossbeam_channel::{self as channel, RecvTimeoutError};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::NoSnapshot;
 use thiserror::Error;

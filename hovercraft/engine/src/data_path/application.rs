@@ -18,7 +18,7 @@ use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use crossbeam::channel::Sender;
+use crossbeam_channel::Sender;
 use dataplane::backend::{Instant, Queue};
 use dataplane::udp::Waker;
 use hovercraft::application::{Application, Flushing};

@@ -12,7 +12,7 @@ use core::sync::atomic::{AtomicU64, Ordering, fence};
 use core::time::Duration;
 use std::sync::Arc;
 
-use crossbeam::utils::CachePadded;
+use crossbeam_utils::CachePadded;
 use dataplane::backend::{BackendCounters, Instant, Queue};
 
 use super::questions::HalfTotals;

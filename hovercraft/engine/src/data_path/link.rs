@@ -16,7 +16,7 @@
 use core::ops::Range;
 use std::sync::Arc;
 
-use crossbeam::utils::CachePadded;
+use crossbeam_utils::CachePadded;
 use dataplane::backend::Instant;
 use dataplane::udp::Waker;
 use hovercraft::command::Completion;

@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use crossbeam::channel::{self, Sender};
+use crossbeam_channel::{self as channel, Sender};
 use dataplane::backend::Queue;
 use hovercraft::access::{ClientKey, KeyId, ListChange};
 use hovercraft::audit::AuditEntry;

@@ -20,7 +20,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
 
-use crossbeam::channel::{self, Receiver, Sender, TrySendError};
+use crossbeam_channel::{self as channel, Receiver, Sender, TrySendError};
 use dataplane::udp::Waker;
 use hovercraft::application::Application;
 use hovercraft::disk::CHECKPOINT;

@@ -2,4 +2,4 @@
 
 pub(crate) use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-pub(crate) use crossbeam::channel;
+pub(crate) use crossbeam_channel as channel;

@@ -11,7 +11,7 @@ use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
-use crossbeam::atomic::AtomicCell;
+use crossbeam_utils::atomic::AtomicCell;
 use dataplane::backend::{Instant, Queue};
 use r2p2::service::Service;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use crossbeam::channel::{self, Receiver, TryRecvError};
+use crossbeam_channel::{self as channel, Receiver, TryRecvError};
 use hovercraft_streams::wire::End;
 use hovercraft_streams::{JOURNAL_MAX, Mirror};
 use hovercraft_tls::Stream;

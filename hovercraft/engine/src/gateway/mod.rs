@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel::{self, Sender};
+use crossbeam_channel::{self as channel, Sender};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_tls::Stream;
 use prometheus_client::encoding::DescriptorEncoder;

@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crossbeam::channel::Sender;
+use crossbeam_channel::Sender;
 use hovercraft::application::Application;
 use hovercraft_streams::wire::REPLY_MAX;
 use hovercraft_streams::{Mirror, Streams};

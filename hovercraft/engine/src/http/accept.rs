@@ -15,7 +15,7 @@ use std::thread;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use crossbeam::channel::TryRecvError;
+use crossbeam_channel::TryRecvError;
 use hovercraft_tls::{Hello, Identities, Stream, begins_handshake};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel::{self, Receiver, Sender, TryRecvError};
+use crossbeam_channel::{self as channel, Receiver, Sender, TryRecvError};
 use hovercraft_tls::Stream;
 use rustix::event::{EventfdFlags, eventfd};
 

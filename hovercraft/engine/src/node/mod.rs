@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel;
+use crossbeam_channel as channel;
 use dataplane::backend::Queue;
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::rdma::Rdma;

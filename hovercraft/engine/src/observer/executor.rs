@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crossbeam::channel::{Receiver, RecvError, Sender};
-use crossbeam::select;
+use crossbeam_channel::select;
+use crossbeam_channel::{Receiver, RecvError, Sender};
 use hovercraft::application::Application;
 use hovercraft::disk::FoundError;
 use hovercraft::replica::Replica;

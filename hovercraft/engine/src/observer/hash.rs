@@ -1,6 +1,6 @@
 //! `GET /hash?index=I` on an observer, so that a backup from it can be compared with the members.
 
-use crossbeam::channel::{self, RecvTimeoutError};
+use crossbeam_channel::{self as channel, RecvTimeoutError};
 use hovercraft_integrity::checksum::Checksums;
 
 use super::{NO_STATE, Observer, QUERY_TIMEOUT, Query};

@@ -39,7 +39,7 @@ use core::time::Duration;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
-use crossbeam::channel::{self, Sender};
+use crossbeam_channel::{self as channel, Sender};
 use hovercraft::replica::RotationStatus;
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::ClusterKeys;

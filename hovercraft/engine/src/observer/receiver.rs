@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread;
 
-use crossbeam::channel::{self, Sender};
+use crossbeam_channel::{self as channel, Sender};
 use hovercraft::snapshot::{self, Built, Front, SnapshotError};
 use hovercraft_health::observer::Step;
 use r2p2::service::{Service, Snapshot};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel;
+use crossbeam_channel as channel;
 use hovercraft::access::{AccessList, ClientKey, KeyGrant, Right};
 use hovercraft_config::{Cluster, MemberFinder, Mode};
 use r2p2::service::Service;

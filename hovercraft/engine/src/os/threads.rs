@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel::Sender;
+use crossbeam_channel::Sender;
 use hovercraft_config::Idle;
 
 use super::aborts::SignalStack;

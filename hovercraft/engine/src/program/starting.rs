@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::thread;
 use std::time::Instant;
 
-use crossbeam::channel::{self, RecvTimeoutError};
+use crossbeam_channel::{self as channel, RecvTimeoutError};
 use tracing::{info, warn};
 
 use crate::os::ffi::{Signal, Signals};

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use crossbeam::channel::{self, SendTimeoutError, Sender};
+use crossbeam_channel::{self as channel, SendTimeoutError, Sender};
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotError};
 use hovercraft_integrity::round_trip::{Order, Spare};
 pub(crate) use hovercraft_integrity::snapshot_faults::NotPassed;

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use crossbeam::channel::{self, Receiver, Sender};
+use crossbeam_channel::{self as channel, Receiver, Sender};
 use dataplane::dpdk::forward::Switch;
 use dataplane::dpdk::packet::Mbuf;
 use dataplane::net::{Counts, Cut, Faults, Rule, WayCounts};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use crossbeam::channel;
+use crossbeam_channel as channel;
 use dataplane::clock::Clock;
 use dataplane::dpdk::forward::Switch;
 use dataplane::dpdk::packet::{Pool, PoolError, room_for};

@@ -9,7 +9,7 @@ pub(crate) mod table {
     pub(crate) const ASKED: usize = 1;
 }
 
-/// As much of `crossbeam::channel` as mailboxes use, by a lock.
+/// As much of `crossbeam_channel` as mailboxes use, by a lock.
 pub(crate) mod channel {
     use std::collections::VecDeque;
     use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! - I1. At that point every command up to the index has been executed, and no later command has.
 //! - I2. Nothing blocks: the requester is notified later, or never. Only one request is pending. A new one replaces it.
 
-use crossbeam::channel::Sender;
+use crossbeam_channel::Sender;
 use hovercraft::ring::Command;
 use raft_core::ids::LogIndex;
 
@@ -55,7 +55,7 @@ impl AtIndex {
 
 #[cfg(test)]
 mod tests {
-    use crossbeam::channel::{Receiver, bounded};
+    use crossbeam_channel::{Receiver, bounded};
     use hovercraft::command::{Tell, Told};
 
     use super::*;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crossbeam::channel::Receiver;
+use crossbeam_channel::Receiver;
 use hovercraft::snapshot::Beginning;
 use hovercraft_config::Group;
 use hovercraft_integrity::round_trip::Spare;

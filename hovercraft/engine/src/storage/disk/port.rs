@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering, fence};
 use std::thread::JoinHandle;
 
-use crossbeam::channel::Sender;
+use crossbeam_channel::Sender;
 use hovercraft::disk::{Room, Write};
 use hovercraft::replica::Replica;
 use hovercraft::snapshot::Taken;

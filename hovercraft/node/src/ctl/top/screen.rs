@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use std::{panic, thread};
 
-use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft_engine::admin_client::sample::{Row, Sample, rows};
 use hovercraft_engine::admin_client::survey::Surveyor;
 use hovercraft_engine::os::ffi::Signals;
