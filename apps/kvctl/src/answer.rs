@@ -141,8 +141,7 @@ pub fn collected(pairs: Pairs<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
 pub(crate) fn with_bytes(mut json: Value, name: &str, bytes: &[u8]) -> Value {
     json[name] = text(bytes).into();
     if str::from_utf8(bytes).is_err() {
-        json[format!("{name}_hex")] =
-            bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
+        json[format!("{name}_hex")] = hex::encode(bytes).into();
     }
     json
 }

@@ -222,7 +222,7 @@ impl Sentinel {
         };
         Ok(Some(Self {
             own: Announcement {
-                id: rand::random::<[u8; 20]>().map(|byte| format!("{byte:02x}")).concat(),
+                id: hex::encode(rand::random::<[u8; 20]>()),
                 master_name: options.sentinel_name.as_deref().unwrap_or(DEFAULT_NAME).to_owned(),
                 machine: own_ip.to_string(),
                 master: address(master, options.announce_port),

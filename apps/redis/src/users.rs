@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 pub(crate) mod admission;
 mod rules;
 
-pub(crate) use rules::{hash, hex, without_passwords};
+pub(crate) use rules::{hash, without_passwords};
 
 /// The proxy's options for users.
 #[derive(Clone, Debug, Default, clap::Args)]

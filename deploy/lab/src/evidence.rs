@@ -229,7 +229,7 @@ fn state(view: &View, node: u8, known: KnownService) -> anyhow::Result<NodeState
         KnownService::Kv => {
             let mut request = Vec::new();
             kv::Request::FULL_SCAN.encode(&mut request)?;
-            let digits: String = request.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digits = hex::encode(request);
             format!("/state?query={digits}")
         }
         KnownService::Other => "/state".to_owned(),

@@ -242,8 +242,7 @@ impl ClusterKey {
     pub fn save_new(&self, path: &Path) -> io::Result<()> {
         let mut file =
             fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-        let hex: String = self.bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        writeln!(file, "{hex}")
+        writeln!(file, "{}", hex::encode(self.bytes))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn problem(what: impl Display) {
 }
 
 pub(crate) fn hash(content: &[u8]) -> String {
-    Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(content))
 }
 
 impl Root {

@@ -373,7 +373,7 @@ fn generate_password(arguments: &[&[u8]]) -> Result<Vec<u8>, String> {
             "ERR ACL GENPASS argument must be the number of bits, from 1 to {GENERATED_BITS_MAX}"
         )
     })?;
-    let mut password = users::hex(&rand::random::<[u8; GENERATED_BITS_MAX / 8]>());
+    let mut password = hex::encode(rand::random::<[u8; GENERATED_BITS_MAX / 8]>()).into_bytes();
     password.truncate(bits.div_ceil(4));
     Ok(password)
 }

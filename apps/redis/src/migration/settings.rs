@@ -222,12 +222,8 @@ impl Plan {
 /// A word as a shell needs it.
 fn quoted(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(word);
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:+@".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.into()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(&text).expect("only NUL is an error, and it is allowed").into_owned()
 }
 
 impl Change {

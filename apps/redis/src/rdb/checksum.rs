@@ -1,26 +1,24 @@
-//! The checksum of RDB files and `DUMP` payloads: CRC-64 with the Jones polynomial, reflected, starting from 0.
+//! The checksum of RDB files and `DUMP` payloads.
 
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+use crc::{CRC_64_REDIS, Crc, Table};
 
-static TABLE: [u64; 256] = {
-    let (mut table, mut byte) = ([0; 256], 0);
-    while byte < 256 {
-        let (mut sum, mut bit) = (byte as u64, 0);
-        while bit < 8 {
-            sum = (sum >> 1) ^ (POLYNOMIAL * (sum & 1));
-            bit += 1;
-        }
-        table[byte] = sum;
-        byte += 1;
+static REDIS: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+/// Continues the checksum `sum` over `bytes`. The checksum of no bytes is 0.
+pub(crate) fn update(sum: u64, bytes: &[u8]) -> u64 {
+    // The algorithm is reflected, so the library reverses the initial value.
+    let mut digest = REDIS.digest_with_initial(sum.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::update;
+
+    #[test]
+    fn a_checksum_continues_over_several_parts() {
+        assert_eq!(update(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(update(update(0, b"1234"), b"56789"), 0xe9c6_d914_c4b8_d9ca);
     }
-    table
-};
-
-/// Continues the checksum `sum` over `bytes`.
-pub(crate) fn update(mut sum: u64, mut bytes: &[u8]) -> u64 {
-    while let [byte, rest @ ..] = bytes {
-        sum = TABLE[((sum ^ *byte as u64) & 0xff) as usize] ^ (sum >> 8);
-        bytes = rest;
-    }
-    sum
 }

@@ -5,13 +5,8 @@ use sha2::{Digest, Sha256};
 
 use crate::words::is;
 
-pub(crate) fn hex(bytes: &[u8]) -> Vec<u8> {
-    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
-}
-
 pub(crate) fn hash(password: &[u8]) -> Vec<u8> {
-    hex(&Sha256::digest(password))
+    hex::encode(Sha256::digest(password)).into_bytes()
 }
 
 /// Replaces `>password` and `<password` with the rules that add and remove its hash. A password is invalid in a selector

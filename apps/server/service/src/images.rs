@@ -65,11 +65,6 @@ pub(crate) struct Named {
     pub(crate) data: Option<Image>,
 }
 
-/// A hash as `sha256sum` prints it.
-pub(crate) fn hex(hash: &Hash) -> String {
-    hash.map(|byte| format!("{byte:02x}")).concat()
-}
-
 impl Server {
     pub(crate) fn running_image(&self) -> Option<&ImageFile> {
         self.supervisor.as_ref()?.state.roots.running.as_ref()
@@ -122,7 +117,7 @@ impl Server {
         };
         let slot = &mut self.uploads.0[id.purpose as usize];
         if bytes.is_empty() && !slot.as_ref().is_some_and(is_named) {
-            info!(hash = hex(&id.hash), bytes = id.size, "an operator uploads an image");
+            info!(hash = hex::encode(id.hash), bytes = id.size, "an operator uploads an image");
             *slot =
                 Some(or_exit(ImageFile::create(&directory, id.hash, id.size).map_err(unwritable)));
         }

@@ -13,7 +13,7 @@ use server_host::{
 };
 use tracing::{info, warn};
 
-use crate::images::{ImageFile, Named, Roots, hex};
+use crate::images::{ImageFile, Named, Roots};
 use crate::local::Local;
 use crate::proxies::Proxies;
 use crate::restart::{KILLED, NOT_RESTARTED, Restarts};
@@ -144,7 +144,7 @@ impl State {
         if image.is_some() {
             self.program.platform.rules = Rules::Image;
         }
-        let hash = image.as_ref().map(|it| hex(&it.hash()));
+        let hash = image.as_ref().map(|it| hex::encode(it.hash()));
         info!(index = env.index(), command = ?self.program.command, image = hash, "the server starts");
         let mut origin = Origin::new(
             self.next_seed(&[]),

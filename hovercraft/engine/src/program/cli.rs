@@ -262,11 +262,8 @@ fn missing_separator(program: &str, own: &Command, args: &[OsString]) -> CliErro
 /// Quotes text, if necessary, so that a shell reads it as one word.
 #[must_use]
 pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-,:".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(text).expect("only NUL is an error, and it is allowed").into_owned()
 }
 
 /// Parses the arguments before `--`.

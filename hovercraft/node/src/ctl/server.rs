@@ -336,7 +336,7 @@ fn details((node, (status, outside)): (u8, &Report)) -> String {
     let (command, ports) = (printable(&status.command.join(" ")), &status.ports);
     let check = if status.checks_before { "before" } else { "later" };
     let mut text = format!("\ncommand:    {command}\nports:      {ports:?}\ncheck:      {check}\n");
-    text.extend(status.image.map(|hash| format!("image:      {}\n", start::hex(&hash))));
+    text.extend(status.image.map(|hash| format!("image:      {}\n", hex::encode(hash))));
     if status.starts > 0 {
         text += &usage::lines(status.usage, status.limits);
         text += &format!("last start: at index {}\n", status.started_index);

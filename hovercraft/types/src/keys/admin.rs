@@ -24,7 +24,7 @@ impl MacKey {
             true => self.command_hmac(challenge, path).finalize().into_bytes().to_vec(),
             false => self.command_mac(challenge, path).to_vec(),
         };
-        mac.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(mac)
     }
 
     /// Verifies either form of a request's MAC in constant time. They differ in their length.

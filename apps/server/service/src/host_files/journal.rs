@@ -65,7 +65,7 @@ impl Journal {
         }
         let mut sources = std::mem::take(trials);
         sources.extend(self.prepared.take().map(|(files, _)| files));
-        let digits = launch.nonce.map(|byte| format!("{byte:02x}")).concat();
+        let digits = hex::encode(launch.nonce);
         let (manifest, label) = (&launch.description.manifest, format!("start-{digits}"));
         let files = if let Some(files) = self.storage.find(&label)? {
             manifest.check(&files)?;

@@ -74,7 +74,7 @@ fn make(args: &ImageArgs, output: &Path, is_json: bool) -> Result<u8, String> {
 }
 
 fn summary(image: &Image) -> (Value, String) {
-    let hash = image.hash().map(|byte| format!("{byte:02x}")).concat();
+    let hash = hex::encode(image.hash());
     let (bytes, files) = (image.size(), image.entries().filter(|it| kind(it) != 'd').count());
     let text = format!("{files} files, {:.1} MB, SHA-256 {hash}", bytes as f64 / 1e6);
     (json!({"hash": hash, "bytes": bytes, "files": files}), text)

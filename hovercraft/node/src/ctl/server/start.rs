@@ -8,11 +8,6 @@ use server_service::wire::RestartOptions;
 
 use super::{Context, Failure, REFUSED, Target, succeed};
 
-/// A hash as `sha256sum` prints it.
-pub(super) fn hex(hash: &[u8; 32]) -> String {
-    hash.map(|byte| format!("{byte:02x}")).concat()
-}
-
 pub(super) fn first(
     cli: &Context<'_>,
     target: &Target,
