@@ -33,6 +33,24 @@ jobs:
     with:
       only: ${{ matrix.only }}
 
+  # The other jobs only interpret the P4 source. This image has the real compiler and BMv2.
+  bmv2:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: p4lang/p4c
+      options: --privileged --init
+    steps:
+      - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@1.95.0
+      # The gate would skip the step without these programs.
+      - run: hash p4c-bm2-ss simple_switch simple_switch_CLI
+      - run: deploy/test.sh --only p4-bmv2
+        env:
+          # This image may lack DPDK, which would be an unexpected skip.
+          CI: ''
+
   # This step needs a Docker engine, so it runs outside a container.
   containers:
     runs-on: ubuntu-24.04
