@@ -6,7 +6,6 @@
 //! packets pass through the DPDK queues, network stack and ports of real nodes, connected by an in-process link that
 //! copies frames.
 #![doc = include_str!("../README.md")]
-
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "dpdk")]

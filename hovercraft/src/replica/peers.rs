@@ -137,6 +137,7 @@ impl Peer {
 
 impl Replica {
     /// The record of this leader (P5).
+    #[inline(always)]
     pub(super) fn own_peer(&self) -> Peer {
         let (newest, _) = self.core.newest_round();
         let (stored, applied) = (self.core.durable(), Some(self.dispatch.applied()));
@@ -145,16 +146,28 @@ impl Replica {
 
     /// The records of the followers that this leader's messages reach.
     pub(super) fn followers(&self) -> impl Iterator<Item = Peer> {
-        self.core.followers().iter().filter(|one| one.reachable()).map(|one| {
-            let applied = self.ordering.repliers().applied(one.member.id);
-            self.peer(one.member, one.answered, one.matched, applied)
-        })
+        self.reachable().map(|progress| self.follower(progress))
+    }
+
+    fn reachable(&self) -> impl Iterator<Item = &Progress> {
+        self.core.followers().iter().filter(|progress| progress.reachable())
+    }
+
+    #[inline(always)]
+    fn follower(&self, progress: &Progress) -> Peer {
+        let applied = self.ordering.repliers().applied(progress.member.id);
+        self.peer(progress.member, progress.answered, progress.matched, applied)
     }
 
     /// The members whose records meet a condition, including this leader.
     pub(super) fn peers_that(&self, holds: impl Fn(&Peer) -> bool) -> NodeSet {
-        let peers = self.followers().chain([self.own_peer()]).filter(holds);
-        peers.fold(NodeSet::EMPTY, |set, peer| set.or(NodeSet::only(peer.member.id)))
+        let mut set = NodeSet::EMPTY;
+        for progress in self.reachable() {
+            if holds(&self.follower(progress)) {
+                set = set.or(NodeSet::only(progress.member.id));
+            }
+        }
+        if holds(&self.own_peer()) { set.or(NodeSet::only(self.core.me().id)) } else { set }
     }
 
     /// Whether a set of IDs includes this voter. While a member is replaced, its ID has two incarnations (HC3a). A leader
@@ -174,6 +187,8 @@ impl Replica {
         self.core.is_quorum(|voter| self.includes(ids, voter))
     }
 
+    /// Inlining leaves out the fields that a decision does not read.
+    #[inline(always)]
     fn peer(
         &self,
         member: Member,

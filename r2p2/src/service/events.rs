@@ -109,6 +109,7 @@ impl PartialEq for Caller {
 
 impl Caller {
     /// A client with this session, or with none if `session` is 0. It may not operate.
+    #[inline]
     #[must_use]
     pub fn new(session: u64, client: ClientAddress) -> Self {
         Self { session, client: client.without_hkdf_keys(), may_operate: false }

@@ -35,7 +35,7 @@ impl Replica {
     }
 
     /// Which of the waiting requests this leader answers itself.
-    #[inline]
+    #[inline(always)]
     pub(super) fn favoured(&self) -> Favoured {
         let in_system = self.core.last_index().since(self.dispatch.applied())
             + u64::from(self.store.unordered());
@@ -44,7 +44,8 @@ impl Replica {
             && self.settings.replier_policy() == ReplierPolicy::Jbsq
             && self.dispatch.applied() >= self.ordering.repliers.furthest()
             // A read may take long, and only one node has to wait for it.
-            && self.are_all_behind(self.dispatch.applied(), Request::is_write);
+            && (self.dispatch.applied() == self.core.last_index()
+                || self.are_all_behind(self.dispatch.applied(), Request::is_write));
         match (is_light, in_system) {
             (false, _) => Favoured::Nothing,
             (true, 1) => Favoured::Anything,
@@ -53,7 +54,7 @@ impl Replica {
     }
 
     /// Delays the commit notification for the entries after `before`, if this leader is the replier of all of them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn defer_commit_notification(&mut self, now: Instant, before: LogIndex) {
         // A sessionless ID may be reused at once, and its last use should be applied on every node by then (HC7c).
         let is_own = |one: &Request| one.replier == self.settings.me && one.id.session != 0;
@@ -72,6 +73,7 @@ impl Replica {
     }
 
     /// Whether all entries after `index` are requests that satisfy `is_such`.
+    #[inline(always)]
     fn are_all_behind(&self, index: LogIndex, is_such: impl Fn(&Request) -> bool) -> bool {
         let (older, newer) = self.core.entries(index.next(), self.core.last_index());
         let is_one = |entry: &Entry<Request>| matches!(&entry.payload, Payload::Command(one) if is_such(one));

@@ -36,8 +36,8 @@ impl Replica {
     }
 
     /// A leader's [`Self::log_time_us`], cached for the rest of the turn.
-    #[inline]
-    pub(super) fn note_own_time(&mut self, now: Instant) -> u64 {
+    #[inline(always)]
+    pub(in crate::replica) fn note_own_time(&mut self, now: Instant) -> u64 {
         if !self.has_own_time(now) {
             let (term, us) = (self.core.term(), self.stamp_us(now));
             self.ordering.own_time = OwnTime { now, term, us, is_heard: false };

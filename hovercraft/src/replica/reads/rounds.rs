@@ -151,6 +151,10 @@ impl Replica {
     /// Every release that knows these messages also knows the faster MAC.
     pub(super) fn send_about_reads(&mut self, now: Instant, to: NodeSet, notice: Notice) {
         if !to.is_empty() {
+            if self.leads() {
+                // The end of the burst needs the same log time.
+                self.note_own_time(now);
+            }
             let head = self.head(now);
             let len = self.keys.fast().notice(self.outbox.next_message(), &head, notice);
             self.outbox.written_to_nodes(to, len, Seq::ZERO);

@@ -20,7 +20,7 @@ pub(super) enum Verified {
 }
 
 impl Replica {
-    #[inline]
+    #[inline(always)]
     pub(in crate::replica) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
         if self.keys.verifier().leaves_to_parser(arrival.bytes) {
             self.receive_message(now, arrival, Verified::NotYet);

@@ -84,7 +84,7 @@ impl TailProbe {
 
 impl Replica {
     /// At the end of a leader's burst: takes a sample if the timed entry is committed, and times the next one.
-    #[inline]
+    #[inline(always)]
     pub(in crate::replica) fn time_commit(&mut self) {
         let (commit, last, now) = (self.core.commit(), self.core.last_index(), self.trace.now_ns());
         let probe = &mut self.replication.tail_probe;

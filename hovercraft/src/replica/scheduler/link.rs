@@ -156,9 +156,10 @@ impl Link {
     }
 
     /// Whether two probes in a row have waited, and the model still has a queue. A single one may have met a pause.
+    #[inline(always)]
     pub(super) fn has_standing_queue(&self, now: Instant) -> bool {
-        let time = now.saturating_sub(self.left.at);
-        self.probes_delayed >= 2 && self.sent > self.left.bytes + bytes_in(self.rate, time)
+        self.probes_delayed >= 2
+            && self.sent > self.left.bytes + bytes_in(self.rate, now.saturating_sub(self.left.at))
     }
 
     /// The delay that replies may add to the link's queue.

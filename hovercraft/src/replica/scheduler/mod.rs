@@ -74,6 +74,7 @@ impl Scheduler {
 
     /// The time between two appends, or two reports of the applied index. It is zero unless the link has a standing
     /// queue, in which every such message takes the place of replies.
+    #[inline(always)]
     pub(super) fn batching_interval(&self, now: Instant) -> Duration {
         if self.link.has_standing_queue(now) { self.link.target() } else { Duration::ZERO }
     }

@@ -76,7 +76,7 @@ impl TrafficKeys {
         work(&self.derive(field(message, CLUSTER_ID_AT)))
     }
 
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn mac(&self, message: &[u8]) -> [u8; MAC_LEN] {
         let period = period(field(message, LOG_TIME_AT));
         match self.own(message) {
@@ -85,7 +85,7 @@ impl TrafficKeys {
         }
     }
 
-    #[inline(never)]
+    #[inline(always)]
     fn verifies(&self, message: &[u8], tag: &[u8; MAC_LEN]) -> bool {
         let period = period(field(message, LOG_TIME_AT));
         match self.own(message) {
