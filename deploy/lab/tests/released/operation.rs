@@ -1,12 +1,14 @@
 //! `hovercraft-ctl`, the admin routes, and the metrics of nodes, observers and switches.
 
 use std::fs;
+use std::process::Command;
 
 use hovercraft_testkit::TestCluster;
-use hovercraft_testkit::os::{Output, wait_until};
+use hovercraft_testkit::os::{Output, run, wait_until};
 use hovercraft_testkit::processes::{Network, OBSERVER};
 
 use super::cases::{Cases, nodes};
+use crate::support::program;
 
 /// The host number of a switch.
 const SWITCH: u8 = 99;
@@ -25,7 +27,10 @@ fn observer_cases(cluster: &TestCluster, cases: &mut Cases<'_>) {
     cluster.stop(OBSERVER);
     cases.define("{observer}", &cluster.admin(OBSERVER).to_string());
     cases.poll("healthy", &["hovercraft-ctl --json observers remove {observer}"]);
-    cluster.start_with(OBSERVER, "--retain-log 1h");
+    // A long step checks the listings against the programs of 0.3.0, which lack this option.
+    let help = run(Command::new(program("hovercraft-node")).args(["--", "--help"])).stdout;
+    cluster
+        .start_with(OBSERVER, if help.contains("--retain-log") { "--retain-log 1h" } else { "" });
     cluster.wait_until_ready(OBSERVER);
     cases.routes("observer", || OBSERVER, &["/livez", "/readyz", "/status"]);
     cases.metrics("observer", || OBSERVER, "hovercraft_");
