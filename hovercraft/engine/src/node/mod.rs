@@ -17,6 +17,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel as channel;
 use dataplane::backend::Queue;
+#[cfg(feature = "dpdk")]
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::rdma::Rdma;
 use dataplane::udp::{BufferSizes, Memberships, Udp, UdpOptions, Waker};
@@ -56,6 +57,7 @@ pub struct Node {
     admin: Option<Admin>,
     leader_watch: Option<LeaderWatch>,
     wire: Wire,
+    #[cfg(feature = "dpdk")]
     capture: Option<Capture>,
     memberships: Option<Memberships>,
     nic: Watcher,
@@ -249,6 +251,7 @@ impl Node {
             admin: None,
             leader_watch: None,
             wire,
+            #[cfg(feature = "dpdk")]
             capture: None,
             memberships: None,
             nic: Watcher::default(),
@@ -344,6 +347,7 @@ impl Drop for Node {
         (self.leader_watch, self.dialer) = (None, None);
         self.stop_threads();
         self.admin = None;
+        #[cfg(feature = "dpdk")]
         if let Some(stopped) = self.capture.take().map(Capture::stop) {
             match stopped {
                 Ok(CaptureTotals { written, dropped, past_limit }) => {
