@@ -220,6 +220,7 @@ fn why_silent(setup: &Setup, total: &Line) -> String {
 }
 
 /// A command line, quoted where a shell needs it.
+#[expect(clippy::expect_used, reason = "the arguments of a process cannot contain NUL")]
 fn quoted(words: impl Iterator<Item = String>) -> String {
     let words: Vec<String> = words.collect();
     shlex::try_join(words.iter().map(String::as_str)).expect("arguments contain no NUL")

@@ -220,6 +220,7 @@ impl Plan {
 }
 
 /// A word as a shell needs it.
+#[expect(clippy::expect_used, reason = "the quoter refuses only NUL")]
 fn quoted(word: &[u8]) -> String {
     let text = String::from_utf8_lossy(word);
     let quoter = shlex::Quoter::new().allow_nul(true);

@@ -261,6 +261,7 @@ fn missing_separator(program: &str, own: &Command, args: &[OsString]) -> CliErro
 
 /// Quotes text, if necessary, so that a shell reads it as one word.
 #[must_use]
+#[expect(clippy::expect_used, reason = "the quoter refuses only NUL")]
 pub fn shell_word(text: &str) -> String {
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter.quote(text).expect("only NUL is an error, and it is allowed").into_owned()

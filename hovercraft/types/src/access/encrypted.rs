@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_specification() {
         let sealed = example().encrypt(&key(), [9; 12], true);
-        let digits = hex::encode(sealed);
+        let digits = hex::encode(&sealed);
         let expected = "0301 01010101 090909090909090909090909 010162 000a00000008 00 0e0d0161 \
                         da9968e3ebe0315530f65a9789a64072 f49de3502b125ba537a3df982a7e4ee4";
         assert_eq!(digits, expected.replace(' ', ""));
