@@ -246,7 +246,8 @@ impl Watch {
             error!(
                 entry = handle.plan().execution.entry(),
                 "the service panicked and cannot continue from its state. This node no longer executes or replies to \
-                 entries. The same request can stop the other nodes too. If it did, {remedy}"
+                 entries. If the panic's message asks for a version of the service, only start a program that \
+                 supports it. Otherwise the same request can stop the other nodes too. If it did, {remedy}"
             );
         }
         if self.losses.is_due(now)

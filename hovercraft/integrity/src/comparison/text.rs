@@ -44,8 +44,9 @@ impl Comparison {
                     false => "Restart that node alone",
                 };
                 format!(
-                    "Check that node {node} runs the same program as the others. {restart}. It then receives the \
-                     others' state. Run `hovercraft-ctl compare` afterwards. If the states differ again, the service \
+                    "Check that node {node} runs the same program as the others. During an upgrade, check that the new \
+                     program behaves like the old one until the version changes (`#[since]`). {restart}. It then \
+                     receives the others' state. Run `hovercraft-ctl compare` afterwards. If the states differ again, the service \
                      is not deterministic: look for clocks, randomness or a varying iteration order"
                 )
             }
