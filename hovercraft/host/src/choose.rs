@@ -55,9 +55,10 @@ fn check_address(root: &Root, address: IpAddr, devices: &[String]) -> Result<(),
     });
     if routes::is_local(root, address) && !candidates.any(|nic| is_in_subnet(root, &nic, address)) {
         return Err(format!(
-            "the kernel has the address {address}, and only a ConnectX can share an address with DPDK. If it is on a \
-             second NIC, remove it there and from the network configuration. Otherwise give the node another \
-             address: hovercraft-ctl init --dpdk ADMIN=DATA/PREFIX"
+            "the kernel has the address {address}, and only a ConnectX can share an address with DPDK. --address needs \
+             the member's data address, and not its admin address. If the data address is on a second NIC, remove it \
+             there and from the network configuration. Otherwise give the node another address: hovercraft-ctl init \
+             --dpdk ADMIN=DATA/PREFIX"
         ));
     }
     Ok(())
@@ -81,7 +82,11 @@ fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
         ([], [], Some(nic)) => Ok(nic),
         _ => {
             let line = |nic: &Pci<'_>| {
-                let state = if is_down(root, nic) { "unused" } else { "up, but without a route" };
+                let state = if is_down(root, nic) {
+                    "unused"
+                } else {
+                    "up, but without a route. If it is unused: ip link set INTERFACE down"
+                };
                 format!(
                     "\n  {}: {}",
                     describe(nic),

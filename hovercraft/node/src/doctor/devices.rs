@@ -251,7 +251,16 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     let devices: Vec<&Device> =
         devices.iter().filter(|device| eal.opens(&device.address)).collect();
     let found = format!("no NIC is bound for DPDK: {found}");
-    if let Some(Device { address, .. }) = devices.iter().find(|device| device.is_idle()) {
+    let mut idle = devices.iter().filter(|device| device.is_idle());
+    if let Some(Device { address, .. }) = idle.next() {
+        if idle.next().is_some() {
+            // One of them may be the host's own NIC, which is only down for now.
+            return Verdict::fail(
+                found,
+                "choose a NIC that the host never uses, also not for SSH or the admin port: hovercraft-host apply \
+                 --device ADDRESS   (deploy/host.sh in a checkout; `undo` reverts this)",
+            );
+        }
         return Verdict::fail(
             found,
             format!(
@@ -264,8 +273,8 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     Verdict::fail(
         found,
         format!(
-            "the kernel uses these NICs, so share one: {}. An unused NIC can be bound for DPDK: \
-             hovercraft-host --device … shows what a NIC is used for",
+            "the kernel uses these NICs, so share one: {}. To bind a second NIC for DPDK instead, remove it from \
+             the network configuration and set it down. hovercraft-host --device … shows what a NIC is used for",
             virtual_device(shared)
         ),
     )

@@ -12,7 +12,13 @@ const LIMITS: &str = "proc/self/limits";
 /// Approximate bytes that the EAL and a driver use themselves.
 const EAL_BYTES: u64 = 6 << 20;
 
-const RESERVE: &str = "echo 512 > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages";
+/// The pages of 2 MiB that a remedy reserves for a node.
+const USUAL_PAGES: u64 = 512;
+
+/// The command that sets the number of 2 MiB pages.
+fn reserve(pages: u64) -> String {
+    format!("echo {pages} > /{PAGES}/hugepages-2048kB/nr_hugepages")
+}
 
 /// Approximate bytes of DPDK memory that the node needs: the value of `-m`, or else its packet buffers.
 fn needed(machine: &Machine) -> u64 {
@@ -46,9 +52,10 @@ fn page_size(kib: u64) -> String {
 pub(super) fn hugepages(machine: &Machine) -> Verdict {
     if machine.subject.eal.no_huge {
         return match devices::binding(machine) {
-            Some(Binding::Physical) => {
-                Verdict::fail("--no-huge: a NIC without an IOMMU needs hugepages", RESERVE)
-            }
+            Some(Binding::Physical) => Verdict::fail(
+                "--no-huge: a NIC without an IOMMU needs hugepages",
+                reserve(USUAL_PAGES),
+            ),
             _ => Verdict::not_applicable("--no-huge"),
         };
     }
@@ -86,16 +93,25 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         (0, ..) => Verdict::fail(
             format!("none reserved ({found})"),
             format!(
-                "{RESERVE}   (or start with --no-huge, which is slower but sufficient for virtual devices)"
+                "{}   (or start with --no-huge, which is slower but sufficient for virtual devices)",
+                reserve(USUAL_PAGES)
             ),
         ),
         _ if reserved < needed => Verdict::fail(
             format!("less than the {} MiB that the node needs ({found})", needed >> 20),
-            RESERVE,
+            reserve(USUAL_PAGES),
         ),
         _ if free < needed => Verdict::warn(
             format!("most or all are in use ({found})"),
-            "rm /dev/hugepages/*map_*   (left by killed processes), or reserve more",
+            format!(
+                "unless this node is already running, it cannot start. Reserve more: {}. A file in /dev/hugepages \
+                 also holds pages. Delete it only if `fuser FILE` names no process",
+                reserve(
+                    count(&format!("{PAGES}/hugepages-2048kB"), "nr")
+                        .unwrap_or(0)
+                        .saturating_add(USUAL_PAGES)
+                )
+            ),
         ),
         (.., Some(node)) => Verdict::warn(
             format!("none on NUMA node {node}, where the node's cores are ({found})"),

@@ -81,6 +81,7 @@ fn memory() {
     let virtual_only = Link("sys/bus/pci/devices/0000:01:00.0/driver", "../ixgbe");
     reports("hugepages", &[none(), free(), virtual_only], State::Fail, "--no-huge");
     reports("hugepages", &[free()], State::Warn, "all are in use");
+    reports("hugepages", &[free()], State::Warn, "Reserve more: echo 1024 > /sys/kernel/mm");
     let far = "sys/devices/system/node/node1/hugepages/hugepages-2048kB/nr_hugepages";
     reports("hugepages", &[Put(far, "0")], State::Warn, "node1/hugepages");
     reports("hugepages", &[Remove(HUGE)], State::NotApplicable, "sys/kernel/mm/hugepages");
@@ -210,6 +211,14 @@ fn d4_a_nic_in_use_is_never_suggested_for_dpdk() {
             reports("devices", &nic(flags(kept)), State::Fail, "eth0 in use");
         }
     }
+    // Either of two NICs that are down may be the host's own.
+    let two = [
+        Link(NIC, "../virtio-pci"),
+        Put(OWN, "1500"),
+        flags("0x1002"),
+        Put("sys/bus/pci/devices/0000:03:00.0/class", "0x020000\n"),
+    ];
+    reports("devices", &two, State::Fail, "apply --device ADDRESS");
     // A container does not see the interface, but its host still uses it.
     reports("devices", &[Link(NIC, "../virtio-pci")], State::Fail, share);
     let made = Made::well();
