@@ -278,7 +278,7 @@ fn json_of((node, answer): &Row) -> Value {
         "phase": status.phase.to_string(),
         "command": printable_lines(&status.command),
         "ports": status.ports,
-        "image": status.image.as_ref().map(start::hex),
+        "image": status.image.map(hex::encode),
         "check": if status.checks_before { "before" } else { "later" },
         "needs_restart": status.needs_restart,
         "starts": status.starts,
