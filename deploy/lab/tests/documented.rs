@@ -205,7 +205,16 @@ fn has(help: &str, word: &str) -> bool {
 #[test]
 fn every_documented_option_exists() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let mut pages = ["README.md", "CONTRIBUTING.md", "p4/README.md"].map(str::to_owned).to_vec();
+    let mut pages = [
+        "README.md",
+        "CONTRIBUTING.md",
+        "p4/README.md",
+        "hovercraft/bench/README.md",
+        "hovercraft/verify/README.md",
+        "deploy/figures/README.md",
+    ]
+    .map(str::to_owned)
+    .to_vec();
     for audience in ["guide", "operations", "reference", "internals"] {
         let names = fs::read_dir(docs.join(audience)).unwrap().map(|it| it.unwrap().file_name());
         pages.extend(names.map(|name| format!("docs/{audience}/{}", name.to_str().unwrap())));
