@@ -250,7 +250,11 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     }
     let devices: Vec<&Device> =
         devices.iter().filter(|device| eal.opens(&device.address)).collect();
-    let found = format!("no NIC is bound for DPDK: {found}");
+    suggest(&devices, format!("no NIC is bound for DPDK: {found}"))
+}
+
+/// Fails with advice on which of these unbound devices to use (D4).
+fn suggest(devices: &[&Device], found: String) -> Verdict {
     let mut idle = devices.iter().filter(|device| device.is_idle());
     if let Some(Device { address, .. }) = idle.next() {
         if idle.next().is_some() {
