@@ -24,7 +24,7 @@ const PROGRAMS: [&str; 9] = [
 
 /// The lines of the commands of a page, block by block.
 fn blocks(page: &str) -> Vec<Vec<String>> {
-    Page::read(page).all_commands().map(lines).collect()
+    Page::read(page).listings("sh").map(lines).collect()
 }
 
 fn lines(commands: &str) -> Vec<String> {

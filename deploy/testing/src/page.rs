@@ -3,20 +3,19 @@
 use std::cell::Cell;
 use std::path::Path;
 
-/// The `sh` code blocks of a Markdown page. It records which of them a test has asked for.
+/// The code blocks of a Markdown page. It records which `sh` blocks a test has asked for.
 #[derive(Debug)]
 pub struct Page {
     path: String,
     blocks: Vec<Block>,
-    /// The `ron` and `ini` blocks, which a test need not cover.
-    settings: Vec<Block>,
 }
 
 #[derive(Debug)]
 struct Block {
     /// The nearest heading above the block, without its `#` characters.
     heading: String,
-    commands: String,
+    language: String,
+    text: String,
     is_covered: Cell<bool>,
 }
 
@@ -34,7 +33,7 @@ impl Page {
     }
 
     fn parse(path: &str, text: &str) -> Self {
-        let (mut blocks, mut settings) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
         let mut heading = "";
         let mut lines = text.lines();
         while let Some(line) = lines.next() {
@@ -44,20 +43,23 @@ impl Page {
             let Some(language) = line.trim_start().strip_prefix("```") else { continue };
             // A block in a list is indented, and a here-document needs its lines without that indentation.
             let indentation = &line[..line.len() - line.trim_start().len()];
-            let mut commands = String::new();
+            let mut text = String::new();
             for line in lines.by_ref().take_while(|line| line.trim() != "```") {
-                commands.push_str(line.strip_prefix(indentation).unwrap_or(line));
-                commands.push('\n');
+                text.push_str(line.strip_prefix(indentation).unwrap_or(line));
+                text.push('\n');
             }
-            let block =
-                Block { heading: heading.to_owned(), commands, is_covered: Cell::new(false) };
-            match language {
-                "sh" => blocks.push(block),
-                "ron" | "ini" => settings.push(block),
-                _ => {}
-            }
+            blocks.push(Block {
+                heading: heading.to_owned(),
+                language: language.to_owned(),
+                text,
+                is_covered: Cell::new(false),
+            });
         }
-        Self { path: path.to_owned(), blocks, settings }
+        Self { path: path.to_owned(), blocks }
+    }
+
+    fn blocks_in(&self, languages: &[&str]) -> impl Iterator<Item = &Block> {
+        self.blocks.iter().filter(|block| languages.contains(&&*block.language))
     }
 
     /// Returns the commands of a block. `place` counts the blocks below `heading`, from 0.
@@ -68,17 +70,17 @@ impl Page {
     #[must_use]
     #[track_caller]
     pub fn commands(&self, heading: &str, place: usize) -> &str {
-        let found = self.blocks.iter().filter(|block| block.heading == heading).nth(place);
+        let found = self.blocks_in(&["sh"]).filter(|block| block.heading == heading).nth(place);
         let Some(block) = found else {
             panic!("{} has no block {place} below {heading:?}", self.path)
         };
         block.is_covered.set(true);
-        &block.commands
+        &block.text
     }
 
-    /// Returns the commands of each block. This does not count as asking for them.
-    pub fn all_commands(&self) -> impl Iterator<Item = &str> {
-        self.blocks.iter().map(|block| &*block.commands)
+    /// Returns the text of each block in this language. This does not count as asking for it.
+    pub fn listings(&self, language: &str) -> impl Iterator<Item = &str> {
+        self.blocks.iter().filter(move |block| block.language == language).map(|block| &*block.text)
     }
 
     /// Returns the text of a `ron` or `ini` block. `place` counts those blocks below `heading`, from 0.
@@ -89,11 +91,12 @@ impl Page {
     #[must_use]
     #[track_caller]
     pub fn settings(&self, heading: &str, place: usize) -> &str {
-        let found = self.settings.iter().filter(|block| block.heading == heading).nth(place);
+        let found =
+            self.blocks_in(&["ron", "ini"]).filter(|block| block.heading == heading).nth(place);
         let Some(block) = found else {
             panic!("{} has no settings {place} below {heading:?}", self.path)
         };
-        &block.commands
+        &block.text
     }
 
     /// Declares that this test does not run a block. `reason` names the test that does, or what the block needs.
@@ -114,7 +117,7 @@ impl Page {
     #[track_caller]
     pub fn assert_covered(&self) {
         let remaining: Vec<&Block> =
-            self.blocks.iter().filter(|block| !block.is_covered.get()).collect();
+            self.blocks_in(&["sh"]).filter(|block| !block.is_covered.get()).collect();
         assert!(remaining.is_empty(), "no test runs these blocks of {}: {remaining:#?}", self.path);
     }
 }
@@ -149,9 +152,10 @@ first
     fn blocks_are_found_by_heading_and_lose_their_indentation() {
         let page = Page::parse("page.md", TEXT);
         assert_eq!(page.commands("Title", 0), "# A comment is no heading.\nfirst\n");
+        assert_eq!(Vec::from_iter(page.listings("ron")), ["(nodes: [])\n"]);
         assert_eq!(page.commands("Section", 0), "cat <<END\nEND\n");
         assert_eq!(page.settings("Section", 0), "(nodes: [])\n");
-        assert_eq!(page.all_commands().count(), 2);
+        assert_eq!(page.listings("sh").count(), 2);
         page.assert_covered();
     }
 

@@ -14,6 +14,7 @@ use std::{env, fs};
 
 use hovercraft_testkit::TestCluster;
 use hovercraft_testkit::os::{Output, Process, built, run, wait_for};
+use testing::Page;
 
 /// The pages expect no election, even if this machine stalls.
 const SHARED_MACHINE: &str =
@@ -158,10 +159,7 @@ fn read_source(path: &str) -> String {
 /// A page's code blocks in a language other than `sh`.
 #[track_caller]
 fn listings<const COUNT: usize>(page: &str, language: &str) -> [String; COUNT] {
-    let text = read_source(page);
-    let fence = format!("```{language}\n");
-    let blocks = text.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap());
-    Vec::from_iter(blocks.map(str::to_owned)).try_into().unwrap()
+    Vec::from_iter(Page::read(page).listings(language).map(str::to_owned)).try_into().unwrap()
 }
 
 /// Splits a block that has one command in each line. It fails if the block has got a command that the test lacks.

@@ -17,9 +17,7 @@ fn checkout() -> PathBuf {
 }
 
 fn first_listing(page: &str, language: &str) -> String {
-    let text = fs::read_to_string(checkout().join(page)).unwrap();
-    let rest = text.split_once(&format!("```{language}\n")).unwrap().1;
-    rest.split("```").next().unwrap().to_owned()
+    Page::read(page).listings(language).next().unwrap().to_owned()
 }
 
 /// Starts the cluster of `init`. The directory `client` has a client's files, and links that make it a built checkout.

@@ -72,9 +72,8 @@ fn the_listings_are_parts_of_compiled_files() {
     let allocator = "hovercraft_sdk::node::use_jemalloc!();\n\n";
     assert!(read("apps/counter/src/main.rs").contains(allocator));
     for name in ["clients", "simulation", "typed"] {
-        let page = read(&format!("docs/guide/{name}.md"));
-        for rest in page.split("```rust\n").skip(1) {
-            let listing = rest.split("```").next().unwrap().trim_start_matches(allocator);
+        for listing in Page::read(&format!("docs/guide/{name}.md")).listings("rust") {
+            let listing = listing.trim_start_matches(allocator);
             assert!(
                 source.contains(&unindented(listing)),
                 "no test has this part of {name}.md:\n{listing}"
