@@ -219,9 +219,15 @@ fn why_silent(setup: &Setup, total: &Line) -> String {
     )
 }
 
-/// A command line, quoted where a shell needs it.
-#[expect(clippy::expect_used, reason = "the arguments of a process cannot contain NUL")]
+/// A command line, quoted where a shell needs it. Reports store it, and `shlex` would also quote commas and `=`.
 fn quoted(words: impl Iterator<Item = String>) -> String {
-    let words: Vec<String> = words.collect();
-    shlex::try_join(words.iter().map(String::as_str)).expect("arguments contain no NUL")
+    let quoted = |word: String| {
+        let plain = |sign: char| sign.is_ascii_alphanumeric() || "-_./=:,+".contains(sign);
+        if !word.is_empty() && word.chars().all(plain) {
+            word
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+    };
+    words.map(quoted).collect::<Vec<_>>().join(" ")
 }
