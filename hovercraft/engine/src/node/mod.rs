@@ -25,7 +25,7 @@ use dataplane::udp::{BufferSizes, Memberships, Udp, UdpOptions, Waker};
 use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
 use hovercraft_config::{Group, Idle, Mode, NodeConfig};
 use r2p2::service::Service;
-use tracing::{info, warn};
+use tracing::info;
 
 use self::halves::{Halves, halves};
 use crate::control_plane::handle::Handle;
@@ -80,7 +80,7 @@ fn claim_addresses(
     queue: &mut dataplane::dpdk::Dpdk,
 ) -> Result<(), crate::plan::start_error::DpdkStartError> {
     if std::env::var_os("HOVERCRAFT_TAKE_ADDRESS").is_some_and(|value| value == "1") {
-        warn!(
+        tracing::warn!(
             "HOVERCRAFT_TAKE_ADDRESS is set, so the node uses its addresses even if another host has them"
         );
         return Ok(());
@@ -353,7 +353,7 @@ impl Drop for Node {
                 Ok(CaptureTotals { written, dropped, past_limit }) => {
                     info!(written, dropped, past_limit, "frames captured");
                 }
-                Err(error) => warn!("--pcap: {error}"),
+                Err(error) => tracing::warn!("--pcap: {error}"),
             }
         }
     }
