@@ -24,7 +24,6 @@
 pub mod backend;
 #[cfg(feature = "xdp")]
 pub mod bpf;
-#[cfg(feature = "capture")]
 pub mod capture;
 pub mod clock;
 pub mod coalesce;

@@ -1,24 +1,39 @@
-//! Writes pcapng blocks with the `pcap-file` crate.
+//! Writes the blocks of a pcapng file, in big-endian byte order.
 
 use core::fmt;
 use core::time::Duration;
-use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
-use pcap_file::pcapng::PcapNgWriter;
-use pcap_file::pcapng::blocks::enhanced_packet::{EnhancedPacketBlock, EnhancedPacketOption};
-use pcap_file::pcapng::blocks::interface_description::{
-    InterfaceDescriptionBlock, InterfaceDescriptionOption,
-};
-use pcap_file::pcapng::blocks::interface_statistics::{
-    InterfaceStatisticsBlock, InterfaceStatisticsOption,
-};
-use pcap_file::pcapng::blocks::section_header::{SectionHeaderBlock, SectionHeaderOption};
-use pcap_file::{DataLink, Endianness, PcapError};
-
 use super::{CaptureConfig, CaptureTotals, Direction};
 use crate::backend::Instant;
+
+/// Block types.
+const SECTION_HEADER: u32 = 0x0a0d_0d0a;
+const INTERFACE_DESCRIPTION: u32 = 1;
+const INTERFACE_STATISTICS: u32 = 5;
+const ENHANCED_PACKET: u32 = 6;
+
+/// Option codes. Each block type has its own.
+const END_OF_OPTIONS: u16 = 0;
+const SHB_USERAPPL: u16 = 4;
+const IF_NAME: u16 = 2;
+const IF_TSRESOL: u16 = 9;
+const EPB_FLAGS: u16 = 2;
+const ISB_IFRECV: u16 = 4;
+const ISB_IFDROP: u16 = 5;
+const ISB_USRDELIV: u16 = 8;
+
+const BYTE_ORDER_MAGIC: u32 = 0x1a2b_3c4d;
+/// Version 1.0 of the format.
+const VERSION: [u8; 4] = [0, 1, 0, 0];
+const UNKNOWN_SECTION_LENGTH: i64 = -1;
+/// The link type, and two reserved bytes.
+const ETHERNET: [u8; 4] = [0, 1, 0, 0];
+/// The index of the file's only interface.
+const INTERFACE: [u8; 4] = [0; 4];
+/// Timestamps count units of 10⁻⁹ s.
+const NANOSECONDS: u8 = 9;
 
 /// The overhead of an enhanced packet block with its flags option, in bytes.
 const PACKET_OVERHEAD: u64 = 44;
@@ -39,7 +54,9 @@ pub(super) struct Record {
 
 /// The open capture file.
 pub(super) struct CaptureFile {
-    writer: PcapNgWriter<BufWriter<File>>,
+    writer: BufWriter<File>,
+    /// The fields and options of the next block.
+    body: Vec<u8>,
     /// The Unix time at which the clock started.
     epoch: Duration,
     len: u64,
@@ -74,30 +91,30 @@ impl fmt::Debug for CaptureFile {
 }
 
 impl CaptureFile {
-    /// Writes the file header. The file is big-endian, because `pcap-file` 2.0.0 otherwise swaps the two halves of a
-    /// statistics block's timestamp.
+    /// Writes the file header.
     pub(super) fn new(file: File, config: &CaptureConfig, epoch: Duration) -> io::Result<Self> {
+        let mut file = Self {
+            writer: BufWriter::with_capacity(BUFFER, file),
+            body: Vec::new(),
+            epoch,
+            len: 0,
+            len_max: config.bytes_max,
+            last: Instant::ZERO,
+        };
+        file.put(&BYTE_ORDER_MAGIC.to_be_bytes());
+        file.put(&VERSION);
+        file.put(&UNKNOWN_SECTION_LENGTH.to_be_bytes());
         let program = concat!("hovercraft dataplane ", env!("CARGO_PKG_VERSION"));
-        let section = SectionHeaderBlock {
-            endianness: Endianness::Big,
-            options: vec![SectionHeaderOption::UserApplication(Cow::Borrowed(program))],
-            ..SectionHeaderBlock::default()
-        };
-        let writer = BufWriter::with_capacity(BUFFER, file);
-        let mut writer = PcapNgWriter::with_section_header(writer, section).map_err(io_error)?;
-        let interface = InterfaceDescriptionBlock {
-            linktype: DataLink::ETHERNET,
-            snaplen: config.snaplen.into(),
-            options: vec![
-                InterfaceDescriptionOption::IfName(Cow::Owned(config.interface.clone())),
-                // Nanoseconds.
-                InterfaceDescriptionOption::IfTsResol(9),
-            ],
-        };
-        writer.write_pcapng_block(interface).map_err(io_error)?;
-        writer.get_mut().flush()?;
-        let len = writer.get_ref().get_ref().metadata()?.len();
-        Ok(Self { writer, epoch, len, len_max: config.bytes_max, last: Instant::ZERO })
+        file.put_option(SHB_USERAPPL, program.as_bytes())?;
+        file.write_block(SECTION_HEADER)?;
+
+        file.put(&ETHERNET);
+        file.put(&u32::from(config.snaplen).to_be_bytes());
+        file.put_option(IF_NAME, config.interface.as_bytes())?;
+        file.put_option(IF_TSRESOL, &[NANOSECONDS])?;
+        file.write_block(INTERFACE_DESCRIPTION)?;
+        file.flush()?;
+        Ok(file)
     }
 
     /// Returns false if the frame would exceed the maximum file size.
@@ -106,51 +123,69 @@ impl CaptureFile {
         if self.len + padded + PACKET_OVERHEAD + END_MAX > self.len_max {
             return Ok(false);
         }
-        let direction = match record.direction {
+        let direction: u32 = match record.direction {
             Direction::In => 1,
             Direction::Out => 2,
         };
-        let block = EnhancedPacketBlock {
-            interface_id: 0,
-            timestamp: self.epoch + record.at,
-            original_len: u32::try_from(record.len).unwrap_or(u32::MAX),
-            data: Cow::Borrowed(&record.bytes[..record.kept]),
-            options: vec![EnhancedPacketOption::Flags(direction)],
-        };
-        let written = self.writer.write_pcapng_block(block).map_err(io_error)? as u64;
+        self.put(&INTERFACE);
+        self.put_time(record.at);
+        for len in [record.kept, record.len] {
+            self.put(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
+        }
+        self.put(&record.bytes[..record.kept]);
+        self.put_option(EPB_FLAGS, &direction.to_be_bytes())?;
+        let written = self.write_block(ENHANCED_PACKET)?;
         assert_eq!(written, padded + PACKET_OVERHEAD, "W2 relies on this size");
-        self.len += written;
         self.last = self.last.max(record.at);
         Ok(true)
     }
 
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        self.writer.get_mut().flush()
+        self.writer.flush()
     }
 
     /// Writes the final block, which counts the missing frames.
     pub(super) fn end(mut self, totals: CaptureTotals) -> io::Result<()> {
-        let at = self.epoch + self.last;
         let CaptureTotals { written, dropped, past_limit } = totals;
-        let block = InterfaceStatisticsBlock {
-            interface_id: 0,
-            timestamp: u64::try_from(at.as_nanos()).unwrap_or(u64::MAX),
-            options: vec![
-                InterfaceStatisticsOption::IsbIfRecv(written + dropped + past_limit),
-                InterfaceStatisticsOption::IsbIfDrop(dropped + past_limit),
-                InterfaceStatisticsOption::IsbUsrDeliv(written),
-            ],
-        };
-        let written = self.writer.write_pcapng_block(block).map_err(io_error)? as u64;
-        assert!(written <= END_MAX, "W2 relies on this size");
+        self.put(&INTERFACE);
+        self.put_time(self.last);
+        self.put_option(ISB_IFRECV, &(written + dropped + past_limit).to_be_bytes())?;
+        self.put_option(ISB_IFDROP, &(dropped + past_limit).to_be_bytes())?;
+        self.put_option(ISB_USRDELIV, &written.to_be_bytes())?;
+        let len = self.write_block(INTERFACE_STATISTICS)?;
+        assert!(len <= END_MAX, "W2 relies on this size");
         self.flush()
     }
-}
 
-/// Unwraps the operating system's error from a `pcap-file` error.
-fn io_error(error: PcapError) -> io::Error {
-    match error {
-        PcapError::IoError(error) => error,
-        other => io::Error::other(other),
+    /// Appends a field to the next block, and pads it to four bytes.
+    fn put(&mut self, field: &[u8]) {
+        self.body.extend_from_slice(field);
+        self.body.resize(self.body.len().next_multiple_of(4), 0);
+    }
+
+    fn put_time(&mut self, at: Instant) {
+        let nanoseconds = u64::try_from((self.epoch + at).as_nanos()).unwrap_or(u64::MAX);
+        self.put(&nanoseconds.to_be_bytes());
+    }
+
+    fn put_option(&mut self, code: u16, value: &[u8]) -> io::Result<()> {
+        let len = u16::try_from(value.len()).map_err(io::Error::other)?;
+        self.body.extend(code.to_be_bytes());
+        self.body.extend(len.to_be_bytes());
+        self.put(value);
+        Ok(())
+    }
+
+    /// Ends the options and writes the block. Returns its length.
+    fn write_block(&mut self, kind: u32) -> io::Result<u64> {
+        self.put_option(END_OF_OPTIONS, &[])?;
+        // The type and the length precede the body, and the length follows it again.
+        let len = u32::try_from(self.body.len() + 12).map_err(io::Error::other)?;
+        let parts = [&kind.to_be_bytes()[..], &len.to_be_bytes(), &self.body, &len.to_be_bytes()];
+        let result = parts.iter().try_for_each(|part| self.writer.write_all(part));
+        self.body.clear();
+        result?;
+        self.len += u64::from(len);
+        Ok(len.into())
     }
 }

@@ -12,7 +12,8 @@ use dataplane::dpdk::port::{Device, Port, PortConfig};
 use dataplane::dpdk::queue::Pools;
 use dataplane::dpdk::{Dpdk, DpdkConfig};
 use dataplane::net::{AddressingEvent, HOLD_FOR, StackEvent};
-use pcap_file::pcapng::PcapNgReader;
+use pcap_parser::traits::PcapNGPacketBlock as _;
+use pcap_parser::{Block, parse_block_be};
 
 use super::host::{Host, acquaint, address, group, host, host_holding};
 use super::support::{eal, pool};
@@ -322,9 +323,13 @@ fn a_capture_has_every_frame() {
     assert_eq!((a.received().len(), b.received().len()), (1, 3));
     let written = capture.stop().unwrap().written;
     let bytes = std::fs::read(&file).unwrap();
-    let (mut reader, mut frames) = (PcapNgReader::new(&bytes[..]).unwrap(), Vec::new());
-    while let Some(block) = reader.next_block() {
-        frames.extend(block.unwrap().into_enhanced_packet().map(|packet| packet.data.to_vec()));
+    let (mut rest, mut frames) = (&bytes[..], Vec::new());
+    while !rest.is_empty() {
+        let (next, block) = parse_block_be(rest).unwrap();
+        if let Block::EnhancedPacket(packet) = block {
+            frames.push(packet.packet_data().to_vec());
+        }
+        rest = next;
     }
     assert_eq!(frames.len() as u64, written);
     // A host repeats its IGMP report and its ARP announcement in its first seconds.
