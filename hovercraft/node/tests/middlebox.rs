@@ -35,16 +35,20 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
     let Some(process) = middlebox(cluster) else { return };
     cluster.start_all();
     cluster.leader();
+    // Every request of such a client passes through the middlebox. It would bypass it only after four retries.
+    let all_pass = |key: &[u8]| {
+        let before = total(cluster, "admitted").unwrap_or(0.0);
+        let mut patient = slow_to_retry(cluster, Duration::from_millis(400));
+        (1..=200).for_each(|sum| assert_eq!(increment_once(&mut patient, key), sum));
+        assert_eq!(patient.counters().ways_changed, 0);
+        saw_all(cluster, "admitted", before + 200.0);
+    };
+    all_pass(b"before");
+    // This client exceeds the limit. The middlebox does not see all of its requests, because the oldest one goes to
+    // the nodes if it is refused for too long (HC20f).
     let mut client = cluster.client();
     increment(&mut client, b"n", 2_000);
-    // That client bypasses a middlebox that stalls, so another one shows that every request passes through it. It
-    // bypasses the middlebox only after four retries.
-    let before = total(cluster, "admitted").unwrap();
-    let mut patient = slow_to_retry(cluster, Duration::from_millis(400));
-    (1..=200).for_each(|sum| assert_eq!(increment_once(&mut patient, b"p"), sum));
-    assert_eq!(patient.counters().ways_changed, 0);
-    let first = if client.counters().ways_changed == 0 { 2_000.0 } else { before };
-    saw_all(cluster, "admitted", first + 200.0);
+    all_pass(b"after");
     let counts = |client: &mut Client, name| {
         wait_until(name, || {
             increment(client, b"m", 20);
