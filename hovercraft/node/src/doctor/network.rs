@@ -8,6 +8,7 @@ use dataplane::xdp::MTU_MAX;
 use hovercraft_config::Member;
 use hovercraft_host::Route;
 
+use super::devices::{self, Binding};
 use super::host::{self, Capability};
 use super::{Machine, Subject, Verdict};
 
@@ -245,8 +246,21 @@ pub(super) fn accept_local(machine: &Machine) -> Verdict {
     )
 }
 
+/// Whether DPDK has the data address's NIC, so that the kernel's route to that address leads through the admin NIC.
+fn is_data_nic_hidden(machine: &Machine) -> bool {
+    let is_bound = matches!(devices::binding(machine), Some(Binding::Vfio | Binding::Physical));
+    let is_routed_via_admin = local_member(machine).is_some_and(|(member, admin_nic)| {
+        member.data.ip() != member.admin.ip()
+            && towards(machine, member.data.ip()) == Some(admin_nic)
+    });
+    is_bound && is_routed_via_admin && kernel_with_data_address(machine).is_none()
+}
+
 /// Checks that the largest packet fits the MTU.
 pub(super) fn mtu(machine: &Machine) -> Verdict {
+    if is_data_nic_hidden(machine) {
+        return Verdict::not_applicable("the NIC is bound to DPDK, and the node sets its MTU");
+    }
     let own = own(machine).or_else(|| Some(local_member(machine)?.0.data.ip()));
     let Some(own) = own else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     let Some(name) = towards(machine, own) else {

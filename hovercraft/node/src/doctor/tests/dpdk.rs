@@ -198,3 +198,18 @@ fn the_advice_fits_the_packages_and_the_given_options() {
         State::NotApplicable
     );
 }
+
+#[test]
+fn the_mtu_of_the_admin_nic_is_not_taken_for_that_of_the_dpdk_port() {
+    let made = Made::well();
+    made.put("sys/class/net/eth1/mtu", b"1400");
+    let cluster = CLUSTER.replace("data: \"10.0.0.", "data: \"10.0.0.10");
+    let mtu = || {
+        let machine = made.asked(&cluster, &["--id", "1"]).machine;
+        let findings = examine(&machine, Some(BackEnd::Dpdk));
+        findings.into_iter().find(|it| it.name == "MTU").unwrap().state
+    };
+    assert_eq!(mtu(), State::NotApplicable);
+    made.link(NIC, "../mlx5_core");
+    assert_eq!(mtu(), State::Warn, "this NIC stays with the kernel");
+}
