@@ -247,7 +247,7 @@ pub(super) fn run(file: &Path, options: &MigrationOptions) -> Result<()> {
         |words: &[Vec<u8>]| words[1] == b"set" && words[2] == b"maxmemory" && words[3] != b"0";
     if plan.changes.iter().any(|change| is_limit(&change.words)) {
         eprintln!(
-            "hovercraft-redis: warning: small keys count up to three times as much toward maxmemory as in Redis"
+            "hovercraft-redis: warning: small keys count several times as much toward maxmemory as in Redis"
         );
     }
     let connect = |address| Source::new(address, options)?.connect();

@@ -49,7 +49,7 @@ proxy option: --unix-socket '/run/my redis.sock'
 ignored: appendonly (redis.conf:10): `durability` in cluster.ron decides about persistence
 ignored: rename-command (redis.conf:11): WARNING: the command is available under its own name. Deny it with an ACL rule
 ignored: bind (redis.conf:2): a proxy has one address, so only the first one is used
-hovercraft-redis: warning: small keys count up to three times as much toward maxmemory as in Redis
+hovercraft-redis: warning: small keys count several times as much toward maxmemory as in Redis
 applied 7 commands
 ";
     assert_eq!(said, expected);
