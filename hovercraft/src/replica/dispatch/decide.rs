@@ -44,6 +44,7 @@ impl Replica {
         // A stopped service applies nothing more, so nothing more is decided.
         if self.dispatch.dispatched < self.core.commit()
             && !self.awaits_repair()
+            && !self.awaits_durable_snapshot()
             && !self.dispatch.stopped
         {
             self.dispatch_entries();

@@ -5,6 +5,7 @@
 //! - E2. A leader aborts no step whose entry a member has applied. [`StepWish::AbortIfConfirmed`] also waits for the
 //!   promises of all members that may have used the step (`leases.rs`).
 //! - E3. An observer never gets an entry with an aborted step. It takes a snapshot instead.
+//! - E4. A node begins no step between the installation of a snapshot and its write to disk.
 
 use core::time::Duration;
 
@@ -100,6 +101,15 @@ impl Replica {
     #[must_use]
     pub fn has_steps(&self) -> bool {
         self.machine.steps.first_version.is_some_and(|first| first <= self.machine.status.version)
+    }
+
+    /// Whether dispatch must wait (E4). The service writes the snapshot, and cannot while it holds a step. That step's
+    /// verdict would never arrive, because the leader sends more entries only after an acknowledgement.
+    ///
+    /// The version in force does not count here. It is unknown until the service has installed the snapshot.
+    #[inline(always)]
+    pub(in crate::replica) fn awaits_durable_snapshot(&self) -> bool {
+        self.storage.has_pending_snapshot() && self.machine.steps.first_version.is_some()
     }
 
     /// Takes the verdicts that another member's snapshot shows (E1). The service cannot install that snapshot before

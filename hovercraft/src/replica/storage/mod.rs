@@ -31,6 +31,8 @@ pub(super) struct Storage {
     /// `None` in memory mode.
     disk: Option<Box<Disk>>,
     resumed_to: LogIndex,
+    /// The write of an installed snapshot, until it is durable.
+    pending_snapshot: Option<Seq>,
     /// Copies of applied entries. `None` unless an observer follows this node.
     tap: Option<Vec<u8>>,
 }
@@ -46,6 +48,12 @@ impl Storage {
     #[inline]
     pub(super) fn resumed_to(&self) -> LogIndex {
         self.resumed_to
+    }
+
+    /// Whether an installed snapshot is not durable yet. This node acknowledges no entry until it is.
+    #[inline(always)]
+    pub(super) fn has_pending_snapshot(&self) -> bool {
+        self.pending_snapshot.is_some()
     }
 
     /// Whether a request of the core has yet to be turned into writes.

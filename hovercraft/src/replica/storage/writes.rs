@@ -77,6 +77,7 @@ impl Replica {
         let silenced = self.is_silenced();
         let Some(disk) = self.storage.disk.as_mut().filter(|_| !silenced) else { return };
         disk.owed = disk.owed.filter(|&(last, _)| last > seq).map(|(last, _)| (last, now));
+        self.storage.pending_snapshot.take_if(|pending| *pending <= seq);
         self.core.persisted(now, seq);
         self.drain_core(now, now);
         self.release_held(now, seq);
@@ -131,7 +132,8 @@ impl Replica {
                     disk.write(seq, Record::Vote { term, vote });
                 }
                 Persist::Snapshot { index, term } => {
-                    disk.write(seq, Record::Behind { index, term })
+                    self.storage.pending_snapshot = Some(seq);
+                    disk.write(seq, Record::Behind { index, term });
                 }
                 Persist::Entries { from, to } => {
                     let committed = self.core.commit().min(from.prev());

@@ -6,14 +6,17 @@ use r2p2::fragment::Form;
 use r2p2::header::Policy;
 use r2p2::service::events::{MachineStatus, Support};
 use raft_core::ids::{Incarnation, NodeId};
+use raft_core::{Installed, SnapshotPoint};
 use testing::Random;
 
 use super::*;
+use crate::application::kept::KeptReplies;
 use crate::command::Completion;
 use crate::outbox::Output;
 use crate::replica::fixtures::{request, settings};
 use crate::replica::{Arrival, Mode};
 use crate::ring::Command;
+use crate::snapshot::{ApplicationPart, Built, NetworkPart, SnapshotHead};
 use crate::verdict::Confirmation;
 use crate::wire::{self, MemberAddress};
 
@@ -49,6 +52,21 @@ fn address(place: usize) -> SocketAddr {
 }
 
 impl Node {
+    /// A snapshot at its last dispatched entry, without a service.
+    fn snapshot(&self) -> Built {
+        let Replica { core, dispatch, membership, .. } = &self.replica;
+        let (index, table) = (dispatch.dispatched(), dispatch.table().clone());
+        let configuration = core.configuration_at(index).clone();
+        let head = SnapshotHead {
+            cluster_id: membership.cluster_id(),
+            point: SnapshotPoint { known_in: core.term(), index, term: core.term(), configuration },
+            stamp_us: table.log_time_us(),
+            panicked: None,
+        };
+        let application = ApplicationPart::new(KeptReplies::default(), ());
+        Built { network: NetworkPart { head, table }, application }
+    }
+
     fn execute(&mut self, now: Instant) {
         self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
         while let Some(command) = self.commands.front().filter(|_| !self.hangs) {
@@ -127,7 +145,13 @@ impl Cluster {
     }
 
     fn write(&mut self) {
-        self.nodes.iter_mut().for_each(|node| request(&mut node.replica, self.now, 1, b"slow", 0));
+        self.write_number(1);
+    }
+
+    fn write_number(&mut self, number: u16) {
+        for node in &mut self.nodes {
+            request(&mut node.replica, self.now, number, b"slow", 0);
+        }
         self.run(20);
     }
 
@@ -314,6 +338,37 @@ fn e1_a_snapshot_decides_the_step_of_a_node_that_has_missed_the_verdict() {
     node.replica.learn_verdicts(Verdicts::new(Position::default()..=step, vec![step]));
     cluster.run(1);
     assert_eq!(cluster.nodes[behind].fate, Some(StepFate::Aborted));
+}
+
+#[test]
+fn e4_no_step_begins_before_an_installed_snapshot_is_on_disk() {
+    let (mut cluster, [leader, behind, other]) = Cluster::busy();
+    cluster.nodes.iter_mut().for_each(|it| it.wish = Some(StepWish::Keep));
+    cluster.run(20);
+    cluster.nodes[behind].replica.keep_on_disk(2);
+    cluster.nodes[behind].is_cut_off = true;
+    cluster.write_number(2);
+    let built = cluster.nodes[leader].snapshot();
+    let (now, point) = (cluster.now, built.network.head.point.clone());
+    cluster.write_number(3);
+
+    let node = &mut cluster.nodes[behind];
+    assert_eq!(node.replica.core.install(now, &point), Ok(Installed::Replaced));
+    node.replica.take_over(now, built);
+    node.replica.drain_core(now, now);
+    node.is_cut_off = false;
+    cluster.run(200);
+    let node = &mut cluster.nodes[behind];
+    assert!(node.replica.core.commit() > point.index, "it has later entries");
+    assert_eq!(node.replica.dispatch.dispatched(), point.index);
+
+    for _ in 0..200 {
+        let (now, replica) = (cluster.now, &mut cluster.nodes[behind].replica);
+        replica.awaited_write().into_iter().for_each(|seq| replica.persisted(now, seq));
+        cluster.run(1);
+    }
+    let applied = |place: usize| cluster.nodes[place].replica.dispatch.applied();
+    assert_eq!(applied(behind), applied(other));
 }
 
 #[test]
