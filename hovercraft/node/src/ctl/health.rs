@@ -80,7 +80,9 @@ fn text_of(health: &Health) -> String {
         &summary(health.leader, &Vec::from_iter(unwell.map(|it| it.id))),
     );
     for member in &health.members {
-        let standing = member.standing.as_deref().unwrap_or("no member");
+        // A node that does not answer lacks a standing only if no other node could list the members.
+        let unlisted = if member.answers { "no member" } else { "membership unknown" };
+        let standing = member.standing.as_deref().unwrap_or(unlisted);
         line(&format!("node {} ({standing})", member.id), &member.findings, "well");
     }
     if let Some(progress) = &health.progress {
