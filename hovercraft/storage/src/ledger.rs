@@ -139,6 +139,13 @@ impl Ledger {
         accounts.awaited > accounts.covered() || accounts.needed_bytes() >= enough
     }
 
+    /// Whether the log's writes wait for a snapshot, because the node has installed one from another node.
+    #[must_use]
+    pub fn blocks_on_snapshot(&self) -> bool {
+        let accounts = self.accounts();
+        accounts.awaited > accounts.covered()
+    }
+
     /// Like [`Self::wants_snapshot`], but postpones a snapshot while the log may still grow. `free` is the disk's free
     /// space in bytes. `is_early` tells whether the caller prefers to wait.
     #[must_use]

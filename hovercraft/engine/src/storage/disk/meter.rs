@@ -64,6 +64,14 @@ struct Numbers {
 }
 
 impl Numbers {
+    /// The index that the snapshot after the one at `covered` must cover.
+    ///
+    /// A node whose log is blocked may apply no further entry (HC29g), so it saves the state that it has. Another
+    /// snapshot follows if that state is older than `trusted_from`.
+    fn next_snapshot(&self, covered: LogIndex, is_log_blocked: bool) -> LogIndex {
+        if is_log_blocked { covered.next() } else { covered.next().max(self.trusted_from) }
+    }
+
     /// Takes the time from `from` to `to` out of the syncs. Those that are then shorter than `slow_from` are forgotten.
     fn deduct(&mut self, from: Instant, to: Instant, slow_from: Duration) {
         let overlap = |began: Instant, ended: Instant| {
@@ -122,7 +130,7 @@ impl Meter {
         let is_early = || trials.postpones_checkpoint();
         let is_due = self.ledger.wants_snapshot_now(numbers.free.unwrap_or(0), is_early);
         (is_due || covered < numbers.trusted_from || is_long)
-            .then(|| covered.next().max(numbers.trusted_from))
+            .then(|| numbers.next_snapshot(covered, self.ledger.blocks_on_snapshot()))
     }
 
     /// Measures a write and its sync on the log thread with this number.
@@ -292,6 +300,14 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_blocked_log_does_not_wait_for_the_entry_after_a_repair() {
+        let [covered, repaired] = [10, 50].map(LogIndex::from_wire);
+        let numbers = Numbers { trusted_from: repaired.next(), ..Numbers::default() };
+        assert!(numbers.next_snapshot(covered, true) <= repaired);
+        assert_eq!(numbers.next_snapshot(covered, false), repaired.next());
+    }
 
     #[test]
     fn a_pause_of_the_process_is_not_charged_to_the_disk() {
