@@ -35,7 +35,7 @@ use tracing::{info, warn};
 use super::sync::{AtomicU64, Ordering};
 use crate::os::ffi;
 use crate::service::Make;
-use crate::service::snapshot_faults::{self, SnapshotFaults};
+use crate::service::snapshot_faults::{self, INPUT_HAS_ENDED, SnapshotFaults};
 
 /// Capacity of the channels for blocks and parts.
 const WAITING: usize = 16;
@@ -306,14 +306,7 @@ impl<S: Service + Send + 'static> Worker<S> {
         let (make, seed, faults) = (Arc::clone(&self.make), self.seed, Arc::clone(&self.faults));
         let before_install = Arc::clone(&self.before_install);
         let body = move || {
-            let mut bytes = Parts {
-                parts,
-                part: Vec::new(),
-                at: 0,
-                read: 0,
-                is_truncated: false,
-                wake: wake.clone(),
-            };
+            let mut bytes = Parts { parts, part: Vec::new(), at: 0, read: 0, wake: wake.clone() };
             // A panic in the service must not leave the network half waiting forever.
             let building = AssertUnwindSafe(|| snapshot::build(make(), &mut bytes, &limits, seed));
             let built = catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked));
@@ -323,11 +316,13 @@ impl<S: Service + Send + 'static> Worker<S> {
                     info!(bytes = bytes.read, "loaded a received snapshot");
                     faults.restored(faults.failures());
                 }
+                Err(error) if INPUT_HAS_ENDED.get() && *error != SnapshotError::Hash => info!(
+                    bytes = bytes.read,
+                    "could not load a received snapshot, because its transfer has ended early: {error}"
+                ),
                 Err(error) => {
                     info!(bytes = bytes.read, "could not load a received snapshot: {error}");
-                    if !bytes.is_truncated
-                        && matches!(error, SnapshotError::Service(_) | SnapshotError::Panicked)
-                    {
+                    if matches!(error, SnapshotError::Service(_) | SnapshotError::Panicked) {
                         faults.not_restored(&error.to_string());
                     }
                 }
@@ -347,8 +342,6 @@ struct Parts {
     part: Vec<u8>,
     at: usize,
     read: u64,
-    /// Whether a read went past the end.
-    is_truncated: bool,
     wake: Option<Waker>,
 }
 
@@ -357,7 +350,7 @@ impl Snapshot for Parts {
         while self.at == self.part.len() {
             // The sender closes the channel when the snapshot is complete or cancelled.
             let Ok(part) = self.parts.recv() else {
-                self.is_truncated = true;
+                INPUT_HAS_ENDED.set(true);
                 return 0;
             };
             (self.part, self.at) = (part, 0);

@@ -19,7 +19,7 @@ use r2p2::service::{
 };
 
 use super::Make;
-use super::snapshot_faults::SnapshotFaults;
+use super::snapshot_faults::{INPUT_HAS_ENDED, SnapshotFaults};
 use super::steps::Steps;
 use super::trial::TrialRecord;
 
@@ -251,7 +251,9 @@ impl Service for Watched {
         };
         restored.inspect_err(|_| {
             // A `RestoreError` has no room for the reason.
-            if let Some(reason) = self.service.machine_info().and_then(|it| it.restore_error()) {
+            if let Some(reason) = self.service.machine_info().and_then(|it| it.restore_error())
+                && !INPUT_HAS_ENDED.get()
+            {
                 tracing::error!("{reason}");
             }
         })

@@ -1,5 +1,6 @@
 //! Reports whether the service's snapshots work, in the log, `hovercraft-ctl health` and `/metrics`.
 
+use core::cell::Cell;
 use core::fmt;
 use core::ops::Deref;
 use std::sync::Arc;
@@ -12,6 +13,12 @@ use tracing::{error, info};
 
 use crate::admin_client::remedies::{SNAPSHOT as REMEDY, SNAPSHOT_FAULT};
 use crate::http::metrics::{count, describe};
+
+thread_local! {
+    /// Whether this thread loads a received snapshot, and has read past the bytes that arrived. A failed restore is then
+    /// the fault of the transfer, and not of the service.
+    pub(crate) static INPUT_HAS_ENDED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Shared by all instances of a node's service.
 #[derive(Debug)]

@@ -240,7 +240,9 @@ fn transfers_resume(fault: u8, trouble: &str) {
     cluster.kill(victim);
     (0..1_100).for_each(|_| drop(client.call(Kind::Write, &[fault]).unwrap()));
     cluster.start(victim);
-    cluster.wait_for_log(victim, "could not load a received snapshot");
+    let cause =
+        if fault == PANIC_IN_PIECE { ", because its transfer has ended early" } else { ":" };
+    cluster.wait_for_log(victim, &format!("could not load a received snapshot{cause}"));
     health_says(&cluster, trouble);
     write(&cluster, SOUND);
     cluster.ctl_until("health", Output::is_success);
