@@ -137,7 +137,9 @@ impl Host<'_> {
                 already(format!("{path} is written"));
                 return Ok(());
             }
-            Ok(old) => (BASE64_STANDARD.encode(old), "a file with other content, which is kept"),
+            Ok(old) => {
+                (BASE64_STANDARD.encode(old), "a file with other content, which `undo` restores")
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => (NONE.to_owned(), ""),
             Err(error) => {
                 self.problem(format!("{path}: cannot be read: {error}"));

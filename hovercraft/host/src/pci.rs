@@ -121,8 +121,12 @@ impl<'a> Pci<'a> {
         })
     }
 
-    /// Fails if a process has that file open. Unbinding the device would then wait for ever.
-    pub(crate) fn check_unused(&self) -> Result<(), String> {
+    /// Checks that no process has the device's file open. Unbinding the device would then wait for ever.
+    ///
+    /// # Errors
+    ///
+    /// A text with the IDs of those processes. Only root sees the files of other users.
+    pub fn check_unused(&self) -> Result<(), String> {
         let Some(file) = self.device_file() else { return Ok(()) };
         let has_it_open = |process: &u32| {
             let open = fs::read_dir(self.root.at(&format!("/proc/{process}/fd")));

@@ -26,8 +26,8 @@ pub enum EalError {
     },
     /// Too few huge pages are free.
     #[error(
-        "{free} MB of huge pages are free, but {}; \
-         add `--no-huge -m {needed}` to run without huge pages, or reserve them: \
+        "{free} MB of huge pages are free, but {}. Without `--in-memory`, which the packaged unit passes, \
+         `--no-huge -m {needed}` runs without them. Otherwise reserve them: \
          echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages",
         match asked {
             0 => "DPDK needs more".to_owned(),
@@ -51,7 +51,10 @@ pub enum EalError {
     )]
     NotMounted,
     /// `--no-huge` with `--in-memory`.
-    #[error("EAL arguments --no-huge and --in-memory are mutually exclusive; remove one of them")]
+    #[error(
+        "EAL arguments --no-huge and --in-memory are mutually exclusive; remove one of them. The packaged unit always \
+         passes --in-memory"
+    )]
     BothMemories,
     /// A virtual device refers to an interface that does not exist.
     #[error("--vdev {0}")]

@@ -21,7 +21,8 @@ pub const BURST: usize = 32;
 /// A pool could not be created.
 #[derive(Debug, Error)]
 #[error(
-    "cannot allocate {count} packet buffers of {bytes} bytes on NUMA socket {socket:?}: {cause}; {}",
+    "cannot allocate {count} packet buffers of {bytes} bytes{}: {cause}; {}",
+    socket.map_or_else(String::new, |socket| format!(" on NUMA socket {socket}")),
     self.remedy()
 )]
 pub struct PoolError {
@@ -42,7 +43,11 @@ impl PoolError {
         if self.cause.kind() == std::io::ErrorKind::Unsupported {
             return "install DPDK's driver mempool_ring (Debian: apt-get install 'librte-mempool-ring*')".to_owned();
         }
-        format!("give the EAL more memory (-m {})", self.megabytes)
+        format!(
+            "reserve more huge pages, because other programs may hold them. If the EAL has -m or --no-huge, give it \
+             more memory (-m {})",
+            self.megabytes
+        )
     }
 }
 

@@ -34,7 +34,7 @@ impl Display for Remedy {
             Self::SeeOwn(check) => write!(f, "See this node's finding `{}`", check.name()),
             Self::Start { id } => write!(
                 f,
-                "If the node is down, start it (`hovercraft-node … --id {id}`). If its machine is lost, run \
+                "If the node is down, start its unit, or its program with `--id {id}`. If its machine is lost, run \
                  `hovercraft-ctl members replace --id {id} …`. If it runs, allow TCP from this host to its admin port"
             ),
             Self::OpenAdminPort { id, admin } => write!(

@@ -51,12 +51,19 @@ pub(super) fn exist(machine: &Machine) -> Verdict {
     }
     let missing: BTreeSet<usize> = own.difference(&online).copied().collect();
     if !missing.is_empty() {
+        // The last ones, because core 0 handles most of the host's own work.
+        let cores: BTreeSet<usize> = online.iter().rev().take(threads(machine)).copied().collect();
+        let advice = if machine.subject.eal.cores.is_some() {
+            format!(
+                "give the EAL -l {}, in /etc/default/hovercraft-dpdk for the packaged unit",
+                list(&cores)
+            )
+        } else {
+            format!("set cores: {:?} in cluster.ron, or -l before `--`", Vec::from_iter(cores))
+        };
         return Verdict::fail(
             format!("the node needs {}, but this machine has {here}", list(&missing)),
-            format!(
-                "set cores: {:?} in cluster.ron, or -l before `--`   (a container has only the cores of its cpuset)",
-                online.iter().take(threads(machine)).collect::<Vec<_>>()
-            ),
+            format!("{advice}   (a container has only the cores of its cpuset)"),
         );
     }
     if own.len() < given.len() {

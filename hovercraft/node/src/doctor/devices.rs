@@ -123,13 +123,19 @@ pub(super) fn access(machine: &Machine) -> Verdict {
     }
     let prefix = if has_iommu(machine, device) { "" } else { "noiommu-" };
     let file = format!("/dev/vfio/{prefix}{group}");
-    if root.may_write(&file) {
-        return Verdict::ok(format!("{file} can be opened"));
+    if !root.may_write(&file) {
+        return Verdict::fail(
+            format!("this user cannot open {file}"),
+            format!("as root: hovercraft-host apply --device {address} --user NAME"),
+        );
     }
-    Verdict::fail(
-        format!("this user cannot open {file}"),
-        format!("as root: hovercraft-host apply --device {address} --user NAME"),
-    )
+    match Pci::new(root, address).check_unused() {
+        Ok(()) => Verdict::ok(format!("{file} can be opened")),
+        Err(usage) => Verdict::warn(
+            format!("{file} is {usage}"),
+            "unless that is this node, stop it or use another NIC. Only one process can use a NIC",
+        ),
+    }
 }
 
 /// Checks that devices can be assigned to a process safely.
@@ -248,27 +254,45 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
             format!("use a virtual device on a kernel interface: {}", virtual_device("eth0")),
         );
     }
-    let devices: Vec<&Device> =
-        devices.iter().filter(|device| eal.opens(&device.address)).collect();
-    suggest(&devices, format!("no NIC is bound for DPDK: {found}"))
+    let (opened, excluded): (Vec<&Device>, Vec<&Device>) =
+        devices.iter().partition(|device| eal.opens(&device.address));
+    let is_bound = |device: &&Device| {
+        device.driver.as_deref().is_some_and(|it| USER_SPACE_DRIVERS.contains(&it))
+    };
+    // A NIC that is named and can be bound is probably meant for a second node.
+    if let Some(Device { address, .. }) = excluded.into_iter().find(is_bound)
+        && !opened.iter().any(|device| device.is_idle())
+    {
+        return Verdict::fail(
+            format!("-a or -b excludes {address}, which is bound for DPDK. NICs: {found}"),
+            format!("replace those EAL arguments with -a {address}"),
+        );
+    }
+    suggest(machine, &opened, format!("no NIC is bound for DPDK: {found}"))
 }
 
 /// Fails with advice on which of these unbound devices to use (D4).
-fn suggest(devices: &[&Device], found: String) -> Verdict {
+fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
+    // The packaged unit runs as this user, who must be able to open the NIC.
+    let users = machine.root.text("etc/passwd").unwrap_or_default();
+    let is_packaged = users.lines().any(|line| line.starts_with("hovercraft:"));
+    let user = if is_packaged { " --user hovercraft" } else { "" };
     let mut idle = devices.iter().filter(|device| device.is_idle());
     if let Some(Device { address, .. }) = idle.next() {
         if idle.next().is_some() {
             // One of them may be the host's own NIC, which is only down for now.
             return Verdict::fail(
                 found,
-                "choose a NIC that the host never uses, also not for SSH or the admin port: hovercraft-host apply \
-                 --device ADDRESS   (deploy/host.sh in a checkout; `undo` reverts this)",
+                format!(
+                    "choose a NIC that the host never uses, also not for SSH or the admin port: hovercraft-host apply \
+                     --device ADDRESS{user}   (deploy/host.sh in a checkout; `undo` reverts this)"
+                ),
             );
         }
         return Verdict::fail(
             found,
             format!(
-                "hovercraft-host apply --device {address}   (deploy/host.sh in a checkout; `undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
+                "hovercraft-host apply --device {address}{user}   (deploy/host.sh in a checkout; `undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
             ),
         );
     }

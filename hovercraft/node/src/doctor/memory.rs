@@ -104,8 +104,8 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         _ if free < needed => Verdict::warn(
             format!("most or all are in use ({found})"),
             format!(
-                "unless this node is already running, it cannot start. Reserve more: {}. A file in /dev/hugepages \
-                 also holds pages. Delete it only if `fuser FILE` names no process",
+                "unless this node is already running, it cannot start. A file in /dev/hugepages also holds pages. \
+                 Delete it only if `fuser FILE` names no process. Reserve more: {}",
                 reserve(
                     count(&format!("{PAGES}/hugepages-2048kB"), "nr")
                         .unwrap_or(0)

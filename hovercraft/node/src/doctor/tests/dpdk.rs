@@ -213,3 +213,34 @@ fn the_mtu_of_the_admin_nic_is_not_taken_for_that_of_the_dpdk_port() {
     made.link(NIC, "../mlx5_core");
     assert_eq!(mtu(), State::Warn, "this NIC stays with the kernel");
 }
+
+#[test]
+fn a_nic_that_another_process_holds_is_reported() {
+    let made = Made::well();
+    made.link("proc/4711/fd/5", "/dev/vfio/7");
+    says(&found(&made, "device access", &[]), "Warn: /dev/vfio/7 is in use by process 4711", "");
+}
+
+#[test]
+fn wrong_eal_arguments_are_corrected_in_the_eal_arguments() {
+    let made = Made::well();
+    let with = |check, eal| found(&made, check, &["--eal", eal]);
+    for eal in ["-a 0000:09:00.0", "-b 01:00.0"] {
+        says(&with("devices", eal), "Fail: -a or -b excludes 0000:01:00.0", "with -a 0000:01:00.0");
+    }
+    says(&with("devices", "-a 0000:01:00.0"), "Ok", "");
+
+    made.put("sys/devices/system/cpu/online", b"0-3");
+    assert!(with("cores", "-l 6-7").contains("-> give the EAL -l 2,3,"));
+    says(&with("cores", "-l 2,3"), "Ok", "");
+}
+
+#[test]
+fn a_nic_is_bound_for_the_user_of_the_packaged_unit() {
+    let made = Made::well();
+    made.remove(NIC);
+    assert!(!found(&made, "devices", &[]).contains("--user"));
+    made.put("etc/passwd", b"root:x:0:0::/root:/bin/sh\nhovercraft:x:999:999::/:/bin/false\n");
+    let text = found(&made, "devices", &[]);
+    assert!(text.contains("apply --device 0000:01:00.0 --user hovercraft "), "{text}");
+}
