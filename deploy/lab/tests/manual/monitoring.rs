@@ -21,9 +21,13 @@ fn a_cluster_is_checked_probed_traced_and_reported() {
     let password = machines.follow(1, page.commands("Open the web page", 0)).stdout;
     assert_eq!(password.split_whitespace().count(), 1, "{password}");
 
-    // The example traces the request at index 42. Entries of sessions and of time are between the writes.
-    machines.follow(CLIENT, "lancet --config cluster.ron --workload kv --rate 200 --duration 1s");
-    let trace = machines.follow(1, page.commands("Trace a request", 0));
+    // A read or the opening of a session would lack some events, so the example's index becomes that of a write.
+    machines.kvctl("put traced write");
+    let commands = page.commands("Trace a request", 0);
+    let latest = machines.follow(1, commands.lines().next().unwrap()).stdout;
+    let write = latest.split("log index ").find(|it| it.contains("executed")).unwrap();
+    let index = write.split([';', ',']).next().unwrap();
+    let trace = machines.follow(1, &substitute(commands, "42", index));
     trace.prints("received").prints("ordered").prints("committed").prints("executed");
     let events: Value = serde_json::from_str(&machines.read(1, "trace.json")).unwrap();
     assert!(events.to_string().contains("committed"), "{events}");
