@@ -39,6 +39,9 @@ fn nodes_restart_and_join_after_the_hosts_files_have_changed() {
     wait_for("node 3", || control.status_of(nodes.admin(3)).ok().filter(|it| it.connections == 1));
     assert!(has_limit(address, 500));
 
+    // A restart fails for a node that is still catching up.
+    let applied = wait_for("/status", || nodes.report(nodes.leader())).applied;
+    wait_for("node 3", || nodes.report(3).filter(|it| it.applied >= applied));
     let warnings = control.restart(GRACE).unwrap();
     assert!(matches!(&warnings[..], [one] if one.contains("files/start")), "{warnings:?}");
     assert!(has_limit(address, 500), "a restart keeps the cluster's data");

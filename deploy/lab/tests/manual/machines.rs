@@ -28,7 +28,15 @@ pub(super) const PACKAGE: &str = concat!("hovercraft_", env!("CARGO_PKG_VERSION"
 
 const HOME: &str = "/run/home";
 const CONFIG: &str = "/etc/hovercraft/cluster.ron";
+const GROUP: &str = "groups: [(\n";
 const BOOTSTRAP: &str = "Bootstrapping the first cluster";
+
+/// The pages expect no election, even if this machine stalls.
+const TIMING: &str = r#"timing: (heartbeat: "50ms", election_min: "1500ms", election_max: "2s"),"#;
+
+/// The commands of `hovercraft-ctl` that change nothing. They exit with 3 for a silent node, and 4 without a leader.
+const QUESTIONS: [&str; 7] =
+    ["status", "top", "trace", "members list", "limits show", "clients list", "observers list"];
 
 pub(super) struct Machines {
     /// The processes that keep the machines' files alive.
@@ -37,12 +45,20 @@ pub(super) struct Machines {
     pub(super) kit: TestCluster,
 }
 
-/// Makes a script that ends at the first command that fails. Like an operator, it repeats `health` until that passes.
+/// Makes a script that ends at the first command that fails. Like an operator, it repeats `health` and `drain` until
+/// they pass, and a question while a node or the leader is missing.
 fn checked(commands: &str) -> String {
     let joined = commands.replace("\\\n", "").replace("&&\n", "&& ");
     let check = |command: &str| {
-        if command.contains("hovercraft-ctl health") {
-            format!("until {command}\ndo sleep 0.2; done\n")
+        let runs = |name: &str| command.contains(&format!("hovercraft-ctl {name}"));
+        if runs("health") || runs("drain") {
+            let (repeated, rest) = command.split_once(" && ").unwrap_or((command, ":"));
+            format!("until {repeated}\ndo sleep 0.2; done; {{ {rest}\n}} || exit\n")
+        } else if QUESTIONS.into_iter().any(runs) {
+            format!(
+                "while output=$({command}\n); code=$?; [ $code = 3 ] || [ $code = 4 ]; do sleep 0.2; done
+                 printf '%s\\n' \"$output\"; [ $code = 0 ] || exit $code\n"
+            )
         } else {
             format!("{{ {command}\n}} || exit\n")
         }
@@ -111,6 +127,9 @@ impl Machines {
 
     /// Installs the files that `init` has written on machine 1. The client gets only its two, in its home directory.
     pub(super) fn install_files(&self) {
+        let written = self.read(1, "cluster.ron");
+        let steady = substitute(&written, GROUP, &format!("{GROUP}{TIMING}\n"));
+        fs::write(self.path(1, "cluster.ron"), steady).unwrap();
         let install = page("installing").commands(BOOTSTRAP, 1).to_owned();
         for file in ["cluster.ron", "cluster.key", "app.key", "operator.key"] {
             self.copy(1, file, &[2, 3, SPARE]);
@@ -167,7 +186,7 @@ impl Machines {
     #[track_caller]
     pub(super) fn add_to_group(&self, hosts: &[u8], settings: &str) {
         for &host in hosts {
-            self.edit(host, "groups: [(\n", &format!("groups: [(\n{settings}"));
+            self.edit(host, GROUP, &format!("{GROUP}{settings}"));
         }
     }
 

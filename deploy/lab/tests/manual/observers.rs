@@ -36,9 +36,9 @@ fn an_observer_saves_backups_undoes_a_delete_and_is_promoted() {
 fn undo_a_delete(machines: &Machines, page: &Page) {
     let save = page.commands("Save a backup", 0);
     // On a busy machine the observer can take longer to catch up than the command waits.
-    let save_on = |host| {
-        wait_for("a backup", || Some(machines.attempt(host, save)).filter(Output::is_success))
-    };
+    let is_current = |it: &Output| it.is_success() && !it.text().contains("may be stale");
+    let save_on =
+        |host| wait_for("a backup", || Some(machines.attempt(host, save)).filter(is_current));
     save_on(1).says("saved from the observer");
     machines.kvctl("put precious value");
     machines.kvctl("del precious");
@@ -47,7 +47,9 @@ fn undo_a_delete(machines: &Machines, page: &Page) {
     machines.follow(SPARE, &format!("sudo systemctl stop {UNIT}"));
 
     let writes = machines.follow(SPARE, &format!("sudo hovercraft-ctl storage writes {DIRECTORY}"));
-    let delete = writes.stdout.lines().rfind(|line| line.contains("precious")).unwrap();
+    // A retry can put the delete into the log twice.
+    let is_delete = |line: &&str| line.contains("precious") && !line.contains("value");
+    let delete = writes.stdout.lines().find(is_delete).unwrap();
     let index: u64 = delete.split_whitespace().next().unwrap().parse().unwrap();
     let recover = page.commands("Undo a mistaken delete", 0);
     machines.follow(SPARE, &substitute(recover, "2027-01-04T09:30:00Z", &(index - 1).to_string()));

@@ -2,6 +2,7 @@
 //!
 //! They take minutes, so only `deploy/test.sh --long` runs them as written. Other runs lower the rates and durations.
 
+use hovercraft_testkit::os::wait_for;
 use serde_json::Value;
 use testing::Page;
 
@@ -46,17 +47,21 @@ fn measure(terminal: &Terminal, command: &str) -> Value {
     if !command.contains("--json") {
         command += " --json measured.json";
     }
-    let output = terminal.run(&command);
-    // A busy machine can miss the objective at every rate.
-    let is_missed = command.contains("--slo") && output.code == Some(3);
-    assert!(output.is_success() || is_missed, "{output}");
-    output.prints(if command.contains("--slo") { "SLO p99" } else { "p99" });
-
     let file = command.split("--json ").nth(1).unwrap().split(' ').next().unwrap();
-    let report: Value = serde_json::from_str(&terminal.read(file)).unwrap();
-    let points = report["points"].as_array().unwrap();
-    assert!(points.iter().any(|point| point["answered"].as_u64() > Some(0)), "{report}");
-    report
+    // A stall of the machine can outlast such a short run, which then sends nothing.
+    wait_for("a run with an answered request", || {
+        let output = terminal.run(&command);
+        if output.stderr.contains("nothing was answered") {
+            return None;
+        }
+        // A busy machine can miss the objective at every rate.
+        let is_missed = command.contains("--slo") && output.code == Some(3);
+        assert!(output.is_success() || is_missed, "{output}");
+        output.prints(if command.contains("--slo") { "SLO p99" } else { "p99" });
+        let report: Value = serde_json::from_str(&terminal.read(file)).unwrap();
+        let points = report["points"].as_array().unwrap();
+        points.iter().any(|point| point["answered"].as_u64() > Some(0)).then_some(report)
+    })
 }
 
 fn choose_workloads(terminal: &Terminal, page: &Page) {
