@@ -12,6 +12,8 @@ use super::step::Step;
 const STEP_SECONDS_MAX: u64 = 20 * 60;
 /// How many lines of a failed step's log are shown.
 const TAIL: usize = 120;
+/// How many lines of a panic are repeated after that.
+const PANIC_LINES: usize = 3;
 /// How many skips with the same reason are listed by name.
 const SKIPS_LISTED: usize = 10;
 
@@ -68,6 +70,7 @@ pub(super) fn summary(
             &lines[lines.len().saturating_sub(TAIL)..],
             out,
         )?;
+        section(&format!("What failed in {name}"), &failed_tests(&lines), out)?;
     }
     section(
         "FAILED: CI must not skip these checks (see deploy/testing/expected-skips.txt)",
@@ -90,6 +93,23 @@ pub(super) fn summary(
         skipped.len()
     )?;
     Ok(failed.is_empty() && not_run.is_empty() && unexpected.is_empty())
+}
+
+/// The names and the first panic of the failed tests. The logs of their nodes often push these out of the log's end.
+fn failed_tests(log: &[&str]) -> Vec<String> {
+    let is_panic =
+        |line: &&&str| line.trim_start().starts_with("thread '") && line.contains(" panicked at ");
+    let is_verdict =
+        |line: &&&str| ["FAIL ", "TIMEOUT "].iter().any(|word| line.trim_start().starts_with(word));
+    let panic = log.iter().skip_while(|line| !is_panic(line)).take(PANIC_LINES);
+    let mut lines = Vec::new();
+    for line in panic.chain(log.iter().filter(is_verdict)) {
+        let line = format!("{:.300}", line.trim());
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines
 }
 
 /// A step at idle priority mostly waits for the others. Alone, it would take no longer than its CPU time.

@@ -54,6 +54,18 @@ fn a_failure_ends_the_ordinary_run_and_shows_its_log() {
 }
 
 #[test]
+fn the_summary_ends_with_the_failed_test_and_its_panic() {
+    const TABLE: &[Step] = &[step(
+        "tests",
+        r#"verdict='  FAIL [1s] a::b'; echo "$verdict"
+           printf "thread 'b' panicked at b.rs:1:\nwrong\n"; seq 500; echo "$verdict"; false"#,
+    )];
+    let (_, output) = Gate::new().run(TABLE, "--seed 7");
+    let expected = "  thread 'b' panicked at b.rs:1:\n  wrong\n  1\n  FAIL [1s] a::b\n\nFAILED.";
+    assert!(output.contains(expected), "{output}");
+}
+
+#[test]
 fn a_long_run_continues_and_resumes_without_retrying_a_failure() {
     let mut gate = Gate::new();
     assert!(gate.run(WITH_FAILURE, "--long --resume").1.contains("cannot resume"));
