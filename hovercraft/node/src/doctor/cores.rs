@@ -55,7 +55,7 @@ pub(super) fn exist(machine: &Machine) -> Verdict {
         let cores: BTreeSet<usize> = online.iter().rev().take(threads(machine)).copied().collect();
         let advice = if machine.subject.eal.cores.is_some() {
             format!(
-                "give the EAL -l {}, in /etc/default/hovercraft-dpdk for the packaged unit",
+                "give the EAL `-l {}` (for the packaged unit, in /etc/default/hovercraft-dpdk)",
                 list(&cores)
             )
         } else {

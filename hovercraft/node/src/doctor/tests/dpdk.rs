@@ -231,7 +231,7 @@ fn wrong_eal_arguments_are_corrected_in_the_eal_arguments() {
     says(&with("devices", "-a 0000:01:00.0"), "Ok", "");
 
     made.put("sys/devices/system/cpu/online", b"0-3");
-    assert!(with("cores", "-l 6-7").contains("-> give the EAL -l 2,3,"));
+    assert!(with("cores", "-l 6-7").contains("-> give the EAL `-l 2,3`"));
     says(&with("cores", "-l 2,3"), "Ok", "");
 }
 
