@@ -10,11 +10,15 @@
 //! - A2. A standard R2P2 client gets no reply later than `answer_ttl`, by either log time or local time (HC3c).
 //! - A3. After a panic that leaves the service's state inconsistent, nothing more is executed and no entry is answered
 //!   (A1). The state is retained so that an operator can save it.
+//! - A4. A service that has discarded a step (HC29g) counts as stopped until the next snapshot is installed. Its entry
+//!   is neither applied nor answered, and the network half sees no failure.
 
+use core::any::Any;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use hovercraft_types::steps::Superseded;
 use r2p2::Instant;
 use r2p2::ack::{Wanted, emit_wanted};
 use r2p2::buffer::{Pool, copy_short};
@@ -79,6 +83,8 @@ pub struct ApplicationSettings {
 enum Ended {
     Reply(Outcome),
     Refused(Reason),
+    /// It has no result (A4).
+    Discarded,
 }
 
 /// The application half, around a service.
@@ -108,6 +114,8 @@ pub struct Application<S> {
     heard_us: u64,
     commands: u32,
     stopped: bool,
+    /// Whether the service has stopped only until the next snapshot (A4).
+    is_superseded: bool,
     /// Totals.
     pub counters: ApplicationCounters,
     /// Refusals sent.
@@ -149,6 +157,7 @@ impl<S: Service + 'static> Application<S> {
             heard_us: 0,
             commands: 0,
             stopped: false,
+            is_superseded: false,
             counters: ApplicationCounters::default(),
             refusals: Refusals::default(),
             finished: Finished::default(),
@@ -277,7 +286,7 @@ impl<S: Service + 'static> Application<S> {
     /// Returns the report for the network half, and resets the count of commands.
     pub fn take_completion(&mut self) -> Completion {
         let commands = core::mem::take(&mut self.commands);
-        Completion { commands, applied: self.applied, stopped: self.stopped }
+        Completion { commands, applied: self.applied, stopped: self.stopped && !self.is_superseded }
     }
 
     /// Read-only access to the service.
@@ -353,15 +362,38 @@ impl<S: Service + 'static> Application<S> {
         self.counters.executed = self.counters.executed.wrapping_add(1);
         let service = &mut self.service;
         let run = AssertUnwindSafe(|| service.execute(&context, &execute.body, &mut reply));
-        let Ok(outcome) = catch_unwind(run) else {
-            // It happens on every node alike (design, section 3): the entry is answered "failed".
+        match catch_unwind(run) {
+            Ok(outcome) => self.counters.ended(&reply, outcome),
+            Err(payload) => self.end_panicked(payload),
+        }
+    }
+
+    /// A panic happens on every node alike (design, section 3), so the entry is answered "failed".
+    #[cold]
+    fn end_panicked(&mut self, payload: Box<dyn Any + Send>) -> Ended {
+        if payload.is::<Superseded>() {
+            self.stop_after(payload);
+            (self.started, self.applied) = (self.applied, self.applied.prev());
+            return Ended::Discarded;
+        }
+        self.counters.panics += 1;
+        let service = &mut self.service;
+        let stands = catch_unwind(AssertUnwindSafe(|| service.undo_panicked()));
+        self.stopped |= !stands.unwrap_or(false);
+        Ended::Refused(Reason::Failed)
+    }
+
+    /// Stops the service, which has unwound with this payload (A3, A4).
+    #[cold]
+    fn stop_after(&mut self, payload: Box<dyn Any + Send>) {
+        self.stopped = true;
+        self.is_superseded = payload.downcast::<Superseded>().is_ok();
+        if self.is_superseded {
+            // This only tells the service's wrappers that the entry has ended.
+            _ = catch_unwind(AssertUnwindSafe(|| self.service.undo_panicked()));
+        } else {
             self.counters.panics += 1;
-            let service = &mut self.service;
-            let stands = catch_unwind(AssertUnwindSafe(|| service.undo_panicked()));
-            self.stopped |= !stands.unwrap_or(false);
-            return Ended::Refused(Reason::Failed);
-        };
-        self.counters.ended(&reply, outcome)
+        }
     }
 
     /// Queries the service and leaves the reply in the buffer. A read runs on only one node. Its panic must fail only
@@ -423,6 +455,10 @@ impl<S: Service + 'static> Application<S> {
         kept.result = match ended {
             Ended::Refused(Reason::ReplyTooLong) => KeptResult::TooLong,
             Ended::Refused(_) => KeptResult::Failed,
+            Ended::Discarded => {
+                kept.index = LogIndex::ZERO;
+                KeptResult::Failed
+            }
             Ended::Reply(outcome) if reply.len() > keep_max => {
                 if keep_max == 0 {
                     kept.bytes = Vec::new();
@@ -479,7 +515,9 @@ impl<S: Service + 'static> Application<S> {
         self.counters.queries += 1;
         self.trace.record(Phase::Queried, LogIndex::ZERO, &to.id());
         let context = self.context();
-        let ended = if self.stopped {
+        let ended = if self.is_superseded {
+            Ended::Discarded
+        } else if self.stopped {
             Ended::Refused(Reason::Failed)
         } else {
             self.name_caller(&context, || Caller::new(0, to.client));

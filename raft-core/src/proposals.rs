@@ -1,11 +1,11 @@
-//! Appends several commands with one check of the leader's state.
+//! Appends commands: several with one check of the leader's state, or one in the log's reserve.
 
 use core::fmt::Debug;
 use core::slice::IterMut;
 
 use crate::election::Role;
 use crate::entry::{Command, Entry, Payload};
-use crate::ids::Term;
+use crate::ids::{LogIndex, Term};
 use crate::raft::{ProposeError, Raft};
 
 /// Free places at the end of the leader's log, for [`Raft::propose_run`].
@@ -64,6 +64,29 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             offered.wrapping_sub(proposals.free.len())
         });
         Ok(())
+    }
+
+    /// Like [`Self::propose`], for a command without which no entry would be released. It may use three quarters of the
+    /// log's reserve.
+    ///
+    /// # Errors
+    ///
+    /// As for `propose`.
+    ///
+    /// # Panics
+    ///
+    /// If outputs of the previous input have not been drained.
+    #[doc(hidden)]
+    pub fn propose_in_reserve(&mut self, command: E) -> Result<LogIndex, ProposeError> {
+        self.assert_drained();
+        match self.room_for_proposals() {
+            Err(ProposeError::Full) if self.log.room() > self.config.log_reserve as usize / 4 => {}
+            room => _ = room?,
+        }
+        self.leading.due = true;
+        let (index, payload) = self.log.push_in_place(self.election.term);
+        *payload = Payload::Command(command);
+        Ok(index)
     }
 
     /// The number of entries that this node may propose now, which is at least one.

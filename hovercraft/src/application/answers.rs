@@ -169,6 +169,7 @@ impl<S: Service + 'static> Application<S> {
         let outcome = match ended {
             Ended::Reply(outcome) => outcome,
             Ended::Refused(reason) => return self.send_refusal(to, reason, transmit),
+            Ended::Discarded => return,
         };
         if self.reply.bytes().len() > SHORT_MAX {
             return self.send_longer(now, to, stamp_us, outcome, executed, transmit);

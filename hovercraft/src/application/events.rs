@@ -50,14 +50,15 @@ impl<S: Service + 'static> Application<S> {
         let (context, service) = (&events.context(), &mut self.service);
         let handle = || events.deliver(service);
         // A machine that survives a panic in a callback does not pass it on.
-        self.stopped = catch_unwind(AssertUnwindSafe(handle)).is_err();
-        self.counters.panics += u64::from(self.stopped);
+        if let Err(payload) = catch_unwind(AssertUnwindSafe(handle)) {
+            self.stop_after(payload);
+        }
         if events.is_caller() && !self.stopped {
             return;
         }
         self.started = events.index;
         self.run.add_execution();
-        if events.complete_entry() || self.stopped {
+        if (events.complete_entry() || self.stopped) && !self.is_superseded {
             (self.applied, self.log_time_us) = (self.started, context.log_time_us);
         }
     }

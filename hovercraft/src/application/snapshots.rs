@@ -87,6 +87,7 @@ impl<S: Service + 'static> Application<S> {
         let kept = core::mem::replace(&mut self.kept, kept);
         let service = core::mem::replace(&mut self.service, service);
         self.handed.replaced = Some(Replaced { _kept: kept, _service: service });
+        self.stopped &= !core::mem::take(&mut self.is_superseded); // A4
         self.long_replies.clear();
         self.applied = install.index;
         self.log_time_us = install.stamp_us;

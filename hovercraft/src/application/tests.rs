@@ -10,6 +10,9 @@ struct Frail;
 impl Service for Frail {
     fn execute(&mut self, _: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         assert!(request != b"panic", "asked to");
+        if request == b"discard" {
+            std::panic::resume_unwind(Box::<Superseded>::default());
+        }
         reply.write(request);
         Outcome::Done
     }
@@ -173,6 +176,33 @@ fn hc7d_a_service_that_ended_answers_no_entry() {
     assert_eq!(answers(&mut application, entry(2, false, b"write")), 0, "it was not applied here");
     let completion = application.take_completion();
     assert_eq!((completion.commands, completion.applied), (2, LogIndex::from_wire(1)));
+}
+
+#[test]
+fn a4_a_snapshot_revives_a_service_after_a_discarded_step_but_not_after_a_panic() {
+    let install = || {
+        let state = crate::snapshot::ApplicationPart::new(KeptReplies::default(), Frail);
+        Command::Install(Box::new(Install { index: LogIndex::from_wire(9), stamp_us: 0, state }))
+    };
+    let (mut panicked, mut application) = (application(), application());
+    let Command::Execute(execute) = entry(1, false, b"discard") else { unreachable!() };
+    let (slot, index, to) = (Slot::from_u32(0), execute.index, execute.answer.unwrap());
+    let unanswered = [
+        Command::Execute(Execute { keep: Some(slot), ..execute }),
+        Command::Also(to),
+        Command::Kept { slot, index, to },
+        Command::Query { body: Body::copy_from(b"read"), to, refuse: true },
+        entry(2, false, b"write"),
+    ];
+    assert_eq!(unanswered.map(|command| answers(&mut application, command)), [0; 5]);
+    assert!(application.state(Duration::ZERO).is_none() && application.applied() < index);
+    assert!(!application.take_completion().stopped && application.counters.panics == 0);
+    answers(&mut application, install());
+    assert_eq!(answers(&mut application, entry(10, false, b"write")), 1);
+
+    answers(&mut panicked, entry(1, false, b"panic"));
+    answers(&mut panicked, install());
+    assert!(panicked.take_completion().stopped);
 }
 
 #[test]

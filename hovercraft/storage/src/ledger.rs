@@ -11,6 +11,7 @@
 //! - L5. The log that is written while a snapshot is postponed does not count towards the limit. Neither does a
 //!   longer log that a node finds at its start.
 //! - L6. On a disk with ample space, padding postpones a snapshot that would be large in proportion to the log.
+//! - L7. A snapshot that has lacked space does not limit the log while the next attempt waits for more entries.
 
 use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -144,6 +145,11 @@ impl Ledger {
     pub fn blocks_on_snapshot(&self) -> bool {
         let accounts = self.accounts();
         accounts.awaited > accounts.covered()
+    }
+
+    /// Lets the log grow although the last snapshot has lacked space (L7). The next attempt can limit it again.
+    pub fn forget_failed_snapshot(&self) {
+        self.accounts().no_snapshot = false;
     }
 
     /// Like [`Self::wants_snapshot`], but postpones a snapshot while the log may still grow. `free` is the disk's free

@@ -249,6 +249,24 @@ fn hc15d_the_directory_stays_within_its_limit_and_a_full_disk_recovers() {
 }
 
 #[test]
+fn l7_the_log_grows_again_without_a_snapshot_once_the_failed_one_is_forgotten() {
+    let ((disk, mut running), mut last) = (bootstrapped(), 0);
+    let mut append = |running: &mut Running<_>| {
+        last += 1;
+        assert!(write(running, [entry(last, 1, 24)]).unwrap());
+        while running.keeper.step().unwrap() {}
+        running.ledger.room()
+    };
+    append(&mut running);
+    disk.set_full(true);
+    assert_eq!(save(&mut running, point(1, 1)).unwrap(), Saved::NoRoom);
+    disk.set_full(false);
+    assert!((0..500).any(|_| append(&mut running) == Room::Elections));
+    running.ledger.forget_failed_snapshot();
+    assert!((0..500).all(|_| append(&mut running) == Room::Writes));
+}
+
+#[test]
 #[should_panic(expected = "not tried again")]
 fn hc15c_a_sync_that_failed_is_the_last() {
     let (disk, mut running) = bootstrapped();

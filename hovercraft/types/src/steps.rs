@@ -54,7 +54,14 @@ pub enum Ruling {
     Abort,
     /// The node is shutting down, so no verdict will come. Unwind without using the result.
     Stop,
+    /// A snapshot replaces this state, so no verdict will come. Unwind with [`Superseded`], without using the result.
+    Discard,
 }
+
+/// The payload with which a machine unwinds after [`Ruling::Discard`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Superseded;
 
 /// A node, as such a machine sees it.
 pub trait Arbiter: Debug + Send + Sync {
@@ -73,8 +80,9 @@ pub trait Arbiter: Debug + Send + Sync {
     /// Reports the end of any step, with the time that a replay of it would take.
     fn end(&self, work: Duration);
 
-    /// Reports what a snapshot shows: all steps in this range were kept, except for the listed ones.
-    fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]);
+    /// Reports what a snapshot shows: all steps in this range were kept, except for the listed ones. A node ignores
+    /// this, because it discards the steps that a snapshot covers.
+    fn learn(&self, _range: RangeInclusive<StepId>, _aborted: &[StepId]) {}
 
     /// Whether the node knows that its cluster has no access list. No replicated state may depend on the answer.
     fn admits_everyone(&self) -> bool;

@@ -1,4 +1,4 @@
-//! Entries that never end. Each test costs every node two seconds of CPU time.
+//! Slow entries and their verdicts. An abort costs every node two seconds of CPU time.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use hovercraft_testkit::os::Output;
 use hovercraft_testkit::processes::OBSERVER;
 
 use crate::host_files::{ON_DISK, Shell};
-use crate::stops::steady_shell;
+use crate::stops::{hold_entry, steady_shell};
 use crate::support::*;
 
 /// One step that adds a line to `file`, creates /tmp/lost, and spins.
@@ -126,4 +126,33 @@ fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
     shell.power_cycle();
     shell.nodes.ctl_until("server abort", is_aborted);
     assert_restarted(&shell, &client);
+}
+
+#[test]
+fn hc29g_a_node_that_waits_for_a_verdict_catches_up_across_a_restore() {
+    const LOG_ENTRIES: u64 = 1_024;
+    let log = format!(
+        "resources: (log_entries: {LOG_ENTRIES}, log_reserve: 16, unordered_max: 256, in_system_max: 256)"
+    );
+    let builder = Shell::builder([":"; 2]).config(ON_DISK).config(log).steady().namespaces();
+    let Ok(builder) = builder.map_err(testing::skip) else { return };
+    let shell = Shell::prepared(builder, |_| {});
+    assert_eq!(shell.run("echo saved >file"), "");
+    shell.nodes.ctl_until("--timeout 30s snapshot save backup", Output::is_success);
+
+    let (client, servers) = hold_entry(&shell, 0.5);
+    let behind = shell.nodes.leader() % 3 + 1;
+    shell.nodes.partition(&[behind]).unwrap();
+    drop(servers);
+    assert_eq!(ask(&client, "", 1), "done");
+    shell.nodes.ctl("--timeout 30s snapshot restore backup --yes").succeeds();
+    shell.nodes.wait_for_log("proxy", "connected to the cluster again");
+    let client = connect(shell.address);
+    (0..LOG_ENTRIES).for_each(|_| assert_eq!(ask(&client, "echo more\n", 1), "more"));
+    drop(client);
+
+    shell.nodes.heal().unwrap();
+    shell.nodes.wait_for_log(behind, "discards its undecided entry");
+    assert_eq!(shell.run("cat file"), "saved");
+    shell.nodes.ctl_until("compare", |it| matches!(it.code, Some(0 | 1))).succeeds();
 }

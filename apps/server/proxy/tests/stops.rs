@@ -8,7 +8,7 @@ use hovercraft_testkit::os::built;
 use hovercraft_testkit::processes::OBSERVER;
 use rustix::process::Signal;
 
-use crate::host_files::{ON_DISK, Shell};
+use crate::host_files::{ON_DISK, Shell, Suspended};
 use crate::support::*;
 
 const SLOW_SECONDS: &str = "service_server_slow_entry_seconds";
@@ -30,8 +30,8 @@ fn begins_slow_entry(shell: &Shell, id: u8) -> bool {
     })
 }
 
-/// Makes one entry take at least this long on all members. Returns its connection, and an index before that entry.
-fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
+/// Keeps all members in one entry for this long. The entry ends when the result's servers are dropped.
+pub(crate) fn hold_entry(shell: &Shell, seconds: f64) -> (TcpStream, [Suspended; 3]) {
     let (client, servers) = wait_for("a slow entry on all members", || {
         let mut client = shell.quiesce();
         let servers = [1, 2, 3].map(|id| shell.suspend(id));
@@ -44,6 +44,12 @@ fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
         None
     });
     (1..=3).for_each(|id| _ = shell.nodes.wait_for_metric(id, SLOW_SECONDS, |it| it >= seconds));
+    (client, servers)
+}
+
+/// Makes one entry take at least this long on all members. Returns its connection, and an index before that entry.
+fn compute(shell: &Shell, seconds: f64) -> (TcpStream, u64) {
+    let (client, servers) = hold_entry(shell, seconds);
     let before = wait_for("/status", || shell.nodes.report(1)).applied;
     drop(servers);
     assert_eq!(ask(&client, "", 1), "done");

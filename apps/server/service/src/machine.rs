@@ -13,7 +13,6 @@ use crate::images::{HAS_STARTED, ImageFile, Uploads};
 use crate::operations::NEEDS_OPERATOR;
 use crate::proxies::server_id;
 use crate::restart::OutsideData;
-use crate::steps::STEPS_FROM;
 use crate::supervisor::{DATE_MAX_US, Supervisor};
 use crate::wire::{
     Attach, Attached, Batch, Code, FOR_OPERATORS, FREE_SPACE, IMAGES_FROM, Launch, Phase, Record,
@@ -356,12 +355,8 @@ impl Machine for Server {
         self.settle(env);
     }
 
-    fn on_backup_loaded(&mut self, index: u64, version: u16) {
+    fn on_backup_loaded(&mut self, _: u64, _: u16) {
         self.proxies.change_host_hashes(HostHashes::accept);
-        // The snapshots of earlier versions lack the steps.
-        if let Some(supervisor) = self.supervisor.as_mut().filter(|_| version >= STEPS_FROM) {
-            supervisor.state.steps.forget_before(index);
-        }
     }
 
     fn output_hash(&self) -> Option<u64> {
@@ -384,9 +379,6 @@ impl Machine for Server {
         snapshot::restore(self, version, snapshot)?;
         if self.proxies.host_hashes.salt() != 0 {
             error!("after loading a snapshot, {CONTRADICTED}");
-        }
-        if let (Some(supervisor), Some(arbiter)) = (&self.supervisor, &self.local.arbiter) {
-            supervisor.state.steps.report(&**arbiter);
         }
         Ok(())
     }

@@ -5,12 +5,15 @@
 //!   node has a lease for it, and the arbiter was never consulted about it.
 //! - T2. An aborted step has the same result on a node that ended it, that was interrupted, and that never began it.
 
+use core::any::Any;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::time::Instant;
 use std::{panic, thread};
 
-use hovercraft_types::steps::{Arbiter, HOLD_AFTER, LEASES_FROM, Ruling, SlowStep, StepId};
+use hovercraft_types::steps::{
+    Arbiter, HOLD_AFTER, LEASES_FROM, Ruling, SlowStep, StepId, Superseded,
+};
 use server_host::{CpuMeter, Instance, Interrupter, Step};
 use tracing::{info, warn};
 
@@ -20,11 +23,8 @@ use crate::{Env, or_exit};
 /// The first version of the service whose steps get verdicts.
 pub const STEPS_FROM: u16 = 3;
 
-/// The aborts that a snapshot lists, for a node that has missed them.
+/// The aborts that a snapshot lists. Nodes of release 0.3.0 take verdicts from that list.
 const KEPT_MAX: usize = 1_024;
-
-/// A step number that marks a restore in the list of aborts. The list says nothing about earlier steps.
-const RESTORE_MARK: u16 = u16::MAX;
 
 /// The first pause between two questions about a step that has ended. It doubles up to [`HOLD_AFTER`].
 const PAUSE_MIN: Duration = Duration::from_micros(250);
@@ -97,22 +97,6 @@ impl Steps {
         is_kept.then(|| instance.step())
     }
 
-    /// Drops the history of a backup that the entry `index` restores. It lacks the aborts since the backup.
-    pub(crate) fn forget_before(&mut self, index: u64) {
-        self.last = (index.saturating_sub(1), RESTORE_MARK);
-        self.aborted = [self.last].into();
-    }
-
-    /// Tells the node what this state, which comes from a snapshot, shows of the verdicts.
-    pub(crate) fn report(&self, arbiter: &dyn Arbiter) {
-        let is_complete = self.aborts == self.aborted.len() as u64 && self.aborted.len() < KEPT_MAX;
-        let first = self.aborted.front().filter(|it| !is_complete || it.1 == RESTORE_MARK);
-        arbiter.learn(
-            first.copied().unwrap_or_default()..=self.last,
-            &Vec::from(self.aborted.clone()),
-        );
-    }
-
     pub(crate) fn put(&self, to: &mut Vec<u8>) {
         let put_id = |to: &mut Vec<u8>, &(index, number): &StepId| {
             to.put_u64(index);
@@ -129,14 +113,21 @@ impl Steps {
     }
 }
 
-/// Whether a ruling is an abort. If the node stops, this ends the server and the service, without any result.
+/// Whether a ruling is an abort. If no verdict will come, this ends the server and the service, without any result.
 fn aborts(ruling: Ruling, server: &Interrupter) -> bool {
-    if ruling == Ruling::Stop {
-        info!("the node stops without the end of the server's slow entry");
-        server.interrupt();
-        panic::resume_unwind(Box::new(()));
-    }
-    ruling == Ruling::Abort
+    let payload: Box<dyn Any + Send> = match ruling {
+        Ruling::Stop => {
+            info!("the node stops without the end of the server's slow entry");
+            Box::new(())
+        }
+        Ruling::Discard => {
+            info!("a snapshot replaces the server, so the node discards its undecided entry");
+            Box::<Superseded>::default()
+        }
+        _ => return ruling == Ruling::Abort,
+    };
+    server.interrupt();
+    panic::resume_unwind(payload)
 }
 
 /// Follows one step of a running member.
@@ -208,7 +199,6 @@ impl<'a> Watch<'a> {
 
 #[cfg(test)]
 mod tests {
-    use core::ops::RangeInclusive;
     use std::sync::Mutex;
 
     use super::*;
@@ -220,7 +210,6 @@ mod tests {
     struct Script {
         rulings: Mutex<Vec<Ruling>>,
         reports: Mutex<Vec<SlowStep>>,
-        learned: Mutex<Vec<(RangeInclusive<StepId>, usize)>>,
     }
 
     impl Arbiter for Script {
@@ -241,10 +230,6 @@ mod tests {
 
         fn admits_everyone(&self) -> bool {
             true
-        }
-
-        fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]) {
-            self.learned.lock().unwrap().push((range, aborted.len()));
         }
     }
 
@@ -277,29 +262,5 @@ mod tests {
         };
         assert_eq!(end(LEASED_US, false), Ruling::Keep);
         assert_eq!([end(LEASED_US + 1, false), end(LEASED_US, true)], [Ruling::Abort; 2]);
-    }
-
-    #[test]
-    fn a_snapshot_vouches_only_for_the_steps_whose_aborts_it_lists() {
-        let script = Script::default();
-        for aborts in [2, 3] {
-            let mut bytes = Vec::new();
-            Steps { last: (9, 1), aborted: [(4, 0), (7, 2)].into(), aborts }.put(&mut bytes);
-            Steps::take(&mut &bytes[..]).unwrap().report(&script);
-        }
-        assert_eq!(*script.learned.lock().unwrap(), [((0, 0)..=(9, 1), 2), ((4, 0)..=(9, 1), 2)]);
-    }
-
-    #[test]
-    fn a_restored_state_vouches_for_no_step_before_the_restore() {
-        for aborts in [0, 1, 2] {
-            let (script, mut bytes) = (Script::default(), Vec::new());
-            let mut steps = Steps { last: (9, 1), aborts, ..Steps::default() };
-            steps.forget_before(20);
-            steps.last = (30, 0);
-            steps.put(&mut bytes);
-            Steps::take(&mut &bytes[..]).unwrap().report(&script);
-            assert_eq!(script.learned.lock().unwrap()[0].0, (19, RESTORE_MARK)..=(30, 0));
-        }
     }
 }

@@ -371,10 +371,6 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Upload(to) => _ = to.try_send(replica.restores().1.upload.clone()),
         NetworkQuestion::Restore(it, to) => _ = to.try_send(replica.request_restore(now, &it)),
         NetworkQuestion::Step(id, wish, to) => _ = to.try_send(decide(replica, now, id, wish)),
-        NetworkQuestion::Verdicts(verdicts, to) => {
-            replica.learn_verdicts(verdicts);
-            let _ = to.try_send(());
-        }
         NetworkQuestion::Leave(to) => {
             replica.wants_leave(now);
             let _ = to.try_send(replica.leaving());

@@ -65,8 +65,6 @@ pub(crate) enum NetworkQuestion {
     Restore(Operation, Sender<Result<LogIndex, RestoreRefusal>>),
     /// The service holds a step. Replies with what the log says about it, and about the next ones.
     Step(Position, StepWish, Sender<(StepFate, Verdicts)>),
-    /// A snapshot that this node has fetched shows these verdicts. Acknowledged on receipt.
-    Verdicts(Verdicts, Sender<()>),
     /// The node wants to stop. Replies whether it may.
     Leave(Sender<Leaving>),
     /// Replace the cluster keys.
@@ -279,18 +277,8 @@ pub(crate) fn decide(
 
 impl Log for Asks<NetworkQuestion> {
     fn decide(&self, step: Position, wish: StepWish) -> Option<(StepFate, Verdicts)> {
-        ask_about_step(self, |to| NetworkQuestion::Step(step, wish, to))
+        let (to, answer) = channel::bounded(1);
+        let question = NetworkQuestion::Step(step, wish, to);
+        self.put(question).then(|| answer.recv_timeout(PATIENCE).ok())?
     }
-
-    fn learn(&self, verdicts: Verdicts) -> Option<()> {
-        ask_about_step(self, |to| NetworkQuestion::Verdicts(verdicts, to))
-    }
-}
-
-fn ask_about_step<T>(
-    network: &Asks<NetworkQuestion>,
-    question: impl FnOnce(Sender<T>) -> NetworkQuestion,
-) -> Option<T> {
-    let (to, answer) = channel::bounded(1);
-    network.put(question(to)).then(|| answer.recv_timeout(PATIENCE).ok())?
 }

@@ -265,7 +265,8 @@ impl Service for Watched {
 
     fn undo_panicked(&mut self) -> bool {
         let survives = self.service.undo_panicked();
-        if let Some(index) = self.execution.entry().filter(|_| survives) {
+        let has_ended = |&index: &u64| survives || index == self.execution.steps.state().discarded;
+        if let Some(index) = self.execution.entry().filter(has_ended) {
             self.execution.end(index);
         }
         survives

@@ -5,7 +5,6 @@
 
 use core::cell::RefCell;
 use core::fmt::Debug;
-use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,9 +20,6 @@ use crate::access::InForce;
 
 /// The timeout of a question to the network half. In inline mode, that first waits for the standby thread.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
-
-/// How often the verdicts of a snapshot are offered to the network half.
-const ATTEMPTS: u32 = 10;
 
 /// A leader whose step has used no CPU time for this long transfers leadership. The others may have ended the step.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
@@ -91,6 +87,8 @@ pub(crate) struct State {
     warned: StepId,
     /// The last entry in which this node has aborted a step.
     pub(crate) aborted: u64,
+    /// The last entry in which it has discarded one.
+    pub(crate) discarded: u64,
     /// The time that all kept steps have taken since this node started.
     pub(crate) work: Duration,
     is_stopping: bool,
@@ -122,13 +120,10 @@ impl State {
     }
 }
 
-/// A running member's network half. Its methods return `None` if it has not answered within [`PATIENCE`].
+/// A running member's network half.
 pub(crate) trait Log: Debug + Send + Sync {
-    /// What the log says about a held step, and about the next ones.
+    /// What the log says about a held step, and about the next ones. `None` without an answer within [`PATIENCE`].
     fn decide(&self, step: Position, wish: StepWish) -> Option<(StepFate, Verdicts)>;
-
-    /// Passes the verdicts of a snapshot.
-    fn learn(&self, verdicts: Verdicts) -> Option<()>;
 }
 
 /// The [`Arbiter`] of a node.
@@ -229,6 +224,10 @@ impl Arbiter for Steps {
             }
             Some(StepFate::Kept) if step.has_ended || !is_stopping => Ruling::Keep,
             _ if is_stopping => Ruling::Stop,
+            Some(StepFate::Superseded) => {
+                (state.slow, state.fate, state.discarded) = (None, None, step.id.0);
+                Ruling::Discard
+            }
             _ => Ruling::Wait,
         }
     }
@@ -237,19 +236,6 @@ impl Arbiter for Steps {
         if self.is_live() || self.network.get().is_none() {
             let mut state = self.lock();
             (state.slow, state.fate, state.work) = (None, None, state.work + work);
-        }
-    }
-
-    /// The snapshots of a start are ignored. That of `--restore` can even belong to another cluster.
-    fn learn(&self, range: RangeInclusive<StepId>, aborted: &[StepId]) {
-        let range = position(*range.start())..=position(*range.end());
-        let verdicts = Verdicts::new(range, aborted.iter().copied().map(position).collect());
-        // The network half must have them before it replaces its log. Its mailbox can be full.
-        for _ in 0..if self.is_live() { ATTEMPTS } else { 0 } {
-            match self.network.get().and_then(|log| log.learn(verdicts.clone())) {
-                Some(()) => return,
-                None => std::thread::sleep(PATIENCE / 10),
-            }
         }
     }
 

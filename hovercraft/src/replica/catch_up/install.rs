@@ -76,7 +76,7 @@ impl Replica {
     }
 
     pub(super) fn install_built(&mut self, now: Instant) {
-        if self.dispatch.outstanding() >= self.settings.commands_max {
+        if !self.has_slot_for_install() {
             return;
         }
         let Some((stream, built)) = self.catch_up.built.take() else { return };

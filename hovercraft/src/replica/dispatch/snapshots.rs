@@ -70,6 +70,7 @@ impl Replica {
             self.dispatch.dispatched = install.index;
         }
         self.miss_leases(install.stamp_us);
+        self.supersede_steps(install.index);
         self.command(Command::Install(Box::new(install)));
     }
 

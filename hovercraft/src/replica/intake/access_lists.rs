@@ -17,18 +17,12 @@ use std::sync::Arc;
 use hovercraft_types::keys::Encryption;
 use r2p2::Instant;
 use r2p2::header::DATAGRAM_MAX;
-use r2p2::request_id::RequestId;
 use raft_core::entry::Payload;
 use raft_core::ids::LogIndex;
 use thiserror::Error;
 
-use crate::access::{
-    AccessList, CLUSTER, ClientKey, KeyGrant, ListChange, ListChangeError, ListKey, Right,
-};
-use crate::entry::{EntryKind, Request};
+use crate::access::{AccessList, ClientKey, KeyGrant, ListChange, ListChangeError, ListKey, Right};
 use crate::replica::{Mode, NotNewer, Replica};
-use crate::replier::Work;
-use crate::store::BodyKey;
 use crate::wire::{FAST_HASHES, HKDF_KEYS, KeyCheck};
 
 /// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
@@ -328,63 +322,6 @@ impl Replica {
         // The nonce depends on the list, because two clones of a cluster may append different lists at one position.
         let nonce = key.mac(&[b"nonce", &list.seal(&key, position)[..]].concat());
         Ok(list.seal_recording(&key, u128::from_be_bytes(nonce), is_required))
-    }
-
-    /// Appends an `Open` entry whose client is the cluster: an access list with `level` 0, or an upgrade entry (HC14).
-    /// Followers recover a list like any other body.
-    #[cold]
-    pub(in crate::replica) fn append_own(
-        &mut self,
-        now: Instant,
-        body: &[u8],
-        level: u16,
-    ) -> Result<LogIndex, NotNewer> {
-        self.append_numbered(now, body, level, self.core.last_index().next().to_wire())
-    }
-
-    /// Like [`Self::append_own`], with another request number than the entry's index.
-    #[cold]
-    pub(in crate::replica) fn append_numbered(
-        &mut self,
-        now: Instant,
-        body: &[u8],
-        level: u16,
-        number: u64,
-    ) -> Result<LogIndex, NotNewer> {
-        if !self.are_limits_in_force(&self.core)
-            || self.core.is_transferring()
-            || self.keys.sealed_under().is_some()
-        {
-            return Err(NotNewer::Busy);
-        }
-        let (term, index) = (self.core.term(), self.core.last_index().next());
-        let id = RequestId::new(CLUSTER, 0, number);
-        let key = BodyKey { id, hash: self.hash_body(&id, body) };
-        if self.store.find(&key).is_none() {
-            let body = self.pool.copy(body).ok_or(NotNewer::Busy)?;
-            self.take_body(now, key, body);
-        }
-        let at = self.store.find(&key).ok_or(NotNewer::Busy)?;
-        let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        let request = Request {
-            id,
-            client: CLUSTER,
-            plain: false,
-            kind: EntryKind::Open,
-            hash: key.hash,
-            len,
-            above_floor: level,
-            stamp_us: self.log_time_us(now),
-            replier: self.settings.me,
-            inline: self.inlining.covers(len),
-        };
-        self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
-        self.bind_own(index, &request, at, term, now);
-        self.ordering.appended(Work::Write);
-        if level == HKDF_KEYS {
-            self.consider_rewrap(now);
-        }
-        Ok(index)
     }
 }
 

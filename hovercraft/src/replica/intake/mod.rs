@@ -11,6 +11,7 @@
 //! | `forwarding.rs` | requests that reached only a follower |
 //! | `detours.rs` | clients that the leader or a replier cannot exchange packets with (HC27c) |
 //! | `overload.rs` | admission control by queueing delay, and cancellations (HC20) |
+//! | `own_entries.rs` | entries that the leader appends without a request |
 //! | `middleboxes.rs` | load reports to middleboxes (HC10) |
 //! | `discovery.rs` | member lists for clients (HC13) |
 //! | `announce.rs` | notifications of a new leader for clients (HC19d) |
@@ -44,6 +45,7 @@ mod duplicates;
 mod forwarding;
 mod middleboxes;
 mod overload;
+pub(super) mod own_entries;
 mod packets;
 #[cfg(test)]
 pub(super) mod test_hooks;

@@ -18,7 +18,6 @@ use r2p2::Instant;
 use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
 
-use crate::entry::ServiceEntry;
 use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::verdict::{Confirmation, Lease, Position, Verdict};
@@ -211,10 +210,10 @@ impl Replica {
         if !missing.is_empty() {
             return Err(missing);
         }
-        let number = Confirmation(step).to_number();
-        if self.append_numbered(now, &[], ServiceEntry::Tick as u16, number).is_ok() {
-            self.core.end_burst(now);
-            self.drain_core(now, now);
+        // A step that ends needs the rest of the reserve for its verdict.
+        let (room, reserve) = self.core.room();
+        if room > reserve / 2 {
+            self.append_for_held_step(now, Confirmation(step).to_number());
         }
         Ok(())
     }

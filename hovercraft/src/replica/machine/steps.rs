@@ -1,11 +1,13 @@
 //! Decides the slow steps of a service that can undo one, and keeps sessions open meanwhile (design HC29).
 //!
 //! Invariants:
-//! - E1. A node acts only on a committed verdict, or on what another member's snapshot shows.
+//! - E1. A node keeps or aborts a step only by a committed verdict.
 //! - E2. A leader aborts no step whose entry a member has applied. [`StepWish::AbortIfConfirmed`] also waits for the
 //!   promises of all members that may have used the step (`leases.rs`).
 //! - E3. An observer never gets an entry with an aborted step. It takes a snapshot instead.
 //! - E4. A node begins no step between the installation of a snapshot and its write to disk.
+//! - E5. A held step never blocks what ends it. The command ring keeps a slot for a snapshot, and the leader's verdict
+//!   needs neither free ring slots nor free log space outside the reserve.
 
 use core::time::Duration;
 
@@ -16,6 +18,7 @@ use raft_core::ids::{LogIndex, NodeSet};
 use crate::entry::{Request, ServiceEntry};
 use crate::log_time::micros;
 use crate::replica::Replica;
+use crate::replica::intake::own_entries::Space;
 use crate::verdict::{Position, Verdict, Verdicts};
 
 /// A tick follows other entries within this time. A node that was slower than its leader waits no longer for a verdict.
@@ -63,16 +66,20 @@ pub enum StepFate {
     Aborted,
     /// No verdict is committed, and these members may have used the step (E2). An empty set means any member.
     Unconfirmed(NodeSet),
+    /// No verdict is committed, and a snapshot that covers the step waits for the service. It must discard the step.
+    Superseded,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Steps {
     /// The first version of the service that has steps.
     first_version: Option<u16>,
-    /// The verdicts of the last snapshot that this node has fetched. The log may no longer have them.
+    /// Verdicts that the driver has supplied.
     learned: Verdicts,
     /// The entries with an aborted step that may still be unapplied (E3).
     aborted: Vec<LogIndex>,
+    /// The index of the last snapshot that the service was told to install.
+    replaced_to: LogIndex,
     /// The next check for a backlog, and the last entry at the previous one.
     pub(super) check_at: Instant,
     checked_last: LogIndex,
@@ -84,6 +91,7 @@ impl Steps {
             first_version: None,
             learned: Verdicts::default(),
             aborted: Vec::new(),
+            replaced_to: LogIndex::ZERO,
             check_at: Instant::MAX,
             checked_last: LogIndex::ZERO,
         }
@@ -93,7 +101,15 @@ impl Steps {
 impl Replica {
     /// Declares that the service has steps from this version on. No member of an earlier release supports that version.
     pub fn enable_steps(&mut self, first_version: u16) {
-        self.machine.steps.first_version = Some(first_version);
+        if self.machine.steps.first_version.replace(first_version).is_none() {
+            self.settings.commands_max -= 1; // E5
+        }
+    }
+
+    /// Whether the command ring has a slot for the installation of a snapshot (E5).
+    pub(in crate::replica) fn has_slot_for_install(&self) -> bool {
+        let reserved = u32::from(self.machine.steps.first_version.is_some());
+        self.dispatch.outstanding() < self.settings.commands_max + reserved
     }
 
     /// Whether the version in force has steps.
@@ -112,8 +128,12 @@ impl Replica {
         self.storage.has_pending_snapshot() && self.machine.steps.first_version.is_some()
     }
 
-    /// Takes the verdicts that another member's snapshot shows (E1). The service cannot install that snapshot before
-    /// its own slow step is decided.
+    /// Notes that a snapshot replaces the steps up to this entry.
+    pub(in crate::replica) fn supersede_steps(&mut self, index: LogIndex) {
+        self.machine.steps.replaced_to = index;
+    }
+
+    /// Takes committed verdicts that the log may lack. A driver that follows [`StepFate::Superseded`] needs none.
     pub fn learn_verdicts(&mut self, verdicts: Verdicts) {
         self.machine.steps.learned = verdicts;
     }
@@ -137,6 +157,7 @@ impl Replica {
             }
             Some(false) => StepFate::Kept,
             None if self.is_alone() => StepFate::Undecided,
+            None if step.index() <= self.machine.steps.replaced_to => StepFate::Superseded,
             None => {
                 self.promise(now, step);
                 if self.leads() { self.follow_wish(now, step, wish) } else { StepFate::Undecided }
@@ -190,12 +211,22 @@ impl Replica {
             }
             _ => return StepFate::Undecided,
         };
-        let verdict = Verdict { aborts, is_silent: self.has_leases(), ..Verdict::keep(step) };
-        if self.append_verdict(now, verdict).is_some() {
+        // Each slow entry can add more entries than it releases. Before that uses up the reserve, one verdict keeps
+        // enough entries to restore it.
+        let (room, reserve) = self.core.room();
+        let ahead = step.index().plus(reserve as u64).min(self.core.last_index());
+        let position = if aborts || room > reserve / 2 { step } else { Position::end_of(ahead) };
+        let verdict = Verdict { aborts, is_silent: self.has_leases(), ..Verdict::keep(position) };
+        self.append_for_held_step(now, verdict.to_number());
+        StepFate::Undecided
+    }
+
+    /// Appends and sends a verdict or a confirmation (E5). The service asks again if that fails.
+    pub(super) fn append_for_held_step(&mut self, now: Instant, number: u64) {
+        if self.append_in(Space::Reserve, now, &[], ServiceEntry::Tick as u16, number).is_ok() {
             self.core.end_burst(now);
             self.drain_core(now, now);
         }
-        StepFate::Undecided
     }
 
     /// The verdict of an ordinary tick. This node has ended every step that it keeps.
@@ -207,9 +238,10 @@ impl Replica {
         self.append_numbered(now, &[], ServiceEntry::Tick as u16, verdict.to_number()).ok()
     }
 
-    /// E3.
-    pub(in crate::replica) fn has_aborted_step(&self, index: LogIndex) -> bool {
-        self.machine.steps.aborted.contains(&index)
+    /// E3. A repair keeps the entries that its snapshot covers, and this node may not have seen their steps.
+    pub(in crate::replica) fn may_have_aborted_step(&self, index: LogIndex) -> bool {
+        let Steps { first_version, aborted, replaced_to, .. } = &self.machine.steps;
+        aborted.contains(&index) || (first_version.is_some() && index <= *replaced_to)
     }
 
     /// Renews all sessions while entries wait for the service. Clients cannot do that, because their requests are then

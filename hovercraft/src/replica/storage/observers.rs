@@ -64,7 +64,9 @@ impl Replica {
             let body = body.map_or(&[][..], |body| &self.store.body(body)[..]);
             let is_configuration = matches!(entry.payload, Payload::Configuration);
             let len_max = if is_configuration { DATAGRAM_MAX } else { body.len() };
-            if tap.capacity() - tap.len() < RECORD_HEAD + len_max || self.has_aborted_step(index) {
+            if tap.capacity() - tap.len() < RECORD_HEAD + len_max
+                || self.may_have_aborted_step(index)
+            {
                 continue; // O2
             }
             let start = tap.len();

@@ -179,7 +179,14 @@ impl Crew {
                 thread::park();
                 continue;
             };
-            let Some(mut taken) = self.ask(needs, taken) else { continue };
+            let Some(mut taken) = self.ask(needs, taken) else {
+                // The service gives no snapshot before its step's verdict, which the log must store first.
+                if self.meter.steps.state().slow.is_some() {
+                    self.ledger.forget_failed_snapshot();
+                    self.wake(KEEPER);
+                }
+                continue;
+            };
             let (began, point) = (Instant::now(), taken.head().into());
             let work = self.meter.steps.state().work;
             let saved = saver.save_checked(

@@ -20,6 +20,7 @@ use crate::snapshot::{ApplicationPart, Built, NetworkPart, SnapshotHead};
 use crate::verdict::Confirmation;
 use crate::wire::{self, MemberAddress};
 
+mod full;
 mod leases;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -330,7 +331,7 @@ fn v2_only_the_first_verdict_counts_on_a_node_and_in_a_replay() {
 }
 
 #[test]
-fn e1_a_snapshot_decides_the_step_of_a_node_that_has_missed_the_verdict() {
+fn e1_a_driver_can_supply_a_verdict_that_the_node_has_missed() {
     let (mut cluster, [_, behind, _]) = Cluster::busy();
     let node = &mut cluster.nodes[behind];
     let step = Position::new(node.replica.dispatch.applied().next(), 0);
