@@ -13,12 +13,10 @@
 //! - A4. A service that has discarded a step (HC29g) counts as stopped until the next snapshot is installed. Its entry
 //!   is neither applied nor answered, and the network half sees no failure.
 
-use core::any::Any;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use hovercraft_types::steps::Superseded;
 use r2p2::Instant;
 use r2p2::ack::{Wanted, emit_wanted};
 use r2p2::buffer::{Pool, copy_short};
@@ -49,6 +47,7 @@ mod last_reply;
 mod leaving;
 mod link;
 mod long_replies;
+mod panics;
 mod snapshots;
 mod timing;
 
@@ -311,12 +310,6 @@ impl<S: Service + 'static> Application<S> {
         self.counters.iter().chain(self.refusals.iter())
     }
 
-    /// Whether a panic ended the service (A3).
-    #[must_use]
-    pub fn is_stopped(&self) -> bool {
-        self.stopped
-    }
-
     #[inline(always)]
     fn execute(&mut self, now: Instant, execute: &Execute, transmit: &mut Transmit<'_>) {
         if self.stopped {
@@ -365,34 +358,6 @@ impl<S: Service + 'static> Application<S> {
         match catch_unwind(run) {
             Ok(outcome) => self.counters.ended(&reply, outcome),
             Err(payload) => self.end_panicked(payload),
-        }
-    }
-
-    /// A panic happens on every node alike (design, section 3), so the entry is answered "failed".
-    #[cold]
-    fn end_panicked(&mut self, payload: Box<dyn Any + Send>) -> Ended {
-        if payload.is::<Superseded>() {
-            self.stop_after(payload);
-            (self.started, self.applied) = (self.applied, self.applied.prev());
-            return Ended::Discarded;
-        }
-        self.counters.panics += 1;
-        let service = &mut self.service;
-        let stands = catch_unwind(AssertUnwindSafe(|| service.undo_panicked()));
-        self.stopped |= !stands.unwrap_or(false);
-        Ended::Refused(Reason::Failed)
-    }
-
-    /// Stops the service, which has unwound with this payload (A3, A4).
-    #[cold]
-    fn stop_after(&mut self, payload: Box<dyn Any + Send>) {
-        self.stopped = true;
-        self.is_superseded = payload.downcast::<Superseded>().is_ok();
-        if self.is_superseded {
-            // This only tells the service's wrappers that the entry has ended.
-            _ = catch_unwind(AssertUnwindSafe(|| self.service.undo_panicked()));
-        } else {
-            self.counters.panics += 1;
         }
     }
 

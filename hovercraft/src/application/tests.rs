@@ -1,3 +1,4 @@
+use hovercraft_types::steps::Superseded;
 use r2p2::buffer::Body;
 use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
 
