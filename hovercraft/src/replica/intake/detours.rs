@@ -20,6 +20,8 @@
 //! - D7. A detour may lead to another node that fails. Its requests are therefore timed from their ordering, and a
 //!   single retry after an election timeout suffices. A client that has backed off may not send a second one.
 //! - D8. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
+//! - D9. Retries never leave a host with only a lagging minority. Those nodes may never catch up, and a request that
+//!   waits for them yields no new evidence. If the host hears a majority, its earlier retries were misleading.
 
 use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
@@ -440,6 +442,16 @@ impl Replica {
     ) -> NodeSet {
         let forwarder = self.intake.detours.host(client).map(|host| host.forwarder.and(repliers));
         forwarder.filter(|it| !it.is_empty()).unwrap_or(repliers)
+    }
+
+    /// Lets only the host's reports decide which nodes may reply to it (D9).
+    pub(in crate::replica) fn forget_retries(&mut self, client: ClientAddress) {
+        let detours = &mut self.intake.detours;
+        if let Some(&Host { key, until, .. }) = detours.host(client) {
+            detours.change_host(key, until, |host| {
+                (host.avoided, host.forwarder) = Default::default();
+            });
+        }
     }
 
     pub(super) fn detour_end(&self, now: Instant) -> Instant {

@@ -250,6 +250,9 @@ impl Replica {
             && self.ordering.repliers.with_room(others).is_empty()
             && !others.and(self.executing()).is_empty()
         {
+            if self.is_lagging_minority(others) {
+                self.forget_retries(self.store.origin(at).client);
+            }
             burst.passed = burst.passed.saturating_add(1);
             return Err(if burst.passed < PASSED_MAX { NotNow::Skip } else { NotNow::Stop });
         }

@@ -63,6 +63,12 @@ impl Replica {
         self.ordering.repliers.within_window(self.executing())
     }
 
+    /// Whether a majority keeps up without any of `nodes`. No pace then lets them catch up (C1).
+    pub(super) fn is_lagging_minority(&self, nodes: NodeSet) -> bool {
+        let prompt = self.keeping_up();
+        nodes.and(prompt).is_empty() && self.core.configuration().is_quorum(prompt)
+    }
+
     /// The highest index that a majority has applied (C1).
     fn applied_by_majority(&self) -> LogIndex {
         let (repliers, configuration) = (&self.ordering.repliers, self.core.configuration());

@@ -99,6 +99,25 @@ fn hc27c_a_request_waits_for_the_busy_replier_that_its_client_hears() {
     assert_within(&write_times(&mut cluster, 30), 1);
 }
 
+/// The second follower is as fast as the leader. It stays more than a window and less than an election timeout behind.
+#[test]
+fn hc27c_outdated_retries_do_not_leave_a_client_with_a_lagging_minority() {
+    let (mut cluster, [leader, first, second]) =
+        serving(Knobs { bound: 1, ..Knobs::usual(1, 3, Mode::Hovercraft) });
+    cluster.clients[0].set_reachability_checks(false);
+    block(&mut cluster, leader);
+    write_times(&mut cluster, 5);
+    cluster.network.unblock(cluster.endpoint(leader), cluster.clients[0].endpoint);
+    cluster.clients[0].set_reachability_checks(true);
+    block(&mut cluster, first);
+    write_times(&mut cluster, 100);
+    overload(&mut cluster, [(leader, ms(2)), (first, Duration::ZERO), (second, ms(2))]);
+    pass(&mut cluster, 300);
+    cluster.node_mut(second).application_paused_until = cluster.now + ms(100);
+    pass(&mut cluster, 200);
+    assert_within(&write_times(&mut cluster, 30), 1);
+}
+
 /// The leader's record of its own progress is capped at that of the followers, so its queue only seems full.
 #[test]
 fn hc27c_a_request_does_not_wait_for_an_idle_leader() {
