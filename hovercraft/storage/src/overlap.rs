@@ -30,6 +30,8 @@ const MEASURE_AFTER: u32 = 512;
 /// The number and the spacing of the log writes in flight.
 #[derive(Debug, Default)]
 pub struct Overlap {
+    /// Whether the limit is 1, whatever the measurements show.
+    is_disabled: bool,
     /// The limit is 2 to this power.
     level: u32,
     /// The last time that the limit was too high. It does not rise for a while.
@@ -83,9 +85,17 @@ impl Overlap {
     /// The highest limit.
     pub const WRITES_MAX: u32 = 4;
 
+    /// Sets whether writes may overlap at all. They may by default.
+    pub fn set_enabled(&mut self, is_enabled: bool) {
+        self.is_disabled = !is_enabled;
+    }
+
     /// The number of writes that may be in flight.
     #[must_use]
     pub fn limit(&self) -> u32 {
+        if self.is_disabled {
+            return 1;
+        }
         let by_interval = self.lone.unwrap_or_default().as_nanos() / INTERVAL_MIN.as_nanos();
         u32::try_from(by_interval).unwrap_or(u32::MAX).clamp(1, 1 << self.level)
     }
@@ -286,6 +296,17 @@ mod tests {
         let mut device = Device::new();
         assert_eq!(device.mean_latency(Duration::from_micros(200), 16), 149);
         assert_eq!(device.overlap.limit(), 1);
+    }
+
+    #[test]
+    fn writes_overlap_only_while_that_is_enabled() {
+        let mut device = Device::new();
+        device.overlap.set_enabled(false);
+        assert_eq!(device.mean_latency(10 * MILLISECOND, 16), 149);
+        assert_eq!(device.overlap.limit(), 1);
+        device.overlap.set_enabled(true);
+        let latency = device.mean_latency(10 * MILLISECOND, 16);
+        assert!(latency <= 115, "{latency}");
     }
 
     #[test]

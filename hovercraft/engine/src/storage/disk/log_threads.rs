@@ -106,6 +106,7 @@ impl Crew {
         let mut used_at = None;
         // The lock is poisoned if another thread has panicked, which stops the node.
         while let Ok(mut log) = shared.lock() {
+            log.overlap.set_enabled(self.news.may_overlap.load(Ordering::Relaxed));
             if let Some((write, started)) = performed.take() {
                 log.is_writing[me] = false;
                 self.finish_write(&mut log, write, started)?;

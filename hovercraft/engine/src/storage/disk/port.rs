@@ -18,7 +18,11 @@ use rtrb::Producer;
 
 use super::Meter;
 
-/// State that the disk threads publish to the network half.
+/// The protocol level from which log writes may overlap. Below it, the cluster can be rolled back to a release that
+/// takes several torn writes for corruption (HC14).
+const OVERLAPPING_WRITES: u16 = 8;
+
+/// State that the disk threads share with the network half.
 #[derive(Debug, Default)]
 pub(super) struct News {
     /// A [`Seq`].
@@ -29,6 +33,8 @@ pub(super) struct News {
     pub(super) wanted: AtomicU64,
     /// The number of the log thread that waits for records. It is out of range if none does.
     pub(super) listener: AtomicUsize,
+    /// Set by the network half once the cluster is at [`OVERLAPPING_WRITES`].
+    pub(super) may_overlap: AtomicBool,
     /// Set when the node is stopping or a disk thread has exited.
     pub(super) ends: AtomicBool,
 }
@@ -50,7 +56,7 @@ impl DiskPort {
     /// Passes updates to the replica. Returns whether more writes have become durable.
     #[inline]
     pub(crate) fn tell(&mut self, now: Instant, replica: &mut Replica) -> bool {
-        let News { durable, room, wanted, .. } = &*self.news;
+        let News { durable, room, wanted, may_overlap, .. } = &*self.news;
         replica.set_room(Room::from_wire(room.load(Ordering::Relaxed)));
         if let index @ 1.. = wanted.load(Ordering::Relaxed)
             && replica.checkpoint(LogIndex::from_wire(index - 1)).is_ok()
@@ -61,6 +67,11 @@ impl DiskPort {
         let is_news = core::mem::replace(&mut self.told, durable) < durable;
         if is_news {
             replica.persisted(now, Seq::from_wire(durable));
+            if !may_overlap.load(Ordering::Relaxed)
+                && replica.rules().is_some_and(|rules| rules.in_force >= OVERLAPPING_WRITES)
+            {
+                may_overlap.store(true, Ordering::Relaxed);
+            }
         }
         is_news
     }
