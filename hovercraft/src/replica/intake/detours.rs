@@ -22,6 +22,7 @@
 //! - D8. A detour may lead to a node whose service hangs. A read then counts against that node like a write.
 //! - D9. Retries never leave a host with only a lagging minority. Those nodes may never catch up, and a request that
 //!   waits for them yields no new evidence. If the host hears a majority, its earlier retries were misleading.
+//!   A follower's notice can still leave it with one (`reports.rs`), until the detour expires.
 
 use core::hash::{BuildHasher, Hash};
 use core::time::Duration;

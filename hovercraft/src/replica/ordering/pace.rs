@@ -63,9 +63,9 @@ impl Replica {
         self.ordering.repliers.within_window(self.executing())
     }
 
-    /// Whether a majority keeps up without any of `nodes`. No pace then lets them catch up (C1).
-    pub(super) fn is_lagging_minority(&self, nodes: NodeSet) -> bool {
-        let prompt = self.keeping_up();
+    /// Whether a majority that may reply keeps up without any of `nodes`. No pace then lets them catch up (C1).
+    pub(super) fn is_lagging_minority(&mut self, nodes: NodeSet) -> bool {
+        let prompt = self.keeping_up().and(self.detour_repliers());
         nodes.and(prompt).is_empty() && self.core.configuration().is_quorum(prompt)
     }
 
