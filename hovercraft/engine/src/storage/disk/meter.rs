@@ -287,7 +287,7 @@ impl Meter {
             (
                 "disk_concurrent_writes_limit",
                 numbers.writes_limit.max(1).into(),
-                "Log writes that may be in flight at once. It is 1 on a fast disk, and on one that queues writes",
+                "Log writes that may be in flight at once. It is 1 on a fast disk, on one that queues writes, and below protocol level 8",
             ),
             ("disk_direct", self.direct.into(), "1 if log writes bypass the page cache"),
         ] {
