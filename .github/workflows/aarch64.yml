@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 120
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     defaults:
       run:

@@ -43,7 +43,7 @@ jobs:
     steps:
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git
       - uses: actions/checkout@v4
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@1.100.1
       # The gate would skip the step without these programs.
       - run: hash p4c-bm2-ss simple_switch simple_switch_CLI
       - run: deploy/test.sh --only p4-bmv2

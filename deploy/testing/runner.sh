@@ -12,7 +12,7 @@ set -euo pipefail
 attempts=3
 name=${NEXTEST_TEST_NAME:-$(basename "$1")}
 if [ "${HOVERCRAFT_TESTS:-}" != long ] && uses_virtual_time "$1" "${NEXTEST_TEST_NAME:-}"; then
-    virtual_time=${1%/deps/*}/virtual-time
+    virtual_time=${1%/build/*}/virtual-time
     status=0
     error=$("$virtual_time" true 2>&1) || status=$?
     # Only a machine without support falls back to real time. Any other failure fails the test.

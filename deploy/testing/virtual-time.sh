@@ -8,7 +8,7 @@ real_time_prefixes() { grep -v '^\(#\|$\)' "$REAL_TIME_TESTS"; }
 # uses_virtual_time PROGRAM NAME: whether this test of this test program runs under `virtual-time`.
 uses_virtual_time() {
     local prefix
-    [[ $1 == */deps/nodes-* && -n $2 ]] || return 1
+    [[ $1 == */out/nodes-* && -n $2 ]] || return 1
     while read -r prefix; do
         [[ $2 != "$prefix"* ]] || return 1
     done < <(real_time_prefixes)
@@ -24,7 +24,7 @@ check_virtual_share() {
     done < <(real_time_prefixes)
     for name in $names; do
         all=$((all + 1))
-        if uses_virtual_time /deps/nodes- "$name"; then virtual=$((virtual + 1)); fi
+        if uses_virtual_time /out/nodes- "$name"; then virtual=$((virtual + 1)); fi
     done
     printf "result\t%d of the node's %d tests use virtual time\n" "$virtual" "$all" | tee -a "$HOVERCRAFT_TEST_REPORT"
     ((2 * virtual >= all))

@@ -41,7 +41,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the program with the arguments of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     stdio::run(Task::parse(std::env::args_os().collect()), 2, |task| {
         let result = match task {

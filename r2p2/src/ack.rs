@@ -39,8 +39,7 @@ impl<'a> Wanted<'a> {
 
     /// The ranges of packet indexes, cut to a message of `packets` packets; an empty one is left out.
     pub fn ranges(self, packets: u16) -> impl Iterator<Item = Range<u16>> + 'a {
-        self.payload.chunks_exact(PAIR_LEN).filter_map(move |pair| {
-            let &[a, b, c, d] = pair else { return None };
+        self.payload.as_chunks::<PAIR_LEN>().0.iter().filter_map(move |&[a, b, c, d]| {
             let first = u16::from_be_bytes([a, b]);
             let count = u16::from_be_bytes([c, d]);
             let range = first..first.saturating_add(count).min(packets);
@@ -53,10 +52,11 @@ impl<'a> Wanted<'a> {
 /// are omitted and requested later.
 pub fn emit_wanted(holes: impl Iterator<Item = Range<u16>>, payload: &mut [u8]) -> usize {
     let mut len = 0;
-    for (hole, pair) in holes.zip(payload.chunks_exact_mut(PAIR_LEN).take(PAIRS_MAX)) {
+    let (pairs, _) = payload.as_chunks_mut::<PAIR_LEN>();
+    for (hole, pair) in holes.zip(pairs.iter_mut().take(PAIRS_MAX)) {
         let [a, b] = hole.start.to_be_bytes();
         let [c, d] = (hole.end - hole.start).to_be_bytes();
-        pair.copy_from_slice(&[a, b, c, d]);
+        *pair = [a, b, c, d];
         len += PAIR_LEN;
     }
     len

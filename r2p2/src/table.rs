@@ -354,8 +354,8 @@ mod tests {
                 }
                 prop_assert_eq!(table.len(), slow.entries.len());
                 prop_assert_eq!(table.is_full(), slow.entries.len() == 12);
-                for list in 0..2 {
-                    prop_assert_eq!(&contents(&table, list), &slow.lists[list]);
+                for (list, expected) in slow.lists.iter().enumerate() {
+                    prop_assert_eq!(&contents(&table, list), expected);
                 }
             }
         }

@@ -232,7 +232,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs `kvctl` with the arguments of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let line: Vec<OsString> = std::env::args_os().collect();
     let options: Vec<_> = line.iter().take_while(|word| *word != "--").collect();

@@ -10,7 +10,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use aya::maps::ProgramArray;
-use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
+use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttach, TcHandle};
 use aya::programs::{Link as _, ProgramFd, SchedClassifier, TcAttachType};
 use aya::{Ebpf, include_bytes_aligned};
 
@@ -43,11 +43,12 @@ impl Filter {
         direction: TcAttachType,
         is_first: bool,
     ) -> io::Result<Self> {
+        let index = interface_number(interface)?;
         // The qdisc usually exists already. If it cannot be added, attaching fails below.
-        let _exists = tc::qdisc_add_clsact(interface);
-        let (handle, reserved) = reserve(interface_number(interface)?)?;
+        let _exists = tc::qdisc_add_clsact(index);
+        let (handle, reserved) = reserve(index)?;
         for direction in [TcAttachType::Ingress, TcAttachType::Egress] {
-            remove(interface, direction, handle)?;
+            remove(index, direction, handle)?;
         }
         let mut loaded = Ebpf::load(include_bytes_aligned!("trampoline.bpf.o"))
             .map_err(|error| flatten_error(&error))?;
@@ -60,14 +61,14 @@ impl Filter {
         trampoline.load().map_err(|error| flatten_error(&error))?;
         let mut attach = |priority| {
             let options = NlOptions { priority, handle, ..NlOptions::default() };
-            trampoline.attach_with_options(interface, direction, TcAttachOptions::Netlink(options))
+            trampoline.attach(index, TcAttach::Netlink { parent: direction.into(), options })
         };
         let [best, others @ ..] = if is_first { FIRST } else { LAST };
         let attached =
             others.into_iter().fold(attach(best), |result, next| result.or_else(|_| attach(next)));
         attached.map_err(|error| flatten_error(&error))?;
         // The older ingress qdisc takes the place of clsact. It accepts an egress filter, and runs it on ingress.
-        if direction == TcAttachType::Egress && remove(interface, TcAttachType::Ingress, handle)? {
+        if direction == TcAttachType::Egress && remove(index, TcAttachType::Ingress, handle)? {
             return Err(io::Error::other(format!(
                 "{interface} has an ingress qdisc, which runs no egress filter; move its filters to a clsact qdisc"
             )));
@@ -90,10 +91,11 @@ fn reserve(interface: u32) -> io::Result<(TcHandle, UnixDatagram)> {
 }
 
 /// Removes the filters with this handle, and returns whether there was one.
-fn remove(interface: &str, direction: TcAttachType, handle: TcHandle) -> io::Result<bool> {
+fn remove(interface: u32, direction: TcAttachType, handle: TcHandle) -> io::Result<bool> {
     let mut found = false;
     for priority in FIRST.into_iter().chain(LAST) {
-        let filter = SchedClassifierLink::attached(interface, direction, priority, handle, None)?;
+        let filter =
+            SchedClassifierLink::attached(interface, direction.into(), priority, handle, None)?;
         found |= filter.detach().is_ok();
     }
     Ok(found)

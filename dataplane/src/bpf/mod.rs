@@ -19,7 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use aya::Ebpf;
 pub use aya::include_bytes_aligned;
 use aya::maps::Map;
-use aya::programs::tc::TcAttachOptions;
+use aya::programs::tc::TcAttach;
 use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp, XdpMode};
 use rustix::thread::{CapabilitySet, capabilities};
 use rustix::time::{ClockId, clock_gettime};
@@ -171,21 +171,22 @@ fn link(
     is_first: bool,
 ) -> io::Result<Option<Filter>> {
     let refuse = |error: ProgramError| refused(&error);
+    let index = interface_number(to)?;
     let direction = match hook {
         Hook::Ingress => TcAttachType::Ingress,
         Hook::Egress => TcAttachType::Egress,
         Hook::Xdp => {
             let function: &mut Xdp = function.try_into().map_err(refuse)?;
             // In driver mode, a veth drops `XDP_TX` frames unless its peer also has an XDP program.
-            if is_virtual(to) || function.attach(to, XdpMode::Driver).is_err() {
-                function.attach(to, XdpMode::Skb).map_err(refuse)?;
+            if is_virtual(to) || function.attach(index, XdpMode::Driver).is_err() {
+                function.attach(index, XdpMode::Skb).map_err(refuse)?;
             }
             return Ok(None);
         }
     };
     let function: &mut SchedClassifier = function.try_into().map_err(refuse)?;
     let order = if is_first { LinkOrder::first() } else { LinkOrder::last() };
-    if function.attach_with_options(to, direction, TcAttachOptions::TcxOrder(order)).is_ok() {
+    if function.attach(index, TcAttach::Tcx { attach_type: direction, order }).is_ok() {
         return Ok(None);
     }
     let filter = Filter::attach(function.fd().map_err(refuse)?, to, direction, is_first);

@@ -102,7 +102,7 @@ impl Connection {
     pub(super) fn set(&self, state: State) {
         let _ended = self
             .state
-            .fetch_update(Relaxed, Relaxed, |old| (old <= State::Up as u8).then_some(state as u8));
+            .try_update(Relaxed, Relaxed, |old| (old <= State::Up as u8).then_some(state as u8));
     }
 }
 

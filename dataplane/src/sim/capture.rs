@@ -61,7 +61,7 @@ impl Capture {
     /// Keeps the last `events`.
     pub(super) fn keep(&mut self, events: usize) {
         self.keep = events;
-        self.last.truncate(0);
+        self.last.clear();
         self.last.reserve(events);
     }
 

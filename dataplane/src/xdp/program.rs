@@ -33,7 +33,7 @@ impl Program {
             let program = loaded.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
             let program: &mut Xdp = program.try_into().map_err(of_program)?;
             program.load().map_err(of_program)?;
-            program.attach_to_if_index(interface, mode).map(drop).map_err(of_program)
+            program.attach(interface, mode).map(drop).map_err(of_program)
         };
         let native = attach("to_node", XdpMode::Driver).is_ok();
         if !native {
@@ -63,7 +63,7 @@ impl Program {
         let mut addresses: HashMap<_, [u8; LEN], u32> = HashMap::try_from(map).map_err(of_map)?;
         let mut key = [0; LEN];
         key[..LEN - 2].copy_from_slice(&[ip, &port.to_be_bytes()].concat());
-        addresses.insert(key, 1, 0).map_err(of_map)
+        addresses.insert(&key, &1, 0).map_err(of_map)
     }
 }
 

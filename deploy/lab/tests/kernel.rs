@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::support::{alone, client, in_full, real, wait_for, wait_until, with_leader};
 use crate::torment::survives;
-use aya::programs::tc::TcAttachOptions;
+use aya::programs::tc::TcAttach;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use hovercraft_lab::cluster::{Lab, Plan};
 use hovercraft_lab::kernel::Part;
@@ -149,10 +149,9 @@ fn a_node_says_when_another_program_keeps_packets_from_its_own() {
     let namespace = lab.view.state.namespaces.as_ref().unwrap().node(1).unwrap();
     let attach = || {
         hovercraft_lab::ffi::enter_network(std::os::fd::AsFd::as_fd(&namespace)).unwrap();
-        accept.attach_with_options(
-            "eth0",
-            TcAttachType::Ingress,
-            TcAttachOptions::TcxOrder(LinkOrder::first()),
+        accept.attach(
+            c"eth0",
+            TcAttach::Tcx { attach_type: TcAttachType::Ingress, order: LinkOrder::first() },
         )
     };
     let attached = std::thread::scope(|scope| scope.spawn(attach).join().unwrap());

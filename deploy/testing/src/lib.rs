@@ -7,9 +7,10 @@
 //! Without the runner, a missed time limit panics. Plain `cargo test` only prints it, because that command runs other
 //! tests beside one that measures time. It gets `HOVERCRAFT_TIME_LIMITS=warn` from `.cargo/config.toml`.
 //!
-//! The crate also has what the tests of several crates share: [`scripts`], [`Page`] and [`Random`].
+//! The crate also has what the tests of several crates share: [`scripts`], [`Page`], [`Random`] and [`shared_library`].
 #![forbid(unsafe_code)]
 
+mod libraries;
 mod page;
 mod random;
 pub mod scripts;
@@ -19,6 +20,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::panic::Location;
 
+pub use libraries::shared_library;
 pub use page::Page;
 pub use random::Random;
 

@@ -4,13 +4,11 @@ use core::sync::atomic::Ordering::SeqCst;
 use core::time::Duration;
 use std::os::fd::AsRawFd as _;
 use std::process::{Command, ExitStatus};
-use std::{env, thread};
+use std::thread;
 
 use crate::clock::{self, Clock, FILE_VARIABLE};
 use crate::threads::Threads;
 use crate::{Failure, Unsupported, filter, os};
-
-const LIBRARY: &str = "libvirtual_time.so";
 
 /// The clock advances by this many nanoseconds while all threads sleep. It never advances by more at once, because the
 /// kernel can count a stall of a virtual machine as CPU time.
@@ -22,13 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(1);
 
 /// Runs the command to its end.
 pub(crate) fn run(mut command: Command) -> Result<ExitStatus, Failure> {
-    // `cargo test` leaves the library in `deps`.
-    let library = env::current_exe()?.with_file_name("deps").join(LIBRARY);
-    if !library.exists() {
-        return Err(
-            format!("{} is missing. Run `cargo build -p virtual-time`", library.display()).into()
-        );
-    }
+    let library = testing::shared_library("virtual-time")?;
     let file = os::memory_file()?;
     let clock = clock::map(&file)?;
     let [now, realtime] =

@@ -11,13 +11,12 @@ fn main() {
     println!("cargo:rustc-cdylib-link-arg=-Wl,-soname,{SONAME}");
     // A program that is linked against the library in Cargo's output directory loads it from there by its soname.
     let out = PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default());
-    let Some(profile) = out.ancestors().nth(3) else { return };
-    for directory in [profile.to_owned(), profile.join("deps")] {
-        let link = directory.join(SONAME);
-        if let Err(error) = symlink("libhovercraft_c.so", &link)
-            && error.kind() != std::io::ErrorKind::AlreadyExists
-        {
-            println!("cargo:warning=cannot create the link {}: {error}", link.display());
-        }
+    // That is PROFILE/build/PACKAGE/HASH/out.
+    let Some(profile) = out.ancestors().nth(4) else { return };
+    let link = profile.join(SONAME);
+    if let Err(error) = symlink("libhovercraft_c.so", &link)
+        && error.kind() != std::io::ErrorKind::AlreadyExists
+    {
+        println!("cargo:warning=cannot create the link {}: {error}", link.display());
     }
 }

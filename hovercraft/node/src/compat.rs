@@ -137,13 +137,11 @@ pub fn run<S: Service + Send + 'static>(
 }
 
 /// Runs a node with the service that its configuration names among `services`.
-#[must_use]
 pub fn main(program: &'static str, services: &Services) -> ExitCode {
     stdio::end(follow(program, services, std::env::args_os().skip(1)))
 }
 
 /// Like [`main`], with these arguments instead of the process's.
-#[must_use]
 pub fn follow(
     program: &'static str,
     services: &Services,

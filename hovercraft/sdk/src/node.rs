@@ -111,7 +111,6 @@ impl Node {
     ///
     /// The exit code is 0 after such a signal, and 2 for an invalid command line or cluster file. It is 1 if the node
     /// failed, or if the service rejects its settings.
-    #[must_use]
     pub fn run(self) -> ExitCode {
         let args = self.args.unwrap_or_else(|| env::args_os().skip(1).collect());
         if args.first().is_some_and(|word| word == "doctor") {

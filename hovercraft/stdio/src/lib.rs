@@ -179,7 +179,6 @@ pub fn is_read() -> bool {
 
 /// Returns the final exit status, which is `status` unless output was lost (O2). Reports a failure as JSON if that was
 /// requested (O3).
-#[must_use]
 pub fn end(status: ExitCode) -> ExitCode {
     let error_text = ERROR_TEXT.lock().ok().and_then(|mut error_text| error_text.take());
     if let Some(error_text) = error_text

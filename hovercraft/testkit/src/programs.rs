@@ -18,10 +18,7 @@ pub fn built(name: &str) -> PathBuf {
     let directory = if let Some(given) = env::var_os("HOVERCRAFT_PROGRAMS") {
         PathBuf::from(given)
     } else {
-        // A test is in `deps`, and an example in `examples`.
-        let mut directory = must("find this program", env::current_exe());
-        directory.pop();
-        directory.pop();
+        let directory = profile_directory(must("find this program", env::current_exe()));
         build_if_missing(&directory, name);
         directory
     };
@@ -29,6 +26,16 @@ pub fn built(name: &str) -> PathBuf {
     let remedy = "Build it, or set HOVERCRAFT_PROGRAMS to the directory of the programs";
     assert!(path.exists(), "{} is missing. {remedy}", path.display());
     path
+}
+
+/// A test is in `PROFILE/build/PACKAGE/HASH/out`, and an example in `PROFILE/examples`.
+fn profile_directory(mut program: PathBuf) -> PathBuf {
+    program.pop();
+    let depth = if program.ends_with("out") { 4 } else { 1 };
+    for _ in 0..depth {
+        program.pop();
+    }
+    program
 }
 
 /// Does nothing unless Cargo has started this test. `directory` is that of a profile, such as `target/debug`.

@@ -225,8 +225,8 @@ pub fn copy_short(to: &mut [u8], from: &[u8]) {
     assert!(to.len() == from.len(), "a copy is as long as what is copied");
     // The bytes are copied as numbers. The compiler would merge copies of arrays into one call of `memcpy`.
     match from.len() {
-        8..16 => copy_both_ends(to, from, u64::from_ne_bytes, u64::to_ne_bytes),
-        16..=32 => copy_both_ends(to, from, u128::from_ne_bytes, u128::to_ne_bytes),
+        8..16 => copy_both_ends(to, from, u64::from_le_bytes, u64::to_le_bytes),
+        16..=32 => copy_both_ends(to, from, u128::from_le_bytes, u128::to_le_bytes),
         _ => to.copy_from_slice(from),
     }
 }

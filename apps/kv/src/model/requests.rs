@@ -29,7 +29,8 @@ impl<R: FnMut(u32) -> u32> Requests<R> {
     /// A request that all versions have.
     pub fn request(&mut self) -> Request<'static> {
         let (key, value) = (self.pick(&KEYS), self.pick(&VALUES));
-        let expected = Some(self.pick(&VALUES)).filter(|_| self.below(2) == 0);
+        let candidate = self.pick(&VALUES);
+        let expected = (self.below(2) == 0).then_some(candidate);
         self.pick(&[
             Request::Get { key },
             Request::Put { key, value },

@@ -333,7 +333,7 @@ fn scan(server: &Server, name: &str, words: &[&[u8]]) -> Value {
     let width = if matches!(name, "hscan" | "zscan") && !is_bare { 2 } else { 1 };
     if name == "zscan" && width == 2 {
         // How a scan prints a score depends on how the set is stored.
-        for pair in all.chunks_exact_mut(2) {
+        for pair in all.as_chunks_mut::<2>().0 {
             pair[1] = server.ask(&[b"zscore", words[1], pair[0].bytes()]);
         }
     }

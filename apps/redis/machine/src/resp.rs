@@ -184,7 +184,12 @@ impl Value {
     /// The value for `name` in a map, or in an array of names and values.
     #[must_use]
     pub fn field(&self, name: &str) -> &Self {
-        let pair = self.elements().chunks_exact(2).find(|pair| pair[0].bytes() == name.as_bytes());
+        let pair = self
+            .elements()
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .find(|pair| pair[0].bytes() == name.as_bytes());
         pair.map_or(&Self::Null, |pair| &pair[1])
     }
 }

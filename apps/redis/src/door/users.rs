@@ -180,7 +180,7 @@ impl Door {
         users.changes += 1;
         users.admission.on_change();
         self.query_users();
-        for pair in deleted.chunks_exact(2) {
+        for pair in deleted.as_chunks::<2>().0 {
             let (name, id) = (pair[0].bytes(), integer(pair[1].bytes()).map(i64::cast_unsigned));
             self.close_clients(|client| {
                 Some(client.user_id()) == id && client.user().as_bytes() == name

@@ -214,7 +214,7 @@ impl Step {
         Self {
             next_us: Some(done.a).filter(|&next| next != u64::MAX),
             is_listening: done.b & p::IS_LISTENING != 0,
-            exit: Some(exit).filter(|_| done.b & p::HAS_EXITED != 0),
+            exit: (done.b & p::HAS_EXITED != 0).then_some(exit),
             output_hash: word(done.bytes),
             call_hash: word(done.bytes.get(8..).unwrap_or_default()),
             usage: Usage::of(done.bytes),

@@ -87,7 +87,7 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn region_at(&self, address: u64) -> Option<(u64, Region)> {
         let (&start, &region) = self.regions.range(..=address).next_back()?;
-        Some((start, region)).filter(|_| address < region.end)
+        (address < region.end).then_some((start, region))
     }
 
     pub(crate) fn mark_written(&mut self, start: u64) {

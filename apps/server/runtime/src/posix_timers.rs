@@ -59,7 +59,7 @@ impl Kernel {
     pub(crate) fn set_timer(&mut self, [id, flags, new_at, old_at]: [u64; 4]) -> Result {
         let timers = &mut self.processes[self.process].timers;
         let timer = timers.by_id.get_mut(&(id as u32)).ok_or(EINVAL)?;
-        let absolute = Some(timer.clock).filter(|_| flags & 1 != 0);
+        let absolute = (flags & 1 != 0).then_some(timer.clock);
         let new = (new_at != 0).then(|| self.clock.period(new_at, 1, absolute)).transpose()?;
         write_words(old_at, self.clock.describe(timer.period, 1))?;
         if let Some(new) = new.filter(|_| !matches!(timer.clock as i32, ..0 | 2 | 3)) {

@@ -256,7 +256,7 @@ impl Kernel {
                 thread.call = None;
                 thread.registers.general[RAX] = result.unwrap_or(thread.registers.general[RAX]);
             }
-            interrupted = Some(number).filter(|_| result == Some(-4_i64 as u64));
+            interrupted = (result == Some(-4_i64 as u64)).then_some(number);
         }
         self.threads.get(self.thread).is_some() && self.deliver_signals(interrupted)
     }

@@ -244,7 +244,7 @@ impl Kernel {
         let Kind::Timer { period, count, clock } = &mut self.descriptions[id].kind else {
             return Err(EINVAL);
         };
-        let absolute = Some(*clock).filter(|_| flags & 1 != 0);
+        let absolute = (flags & 1 != 0).then_some(*clock);
         let new = (new_at != 0).then(|| self.clock.period(new_at, 1, absolute)).transpose()?;
         write_words(old_at, self.clock.describe(*period, 1))?;
         if let Some(new) = new {

@@ -7,14 +7,14 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use fuser::{
-    BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
-    TimeOrNow, WriteFlags,
+    Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use hovercraft_storage::{Files as _, Name, SimulatedDisk, StorageError};
 
@@ -290,18 +290,8 @@ impl Filesystem for Mounted {
         &self,
         _: &Request,
         number: INodeNo,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        SetAttr { size, .. }: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
@@ -317,9 +307,10 @@ impl Filesystem for Mounted {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _: u32,
-        _: u32,
+        _: Mode,
+        _: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let mut state = self.state();
@@ -331,11 +322,12 @@ impl Filesystem for Mounted {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _: u32,
-        _: u32,
-        _: i32,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut state = self.state();

@@ -46,7 +46,7 @@ impl<'a> Command<'a> for Step<'a> {
     fn apply<'m>(&'m self, before: &Model<'m>) -> Option<Model<'m>> {
         let (mut value, first) = (before.clone(), before.first().copied());
         let reply = if self.name == "blpop" { self.reply.at(1) } else { &self.reply };
-        let said = Some(reply.bytes()).filter(|_| *reply != Value::Null);
+        let said = (*reply != Value::Null).then_some(reply.bytes());
         let counts = |count: usize| said.and_then(integer) == count.try_into().ok();
         let mut listed: Model<'_> = reply.elements().iter().map(Value::bytes).collect();
         let fits = match self.name {

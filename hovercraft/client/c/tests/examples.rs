@@ -12,6 +12,7 @@ use hovercraft_testkit::{Builder, TestCluster};
 mod guide;
 
 const NUMBER: &str = "6000";
+const SONAME: &str = "libhovercraft_c.so.0";
 
 fn nodes(program: &str, service: &str) -> Builder {
     TestCluster::processes(built(program)).service(service).config("timing: ()").without_key()
@@ -25,9 +26,15 @@ fn store() -> TestCluster {
     nodes("hovercraft-node", "kv").start()
 }
 
-/// The library of this build, whichever programs are under test.
+/// The library of this build, whichever programs are under test. It gets the link that `cargo build` gives users.
 fn library() -> PathBuf {
-    std::env::current_exe().unwrap().with_file_name("libhovercraft_c.so")
+    let library = testing::shared_library("hovercraft-c").unwrap();
+    let profile = library.ancestors().nth(5).unwrap();
+    let target = std::fs::read_link(profile.join(SONAME)).unwrap();
+    if let Err(error) = std::os::unix::fs::symlink(target, library.with_file_name(SONAME)) {
+        assert_eq!(error.kind(), std::io::ErrorKind::AlreadyExists);
+    }
+    library
 }
 
 /// Every addition is counted once, though the leader dies when half of them are.

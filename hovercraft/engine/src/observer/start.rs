@@ -133,7 +133,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
         plan,
     });
     observer.state().problem =
-        Some("it is loading its data directory".to_owned()).filter(|_| directory.is_some());
+        directory.is_some().then(|| "it is loading its data directory".to_owned());
     let mut executor = Executor::new(Arc::clone(&observer), service, access);
     let shipping = Shipping::new(Arc::clone(&observer));
     let routes = ObserverRoutes::new(Arc::clone(&observer), Arc::clone(&shipping));

@@ -42,7 +42,7 @@ pub(crate) fn is_held() -> bool {
 
 /// B2.
 pub(crate) fn renew() {
-    let _ = STEPS_LEFT.fetch_update(Relaxed, Relaxed, |left| (left > 0).then_some(STEPS));
+    let _ = STEPS_LEFT.try_update(Relaxed, Relaxed, |left| (left > 0).then_some(STEPS));
 }
 
 /// Runs in the signal handler, so it must not allocate or lock.

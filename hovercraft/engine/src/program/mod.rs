@@ -41,13 +41,11 @@ const FAILED: u8 = 1;
 pub const WRONG: u8 = 2;
 
 /// Runs a node with the service that its configuration names among `services`.
-#[must_use]
 pub fn main(program: &'static str, services: &Services) -> ExitCode {
     stdio::end(follow(program, services, std::env::args_os().skip(1)))
 }
 
 /// Like [`main`], with these arguments instead of the process's.
-#[must_use]
 pub fn follow(
     program: &'static str,
     services: &Services,
@@ -57,7 +55,6 @@ pub fn follow(
 }
 
 /// Like [`follow`]. `--version` prints the program's own `version` before HovercRaft's.
-#[must_use]
 pub fn follow_with_version(
     program: &'static str,
     version: Option<&str>,

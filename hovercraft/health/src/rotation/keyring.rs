@@ -158,7 +158,7 @@ impl Keyring {
             let dropped = self.demoted.filter(|&key| !next.holds(key) && !self.retired.is_empty());
             next.retired.extend(dropped);
             let first =
-                Some(KeyCheck::of(self.keys.first())).filter(|_| self.keys.first() != file.first());
+                (self.keys.first() != file.first()).then_some(KeyCheck::of(self.keys.first()));
             next.demoted = first.or(self.demoted).filter(|&key| next.holds(key));
         } else if file.second().is_none() {
             next.retired.extend(checks(&self.keys).filter(|&key| Some(key) != self.target));

@@ -244,7 +244,6 @@ pub(crate) fn command() -> clap::Command {
 }
 
 /// Runs `hovercraft-ctl`.
-#[must_use]
 pub fn main() -> ExitCode {
     hovercraft_config::disable_core_dumps();
     stdio::fail_in_json(stdio::is_json_typed());

@@ -41,7 +41,6 @@ use self::cli::Operation;
 pub(crate) use self::cli::command;
 
 /// Runs a switch until a signal arrives.
-#[must_use]
 pub fn main() -> ExitCode {
     hovercraft_config::disable_core_dumps();
     let operation = match cli::parse(std::env::args_os().skip(1)) {

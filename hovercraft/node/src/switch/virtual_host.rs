@@ -134,7 +134,7 @@ impl VirtualHost {
             Dpdk::open_routed(eal, config, PortOptions::default(), None, &routing, None)?;
         let out = queue.transmit_queue()?;
         let group_switch = |(place, &own): (usize, &SocketAddr)| {
-            Some((own, groups.group_switch(own, Some(&queue).filter(|_| place == 0))?))
+            Some((own, groups.group_switch(own, (place == 0).then_some(&queue))?))
         };
         let group_switches = all.iter().enumerate().filter_map(group_switch).collect();
         Ok(Self { port: place, queue, out, group_switches })

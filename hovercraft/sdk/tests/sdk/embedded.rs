@@ -180,6 +180,7 @@ fn a_panic_of_the_service_is_reported_and_leaves_the_admin_port_open() {
 fn a_waker_may_own_the_handle() {
     struct Task(#[expect(dead_code, reason = "it is only dropped")] NodeHandle);
     /// Waking drops the task.
+    #[expect(clippy::manual_noop_waker, reason = "`Waker::noop` cannot own the handle")]
     impl task::Wake for Task {
         fn wake(self: Arc<Self>) {}
     }

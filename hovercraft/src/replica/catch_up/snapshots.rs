@@ -157,7 +157,7 @@ impl Replica {
         let SnapshotChunk { stream, number, last, bytes } = *chunk;
         // The last chunk may be short, which is no evidence about long packets unless it is the only one.
         if !last || number == 0 {
-            self.multicast_watch.get(Some(bytes.len()).filter(|_| !last));
+            self.multicast_watch.get((!last).then_some(bytes.len()));
         }
         if self.catch_up.fetch.chunk(now, from.id, stream, number, last, bytes) {
             self.counters.snapshot_chunks_received += 1;

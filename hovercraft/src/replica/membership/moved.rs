@@ -52,7 +52,7 @@ impl Replica {
 
     /// A configuration with the new addresses of moved members, including this leader. `None` if no member has moved.
     pub(super) fn with_moved(&self) -> Option<Configuration<GroupConfig>> {
-        let in_force = Some(self.core.configuration()).filter(|_| self.storage.is_on_disk())?;
+        let in_force = self.storage.is_on_disk().then_some(self.core.configuration())?;
         let all = self.have_all_moved();
         let moved = |one: &MemberAddress| {
             let is_back = one.id == self.settings.me && self.storage.resumed_to() > LogIndex::ZERO;

@@ -137,7 +137,7 @@ impl Replica {
     /// The rules of this node's cluster, or `None` if the node is in no cluster.
     #[must_use]
     pub fn rules(&self) -> Option<Rules> {
-        let core = Some(&self.core).filter(|_| self.membership.stage == Stage::Member)?;
+        let core = (self.membership.stage == Stage::Member).then_some(&self.core)?;
         let of_limits = configuration::protocol_of(&core.committed_configuration().data.limits);
         // A level counts as in force only if the file asks for nothing below it that is still missing.
         let is_behind = of_limits < configuration::protocol_of(&self.settings.group.limits);

@@ -51,7 +51,7 @@ impl Listener {
     fn connect(&mut self, node: usize) {
         let feed = Feed::new(self.subscription.listen().clone(), CLUSTER, None).unwrap();
         self.subscription.receive(&Record::Accepted { cluster: CLUSTER, members: Vec::new() });
-        self.connection = Some((node, feed)).filter(|_| !self.is_closed);
+        self.connection = (!self.is_closed).then_some((node, feed));
     }
 
     /// Receives one frame. With `kept`, the connection breaks after so many of its records.

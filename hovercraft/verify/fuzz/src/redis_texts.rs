@@ -74,7 +74,9 @@ fn acl_command(words: &[&[u8]]) -> bool {
     if words[0].eq_ignore_ascii_case(b"acl") {
         return hashed_rules(&slices[3..]);
     }
-    assert!(!slices.chunks_exact(2).any(|pair| pair[0].eq_ignore_ascii_case(b"requirepass")));
+    assert!(
+        !slices.as_chunks::<2>().0.iter().any(|pair| pair[0].eq_ignore_ascii_case(b"requirepass"))
+    );
     true
 }
 

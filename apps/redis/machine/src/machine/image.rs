@@ -89,7 +89,9 @@ fn drop_signs_of_zero(server: &Server) -> Result<(), String> {
         server.select(db);
         for key in scan(server, b"zset").at(1).elements().iter().map(Value::bytes) {
             let zeros = must(server, &[b"zrangebyscore", key, b"0", b"0", b"withscores"])?;
-            for pair in zeros.elements().chunks_exact(2).filter(|pair| pair[1].bytes() == b"-0") {
+            for pair in
+                zeros.elements().as_chunks::<2>().0.iter().filter(|pair| pair[1].bytes() == b"-0")
+            {
                 // The server ignores a new score that equals the old one.
                 must(server, &[b"zadd", key, b"1", pair[0].bytes(), b"0", pair[0].bytes()])?;
             }

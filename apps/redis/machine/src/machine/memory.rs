@@ -113,7 +113,7 @@ impl Machine {
         out: &mut Bytes,
     ) {
         let (mut pairs, mut limit, at) = (pairs.to_vec(), None, out.len());
-        for pair in pairs.chunks_exact_mut(2) {
+        for pair in pairs.as_chunks_mut::<2>().0 {
             let name = pair[0].to_ascii_lowercase();
             let is_default = matches!(pair[1], b"0" | b"noeviction");
             if !rules::at_least(3) && !is_default && (name == LIMIT || STORED.contains(&&name[..]))
@@ -269,7 +269,7 @@ impl Machine {
             return Err(Said::AsWrite);
         }
         LEDGER.with_borrow_mut(|ledger| {
-            for pair in pairs.chunks_exact(2) {
+            for pair in pairs.as_chunks::<2>().0 {
                 ledger.touch(pair[0], integer(pair[1]).map_or(0, i64::unsigned_abs), self.log_us);
             }
         });

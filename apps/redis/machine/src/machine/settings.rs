@@ -32,7 +32,11 @@ const OF_STORAGE: [&str; 8] = [
 
 /// Whether these arguments of `CONFIG SET` name the events of arrays, which need rules 5.
 pub(super) fn names_array_events(pairs: &[&[u8]]) -> bool {
-    pairs.chunks_exact(2).any(|it| it[0].eq_ignore_ascii_case(EVENTS) && it[1].contains(&b'a'))
+    pairs
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .any(|it| it[0].eq_ignore_ascii_case(EVENTS) && it[1].contains(&b'a'))
 }
 
 /// The reason why a setting cannot be given this value, if any.
@@ -63,7 +67,7 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
 impl Machine {
     pub(super) fn configure(&mut self, server: &Server, pairs: &[&[u8]], out: &mut Bytes) {
         let (mut changes, mut pairs) = (Vec::new(), pairs.to_vec());
-        for pair in pairs.chunks_exact_mut(2) {
+        for pair in pairs.as_chunks_mut::<2>().0 {
             // One name for each setting, so that their order does not matter at a restore.
             let name = String::from_utf8_lossy(pair[0])
                 .to_lowercase()
@@ -156,7 +160,7 @@ impl Machine {
     pub(super) fn show_settings(&self, server: &Server, words: &[&[u8]], out: &mut Bytes) {
         let mut reply = server.value(words, self.turn.resp3);
         if let Value::Many(_, pairs) = &mut reply {
-            for pair in pairs.chunks_exact_mut(2) {
+            for pair in pairs.as_chunks_mut::<2>().0 {
                 super::memory::show_setting(pair);
                 if [budget::SETTING, budget::OLDER_NAME]
                     .map(str::as_bytes)

@@ -52,8 +52,8 @@ pub(super) fn expect(server: &Server, name: &str, key: &[u8], words: &[&[u8]]) -
         }
         "ardelrange" => {
             let ends = indexes(1)?;
-            let pairs = ends.chunks_exact(2);
-            let ranges = pairs.map(|ends| ends[0].min(ends[1])..=ends[0].max(ends[1]));
+            let (pairs, _) = ends.as_chunks();
+            let ranges = pairs.iter().map(|&[one, other]| one.min(other)..=one.max(other));
             return Some(change_in(server, key, ranges.collect()));
         }
         _ => return None,

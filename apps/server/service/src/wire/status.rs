@@ -165,7 +165,7 @@ fn take_cancellation(from: &mut &[u8]) -> Option<String> {
 
 fn take_usage(from: &mut &[u8]) -> Option<Usage> {
     let is_known = from.u8()? != 0;
-    Some(Usage::new(from.u64()?, from.u64()?)).filter(|_| is_known)
+    is_known.then_some(Usage::new(from.u64()?, from.u64()?))
 }
 
 fn take_limit(from: &mut &[u8]) -> Option<u64> {

@@ -162,7 +162,7 @@ fn batch(first_seed: u64) -> Vec<Sequence> {
 
 /// FNV-1a, which no release of Rust changes.
 fn digest(transcripts: &[Transcript]) -> String {
-    let bytes = transcripts.iter().flatten().flat_map(|line| line.bytes().chain([b'\n']));
+    let bytes = transcripts.iter().flatten().flat_map(|line| line.bytes().chain(*b"\n"));
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });

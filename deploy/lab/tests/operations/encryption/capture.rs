@@ -113,9 +113,7 @@ fn requests_replies_and_all_copies_of_the_state() {
             );
             let mut python = it.command("python3", "-c");
             python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../hovercraft/client/python"));
-            // The gate's step `build` leaves the library beside the tests.
-            let library = env::current_exe().unwrap().with_file_name("libhovercraft_c.so");
-            python.env("HOVERCRAFT_LIBRARY", library);
+            python.env("HOVERCRAFT_LIBRARY", testing::shared_library("hovercraft-c").unwrap());
             run(python.arg(script)).succeeds().prints(MARKER);
         });
         let follower = 1 + site.cluster.leader() % 3;

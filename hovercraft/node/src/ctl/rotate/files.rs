@@ -98,7 +98,7 @@ impl Files {
         Ok(Self {
             journal: SecretFile::new(&journal),
             keys: ClusterKeys::listed(Some(old), other, cluster.encryption),
-            new: Some(new).filter(|_| !is_abort),
+            new: (!is_abort).then_some(new),
             is_resumed: found.is_some(),
             has_journal: found.is_some(),
             _lock: lock,

@@ -16,6 +16,7 @@ const MARK: &str = "PMD_INFO_STRING=";
 
 /// The drivers that Debian's package `dpdk` does not install, with their PCI vendors and devices. A driver that is
 /// installed has its own list. This one only names the package that is missing.
+#[expect(clippy::single_range_in_vec_init, reason = "some drivers have one range of devices")]
 const OFTEN_MISSING: [(&str, u16, &[RangeInclusive<u16>]); 6] = [
     ("iavf", 0x8086, &[0x154c..=0x154c, 0x1571..=0x1571, 0x1889..=0x1889, 0x37cd..=0x37cd]),
     ("ice", 0x8086, &[0x124c..=0x124f, 0x1591..=0x159b, 0x188a..=0x189a, 0x579c..=0x579f]),

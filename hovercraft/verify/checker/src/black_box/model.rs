@@ -109,7 +109,7 @@ impl Model {
             Response::Pairs(_) => Answer::Other,
         });
         if !matches!(action, Action::Get | Action::Delete) {
-            let first = self.first_write.map_or(u64::MAX, |first| first);
+            let first = self.first_write.unwrap_or(u64::MAX);
             self.first_write = Some(first.min(operation.invoked_us));
         }
         let end = operation.completed_us.filter(|_| answer.is_some()).unwrap_or(u64::MAX);

@@ -160,7 +160,8 @@ fn the_program_does_what_simulator_and_model_take_it_to_do() {
             let began = bpf::now();
             gate.lend(&mandate(leads));
             let verdicts: Vec<_> = wanted.iter().map(|(packet, _)| host.verdict(packet)).collect();
-            Some((verdicts, recall(&mut gate))).filter(|_| bpf::now() < began + LEASE)
+            let recalled = recall(&mut gate);
+            (bpf::now() < began + LEASE).then_some((verdicts, recalled))
         });
         let (verdicts, kept) = played.unwrap();
         for ((packet, wanted), verdict) in wanted.iter().zip(verdicts) {

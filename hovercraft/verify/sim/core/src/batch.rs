@@ -69,7 +69,7 @@ pub fn run_seeds(
         let worker = || {
             while !stop.load(Ordering::Relaxed) {
                 let take = |seed| (seed < end).then(|| seed + 1);
-                let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
+                let Ok(seed) = next.try_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
                     return;
                 };
                 if extent.time_max.is_some_and(|most| began.elapsed() >= most) {

@@ -183,7 +183,7 @@ impl<W: Workload> Run<W> {
 
     fn tell(&mut self, what: &str) {
         let ms = micros(self.cluster.now) / 1_000;
-        let leader = self.cluster.leader().map_or(0, |leader| leader);
+        let leader = self.cluster.leader().unwrap_or(0);
         self.story.push(format!("{ms:>6} ms  {what}  [leader: {leader}]"));
     }
 

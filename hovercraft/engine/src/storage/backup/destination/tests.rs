@@ -1,4 +1,3 @@
-use std::io::Write as _;
 use std::os::unix::fs::symlink;
 
 use hovercraft::wire;
