@@ -196,6 +196,8 @@ impl<S: Service + 'static> Application<S> {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
 
     #[test]
@@ -220,7 +222,7 @@ mod tests {
             let Command::Query { body, to, refuse } = released else { panic!("{released:?}") };
             let query =
                 Command::Query { body, to: AnswerTo { asked: Instant::ZERO, ..to }, refuse };
-            assert!(matches!(query.into_ring(), Working::Query { .. }));
+            assert_matches!(query.into_ring(), Working::Query { .. });
         }
     }
 }

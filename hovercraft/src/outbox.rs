@@ -367,6 +367,8 @@ fn execute_of(command: &mut Command) -> &mut Execute {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use raft_core::ids::{Incarnation, Member, NodeId};
 
     use super::*;
@@ -399,7 +401,7 @@ mod tests {
         let node = NodeSet::only(NodeId::default());
         copy.to_nodes(node, &[1; 5], Seq::ZERO);
         copy.to_nodes(node, &[2; 5], Seq::ZERO);
-        assert!(matches!(copy.poll(), Some(Output::ToNodes { packet: [1, 1, 1, 1, 1], .. })));
+        assert_matches!(copy.poll(), Some(Output::ToNodes { packet: [1, 1, 1, 1, 1], .. }));
         assert!(copy.poll().is_none());
         assert_eq!(copy.dropped, 1);
     }

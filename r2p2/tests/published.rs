@@ -1,5 +1,6 @@
 //! The reference implementation's long messages, built from wire.md 1, at our server and our client.
 
+use core::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -251,8 +252,8 @@ fn our_plain_client_sends_each_request_once() {
         client.tick(now);
         assert_eq!(sent(&mut client), []);
     }
-    assert!(matches!(client.poll_event(), Some(Event::Unknown { tag: 7, .. })));
-    assert!(matches!(client.poll_event(), Some(Event::Unknown { tag: 8, .. })));
+    assert_matches!(client.poll_event(), Some(Event::Unknown { tag: 7, .. }));
+    assert_matches!(client.poll_event(), Some(Event::Unknown { tag: 8, .. }));
     assert!(now < ms(910));
     // An unresponsive server is not asked next.
     let id = client.submit(now, Policy::Unrestricted, b"refused", 9).unwrap();
@@ -260,6 +261,6 @@ fn our_plain_client_sends_each_request_once() {
     // A refusal speaks of one packet (HC10): it is told, and nothing is sent again.
     let drop = [packet(&format!("cc0841c0 {id:04x} 0001"), 0, 0), b"DROP".to_vec()].concat();
     client.receive(now, there[1], &drop);
-    assert!(matches!(client.poll_event(), Some(Event::Refused { tag: 9, .. })));
+    assert_matches!(client.poll_event(), Some(Event::Refused { tag: 9, .. }));
     assert_eq!((client.deadline(), client.counters().repeated), (None, 0));
 }

@@ -1,5 +1,7 @@
 //! Snapshots and the log: what a node takes over, keeps and refuses (design HC3b; faults R10, R11, R13, R14).
 
+use core::assert_matches;
+
 use crate::support::{Event, Host, Packet, birth, index, member, ms};
 use raft_core::entry::{Configuration, Entry, Payload};
 use raft_core::ids::{Round, Term};
@@ -71,7 +73,7 @@ fn a_log_that_has_not_the_last_entry_begins_behind_the_snapshot() {
     assert_eq!((host.raft.term(), host.raft.durable()), (term(4), index(9)), "N4");
     // R12: the entry right behind it is taken.
     let events = host.receive(ms(3), member(1), append(4, 10, (9, 3), &[4], 9));
-    assert!(matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(10)));
+    assert_matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(10));
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn n4_the_leader_of_an_earlier_term_is_not_told_that_the_log_equals_its_own() {
     host.raft.install(ms(2), &point(4, 9, 3)).unwrap();
     host.drain(ms(2));
     let events = host.receive(ms(3), member(1), append(2, 2, (2, 2), &[2, 2], 1));
-    assert!(matches!(answers(&events)[..], [Message::Reject { term: now, .. }] if now == term(4)));
+    assert_matches!(answers(&events)[..], [Message::Reject { term: now, .. }] if now == term(4));
 }
 
 /// What is behind the snapshot agrees with every leader that may still come.
@@ -117,9 +119,9 @@ fn r11_an_append_from_before_the_snapshot_is_known_already() {
     host.raft.install(ms(2), &point(4, 9, 3)).unwrap();
     host.drain(ms(2));
     let events = host.receive(ms(3), member(1), append(4, 10, (7, 3), &[3, 3, 4], 9));
-    assert!(matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(10)));
+    assert_matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(10));
     let events = host.receive(ms(3), member(1), append(4, 10, (2, 2), &[3, 3], 9));
-    assert!(matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(4)));
+    assert_matches!(answers(&events)[..], [Message::Ack { index: at, .. }] if at == index(4));
     assert_eq!((host.raft.first_index(), host.raft.last_index()), (index(10), index(10)));
 }
 

@@ -1,6 +1,7 @@
 //! Watches and locks against real nodes, which run in copies of this test binary.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use core::assert_matches;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -87,7 +88,7 @@ fn watches_and_locks_survive_the_leader() {
     let [first_lease, _second_lease] = leases;
     first_lease.revoke(&mut connection).unwrap();
     let second_token = second.acquire(&mut connection, PATIENCE).unwrap().unwrap();
-    assert!(matches!(first.poll(PATIENCE), Err(Error::LeaseLost { .. })));
+    assert_matches!(first.poll(PATIENCE), Err(Error::LeaseLost { .. }));
     assert!(!third.has_exited());
     second.release(&mut connection).unwrap();
     assert_eq!(third.exit_code(), Some(7));
@@ -102,7 +103,7 @@ fn watches_and_locks_survive_the_leader() {
                 matches!(watch.next(PATIENCE), Ok(Some(WatchEvent::Put(it))) if it.mod_revision == revision)
             );
         }
-        assert!(matches!(watch.next(PATIENCE), Ok(Some(WatchEvent::Delete { key: b"k/1", .. }))));
+        assert_matches!(watch.next(PATIENCE), Ok(Some(WatchEvent::Delete { key: b"k/1", .. })));
     }
 }
 

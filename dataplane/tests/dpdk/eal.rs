@@ -1,5 +1,7 @@
 //! The EAL starts once, and each error includes a remedy.
 
+use core::assert_matches;
+
 use dataplane::dpdk::{Eal, EalError};
 
 use super::support::eal;
@@ -24,7 +26,7 @@ fn what_the_machine_has_not_got_is_refused_and_costs_no_start() {
 #[test]
 fn eal_starts_once() {
     let eal = eal();
-    assert!(matches!(start("--no-huge"), Err(EalError::AlreadyStarted)));
+    assert_matches!(start("--no-huge"), Err(EalError::AlreadyStarted));
     assert_eq!(
         (eal.lcores().len(), eal.lcores()[0].id, &eal.lcores()[0].cpus[..]),
         (1, 0, &[0][..])

@@ -392,6 +392,8 @@ fn read_events(out: ChildStdout) -> Receiver<Event> {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
 
     #[test]
@@ -413,18 +415,18 @@ mod tests {
     fn what_is_not_known_is_passed_over() {
         let event = |line| serde_json::from_str::<Event>(line).unwrap();
         let begin = event(r#"{"event":"begin","monotonic_us":7,"seed":1,"phases":[]}"#);
-        assert!(matches!(begin, Event::Begin { monotonic_us: 7 }));
+        assert_matches!(begin, Event::Begin { monotonic_us: 7 });
         let tick = event(
             r#"{"event":"progress","seconds":1.0,"phase":"before","sent_rps":9.0,"answered_rps":8.0,"p50_us":1.0,
             "p99_us":2.0,"open":3,"nacks":0,"retries":4,"unknown":0,"refused":0,"unsent":0}"#,
         );
-        assert!(matches!(tick, Event::Progress(Tick { open: 3, retries: 4, .. })));
+        assert_matches!(tick, Event::Progress(Tick { open: 3, retries: 4, .. }));
         let outage = event(
             r#"{"event":"progress","seconds":2.0,"phase":"before","sent_rps":9.0,"answered_rps":0.0,"p50_us":null,
             "p99_us":null,"open":12,"nacks":0,"retries":4}"#,
         );
-        assert!(matches!(outage, Event::Progress(tick) if tick.p99_us.is_nan()));
-        assert!(matches!(event(r#"{"event":"report","phases":[]}"#), Event::Other));
+        assert_matches!(outage, Event::Progress(tick) if tick.p99_us.is_nan());
+        assert_matches!(event(r#"{"event":"report","phases":[]}"#), Event::Other);
     }
 
     #[test]

@@ -188,6 +188,8 @@ fn time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duration, D
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
     use crate::action::Target;
 
@@ -209,7 +211,7 @@ mod tests {
         assert_eq!(steps[0].at, Duration::from_millis(300));
         let links = ["leader>follower", "1,2-clients"].map(|link| link.parse().unwrap()).to_vec();
         assert_eq!(steps[0].action, Action::Partition { links, multicast: false });
-        assert!(matches!(steps[1].action, Action::Partition { multicast: true, .. }));
+        assert_matches!(steps[1].action, Action::Partition { multicast: true, .. });
         assert_eq!(steps[3].action, Action::Resume { node: Target::Paused });
         assert_eq!(steps[4].action, Action::Restart { node: Target::Dead });
         assert_eq!(steps[5].action, Action::Loss { per_mille: 20, links: Vec::new() });

@@ -1,6 +1,7 @@
 //! The client's futures on third-party executors.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use core::assert_matches;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
@@ -106,7 +107,7 @@ fn f2_every_call_ends() {
     assert!(of(CallError::Unknown) >= 4, "{ends:?}");
     assert_eq!(of(CallError::Unknown) + of(CallError::NotSent), 10, "{ends:?}");
     let long = vec![0; 64 << 20];
-    assert!(matches!(block_on(client.call(Kind::Write, &long)), Err(CallError::Submit(_))));
+    assert_matches!(block_on(client.call(Kind::Write, &long)), Err(CallError::Submit(_)));
 }
 
 #[test]
@@ -215,7 +216,7 @@ fn nobody_there_is_an_error_that_others_need_not_wait_for() {
     let first_poll = connecting.as_mut().poll(&mut Context::from_waker(Waker::noop()));
     assert!(first_poll.is_pending(), "the task was blocked until the timeout");
     let connected = block_on(AsyncClient::connect(&cluster, &hasty));
-    assert!(matches!(connected, Err(ConnectError::NoAnswer(_))));
+    assert_matches!(connected, Err(ConnectError::NoAnswer(_)));
     server.faults().silent.store(false, Relaxed);
     assert!(block_on(connecting).is_ok());
 }

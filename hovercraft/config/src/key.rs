@@ -254,6 +254,8 @@ impl fmt::Debug for ClusterKey {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
 
     const HEX: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F";
@@ -286,7 +288,7 @@ mod tests {
         assert_eq!(swapped.follows(&added.keys()).and(alone.follows(&swapped.keys())), Ok(()));
         let skipped = alone.follows(&added.keys()).unwrap_err().to_string();
         assert!(skipped.starts_with("none is still in use"), "{skipped}");
-        assert!(matches!(KeyFile::from_text("none"), Err(KeyError::Empty)));
+        assert_matches!(KeyFile::from_text("none"), Err(KeyError::Empty));
         let zeros = KeyFile::from_text(&"0".repeat(64)).unwrap();
         assert_eq!(state(&zeros), (true, false), "a key of zeros stays a key");
     }

@@ -244,6 +244,8 @@ impl<T: Copy> Alarms<T> {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
     use crate::comparison::fixtures::{compared, outputs, reordered};
 
@@ -311,7 +313,7 @@ mod tests {
         let alarms = core::cell::RefCell::new(Alarms::default());
         let record =
             |comparison| alarms.borrow_mut().record_and_report((), &comparison, &[1, 2, 3]);
-        assert!(matches!(record(compared(9, &[&[1], &[2], &[3]], &[])), Change::Raised(_)));
+        assert_matches!(record(compared(9, &[&[1], &[2], &[3]], &[])), Change::Raised(_));
         let raised = Change::Raised("nodes 1, 3 differ from node 2".to_owned());
         assert_eq!(record(outputs(10, &[&[1, 3], &[2]], &[])), raised);
         assert_eq!(record(outputs(11, &[&[1, 3], &[2]], &[])), Change::None);

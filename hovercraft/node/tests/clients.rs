@@ -1,5 +1,6 @@
 //! Real nodes that require client authentication (HC16), as an operator and clients see them.
 
+use core::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
@@ -129,7 +130,7 @@ fn a_reader_is_admitted_by_its_source_address() {
     assert_eq!(increment_once(&mut listed.connect().unwrap(), b"n"), 1);
     let voters = |builder: &ClientBuilder| builder.reader(&Sources::default()).unwrap().voters();
     assert_eq!(voters(&listed).unwrap().len(), 1);
-    assert!(matches!(voters(&builder), Err(ListenError::Forbidden(_))));
+    assert_matches!(voters(&builder), Err(ListenError::Forbidden(_)));
 
     let error = builder.key("unknown").connect().unwrap_err().to_string();
     assert!(error.contains("the client's key") && !error.contains("HOVERCRAFT_KEY"), "{error}");

@@ -1,5 +1,6 @@
 //! Whole clusters in this process, on loopback with real multicast: every mode, both thread forms, every idle policy.
 
+use core::assert_matches;
 use std::net::{SocketAddr, UdpSocket};
 
 use hovercraft_client::CallError;
@@ -191,7 +192,7 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
             assert_eq!(*next.unwrap().body, 5_u64.to_be_bytes());
         } else {
             // No node replies, with success or failure, for an entry that is not applied (HC7d).
-            assert!(matches!(next.unwrap_err(), CallError::Unknown));
+            assert_matches!(next.unwrap_err(), CallError::Unknown);
         }
         for node in &nodes {
             let handle = node.handle();

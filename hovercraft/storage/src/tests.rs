@@ -1,5 +1,6 @@
 //! Tests that write data directories, interrupt them at every step, corrupt every byte, and fill the disk.
 
+use core::assert_matches;
 use std::convert::Infallible;
 
 use hovercraft::disk::{Membership, Record, Room, Write};
@@ -289,7 +290,7 @@ fn real_files_have_the_same_bytes_past_the_page_cache_and_through_it() {
     let above = temporary.path().join("above");
     for mode in ["direct", "cached"] {
         let mut directory = Folder::take(&above.join(mode)).unwrap();
-        assert!(matches!(Folder::take(&above.join(mode)), Err(StorageError::Taken)));
+        assert_matches!(Folder::take(&above.join(mode)), Err(StorageError::Taken));
         std::fs::create_dir(above.join(mode).join("lost+found")).unwrap();
         if mode == "cached" {
             directory.use_page_cache();

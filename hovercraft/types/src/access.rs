@@ -346,6 +346,7 @@ impl fmt::Display for Right {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
     use core::net::SocketAddr;
 
     use super::*;
@@ -376,10 +377,10 @@ mod tests {
             AccessList::new((0..=64).map(key).collect(), Vec::new()),
             Err(ListError::TooLarge)
         );
-        assert!(matches!(
+        assert_matches!(
             AccessList::new(vec![key(1), key(1)], Vec::new()),
             Err(ListError::SameId(..))
-        ));
+        );
     }
 
     #[test]

@@ -85,6 +85,7 @@ impl Reassembly {
 #[cfg(test)]
 mod tests {
     use alloc::vec::Vec;
+    use core::assert_matches;
     use core::net::SocketAddr;
 
     use proptest::prelude::*;
@@ -116,10 +117,10 @@ mod tests {
         );
         let later = [1, 2, 3]
             .map(|at| reassembly.take_expected(now, from, &datagram(1, at, false, 5_000), pool));
-        assert!(matches!(
+        assert_matches!(
             later,
             [Some(Progress::Partial), Some(Progress::Partial), Some(Progress::Whole(_))]
-        ));
+        );
     }
 
     proptest! {

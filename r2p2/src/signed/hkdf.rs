@@ -205,6 +205,8 @@ impl ClientAddress {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
     use crate::Instant;
     use crate::ack::{Wanted, emit_wanted};
@@ -327,7 +329,7 @@ mod tests {
                 let arrived = Arrived { now, not_before: now, from: senders[usize::from(index)] };
                 reassembly.request(arrived, &Packet::parse(&bytes).unwrap(), &mut pool)
             });
-            assert!(matches!(last, Progress::Whole(request) if request.client == senders[1]));
+            assert_matches!(last, Progress::Whole(request) if request.client == senders[1]);
         }
     }
 

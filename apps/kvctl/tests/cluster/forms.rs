@@ -1,5 +1,6 @@
 //! Limited waits for locks, the progress of watches, compaction, and the asynchronous client.
 
+use core::assert_matches;
 use std::task::{Context, Waker};
 
 use futures_executor::block_on;
@@ -66,7 +67,7 @@ fn a_watch_marks_the_end_of_a_transaction_and_reports_progress() {
 
     assert_eq!(run(&mut kvctl(&site, "compact")).code, Some(0));
     let mut late = Watch::key(&mut connection, b"other", Some(other)).unwrap();
-    assert!(matches!(late.next(PATIENCE), Err(Error::Compacted { .. })));
+    assert_matches!(late.next(PATIENCE), Err(Error::Compacted { .. }));
     put(&mut connection, "k/4", b"", 0);
     wait_for("the change", || lines().into_iter().find(|it| it["key"] == "k/4"));
     assert!(!watch.has_exited());
@@ -83,7 +84,7 @@ fn watches_and_locks_refuse_the_admin_port_of_another_cluster() {
     let watch = Watch::key(&mut connection, b"k", None);
     assert!(matches!(watch, Err(Error::Listen(ListenError::OtherCluster))), "{watch:?}");
     let lease = Lease::grant(&mut connection, PATIENCE).unwrap();
-    assert!(matches!(Lock::new(&connection, &lease, b"lock"), Err(Error::LeaseLost { .. })));
+    assert_matches!(Lock::new(&connection, &lease, b"lock"), Err(Error::LeaseLost { .. }));
     let watch = block_on(async { AsyncConnection::open(&builder).await?.watch(b"k", None).await });
     assert!(matches!(watch, Err(Error::Listen(ListenError::OtherCluster))), "{watch:?}");
 }
@@ -99,7 +100,7 @@ fn the_asynchronous_client_locks_writes_and_watches() {
     let mut first = block_on(store.lock(b"lock", PATIENCE)).unwrap();
     let ops = [Op::Put { key: b"key", value: b"v", lease: first.id() }];
     let revision = block_on(store.txn(Txn::new(&[], &ops, &[]))).unwrap().txn().unwrap().revision;
-    assert!(matches!(block_on(watch.next()), Ok(WatchEvent::Put(it)) if it.value == b"v"));
+    assert_matches!(block_on(watch.next()), Ok(WatchEvent::Put(it)) if it.value == b"v");
     assert_eq!(watch.revision(), revision);
 
     let mut leases = || match connection.call(Command::LeaseList { after: 0 }).unwrap() {
@@ -113,8 +114,8 @@ fn the_asynchronous_client_locks_writes_and_watches() {
     wait_for("its revocation", || (leases() == 1).then_some(()));
 
     block_on(store.call(Command::LeaseRevoke { lease: first.id() })).unwrap();
-    assert!(matches!(block_on(first.lost()), Error::LeaseLost { .. }));
-    assert!(matches!(block_on(watch.next()), Ok(WatchEvent::Delete { key: b"key", .. })));
+    assert_matches!(block_on(first.lost()), Error::LeaseLost { .. });
+    assert_matches!(block_on(watch.next()), Ok(WatchEvent::Delete { key: b"key", .. }));
     let second = block_on(store.lock(b"lock", PATIENCE)).unwrap();
     assert!(second.token() > first.token() && holder(&mut connection) == Some(second.id()));
     block_on(second.revoke()).unwrap();

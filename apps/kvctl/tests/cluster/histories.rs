@@ -1,5 +1,7 @@
 //! Revisions, lease IDs and fencing tokens from before a restore or an empty restart.
 
+use core::assert_matches;
+
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -33,11 +35,11 @@ fn numbers_rise_across_restores_and_a_watch_cannot_continue_a_discarded_history(
         let after = numbers(&mut connection);
         assert!([before, after].concat().is_sorted_by(|a, b| a < b), "{before:?} {after:?}");
         let mut watch = |from| Watch::key(&mut connection, b"key", Some(from)).unwrap();
-        assert!(matches!(watch(before[2] + 1).next(PATIENCE), Err(Error::Compacted { .. })));
+        assert_matches!(watch(before[2] + 1).next(PATIENCE), Err(Error::Compacted { .. }));
         let mut whole = watch(saved);
         for revision in [saved, after[2]] {
             let event = whole.next(PATIENCE).unwrap().unwrap();
-            assert!(matches!(event, WatchEvent::Put(it) if it.mod_revision == revision));
+            assert_matches!(event, WatchEvent::Put(it) if it.mod_revision == revision);
         }
         before = after;
     }
@@ -65,7 +67,7 @@ fn a_backup_of_the_empty_store_makes_each_empty_restart_reject_old_numbers() {
             "{renewed:?}"
         );
         let mut watch = Watch::key(&mut connection, b"key", Some(revision)).unwrap();
-        assert!(matches!(watch.next(PATIENCE), Err(Error::Compacted { .. })));
+        assert_matches!(watch.next(PATIENCE), Err(Error::Compacted { .. }));
         before = after;
     }
 }
@@ -88,9 +90,9 @@ fn a_client_of_an_earlier_cluster_leaves_reused_lease_ids_alone() {
     let mut new = connect(&site);
     let mut grant = || new.lease(kv::Command::LeaseGrant { ttl_ms: 900_000 }).unwrap().id;
     let granted = [(); 9].map(|()| grant());
-    assert!(matches!(revoked.revoke(&mut old), Err(Error::LeaseLost { .. })));
+    assert_matches!(revoked.revoke(&mut old), Err(Error::LeaseLost { .. }));
     granted.iter().for_each(|&lease| _ = put(&mut new, "key", b"", lease));
-    assert!(matches!(Watch::key(&mut new, b"key", revision), Err(Error::FutureRevision { .. })));
+    assert_matches!(Watch::key(&mut new, b"key", revision), Err(Error::FutureRevision { .. }));
     for connection in [&mut old, &mut idle] {
         Lease::grant(connection, HOUR).unwrap().revoke(connection).unwrap();
     }

@@ -7,6 +7,7 @@ mod data;
 mod images;
 mod runtime_sources;
 
+use core::assert_matches;
 use std::fs;
 use std::io::Read as _;
 use std::process::Command;
@@ -112,7 +113,7 @@ fn an_unsupported_call_is_named_once_per_start() {
     let mut server = Server::start();
     for _ in 0..2 {
         assert_eq!(server.ask("unsupported"), failure(Errno::NOSYS));
-        assert!(matches!(server.notices()[..], [text] if text.ends_with("system call swapoff")));
+        assert_matches!(server.notices()[..], [text] if text.ends_with("system call swapoff"));
         assert_eq!(server.ask("unsupported"), failure(Errno::NOSYS));
         assert!(server.notices().is_empty());
         server.restart(Keep::Everything);

@@ -1,3 +1,5 @@
+use core::assert_matches;
+
 use super::*;
 use crate::noticed::DiskReport;
 use crate::probe::Measurement;
@@ -98,5 +100,5 @@ fn the_followers_of_an_earlier_release_get_time_to_miss_the_successor() {
     let approval = Approval { node: 1, successor: Some(2), evidence: Evidence::OwnReports };
     assert_eq!(round(&mut drain, &facts), Step::Approve(approval));
     member(&mut facts, 3).faults.push(Fault::NoLeader);
-    assert!(matches!(need(&facts, 1), Some(Need::TooFewKnowLeader(_))));
+    assert_matches!(need(&facts, 1), Some(Need::TooFewKnowLeader(_)));
 }

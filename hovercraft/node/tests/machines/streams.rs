@@ -1,5 +1,6 @@
 //! Event streams on node processes (design HC24), as event-streams.md describes them.
 
+use core::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
@@ -112,9 +113,9 @@ fn a_listener_gets_the_events_that_it_asks_for_in_every_mode() {
         };
         let listen = Listen::stream(1).start(Start::AfterIndex(read));
         let mut idle = Listener::connect(cluster, &options(), listen, sources).unwrap();
-        assert!(matches!(idle.next(PATIENCE), Ok(Some(Notification::Progress { .. }))));
+        assert_matches!(idle.next(PATIENCE), Ok(Some(Notification::Progress { .. })));
         let mut reopened = Listener::connect(cluster, &options(), earlier, sources).unwrap();
-        assert!(matches!(next(&mut reopened), Ok(Notification::Gap { missed: None, .. })));
+        assert_matches!(next(&mut reopened), Ok(Notification::Gap { missed: None, .. }));
     });
 }
 

@@ -1,5 +1,6 @@
 //! `hovercraft-ctl snapshot restore`, as recovery.md describes it (design HC31).
 
+use core::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
@@ -230,7 +231,7 @@ fn sessions_and_watches_of_the_discarded_history_end() {
     let resumed = watch(Start::After(discarded.cursor)).and_then(|mut it| first(&mut it));
     assert_eq!(resumed, Err(ListenError::Closed));
     let from_index = first(&mut watch(Start::AfterIndex(discarded.index)).unwrap());
-    assert!(matches!(from_index, Ok(Some(Notification::Gap { .. }))));
+    assert_matches!(from_index, Ok(Some(Notification::Gap { .. })));
     assert_eq!(event(&mut watch(Start::After(kept.cursor)).unwrap()).index, revision);
 }
 

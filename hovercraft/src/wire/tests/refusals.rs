@@ -1,5 +1,7 @@
 //! What is refused, and why.
 
+use core::assert_matches;
+
 use super::*;
 
 /// `good` with one byte changed.
@@ -113,7 +115,7 @@ fn only_appends_and_acks_go_by_the_switch_with_a_ticket() {
     let (head, message) = parse(&ack, None).unwrap();
     let number = OrderNumber::new(7, 3, 0);
     assert_eq!(head.way, Way::Switch(Ticket { place: 1, number, index: 1 }));
-    assert!(matches!(message, NodeMessage::Raft(Message::Ack { round: Round::ZERO, .. })));
+    assert_matches!(message, NodeMessage::Raft(Message::Ack { round: Round::ZERO, .. }));
     assert_eq!(changed(&ack, 10, 4), bad(Field::Way), "three places");
     assert_eq!(changed(&ack, 76, 0x80), bad(Field::Way), "31 bits");
     assert_eq!(changed(&ack, 79, 0), bad(Field::Way), "the base is not above itself");
@@ -163,7 +165,7 @@ fn an_upgrade_entry_has_its_own_kind_and_a_known_level() {
         bytes
     };
     let good = read(&entry(7, 0xFF, 5)).unwrap();
-    assert!(matches!(good.payload, Payload::Command(it) if it.upgrade_level() == Some(5)));
+    assert_matches!(good.payload, Payload::Command(it) if it.upgrade_level() == Some(5));
     assert_eq!(write(&good), entry(7, 0xFF, 5));
     for (kind, address, level) in
         [(7, 0xFF, 7), (7, 0xFF, 0), (7, 0, 5), (4, 0xFF, 5), (15, 0xFF, 5)]

@@ -1,6 +1,8 @@
 //! Format 1, written by hand from docs/internals/storage-format.md; the checksums are zlib's. These bytes are a
 //! promise.
 
+use core::assert_matches;
+
 use super::*;
 
 const IDENTITY: &str = "hovercraft-storage 1\ncluster orders\ngroup g0\nmember 2\nmode raft\nservice kv\nincarnation 0000000000000abc\nfile-bytes 16384\ncrc32 73859d2a\n";
@@ -12,7 +14,7 @@ fn the_identity_is_text_and_a_later_format_is_refused_by_name() {
     disk.spoil(Name::Identity, |bytes| {
         *bytes = b"hovercraft-storage 2\nanything\ncrc32 6df1afb2\n".to_vec()
     });
-    assert!(matches!(survey(&disk), Err(StorageError::Later(2))));
+    assert_matches!(survey(&disk), Err(StorageError::Later(2)));
 }
 
 #[test]

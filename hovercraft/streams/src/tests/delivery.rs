@@ -1,5 +1,6 @@
 //! Listeners that move between mirrors.
 
+use core::assert_matches;
 use std::collections::VecDeque;
 
 use r2p2::signed::{ClientKey, KeyId};
@@ -289,7 +290,7 @@ fn a_lagging_node_does_not_refuse_the_next_owner_of_a_stream() {
     streams.commit();
     follow(&mut mirror, &streams, 3);
     assert_eq!(feed.fill(&mirror, usize::MAX, &mut bytes), Fill::CaughtUp);
-    assert!(matches!(records(&bytes)[..], [.., Record::Event { body: b"mine", .. }]));
+    assert_matches!(records(&bytes)[..], [.., Record::Event { body: b"mine", .. }]);
 }
 
 #[test]

@@ -222,6 +222,8 @@ impl AccessList {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use r2p2::signed::ClientKey;
 
     use super::ListChange::{Add, Replace, Revoke};
@@ -273,7 +275,7 @@ mod tests {
     fn a4_revocations_outlast_an_open_list() {
         let open = changed().changed(&Replace(list(&[]))).unwrap();
         assert!(open.is_open());
-        assert!(matches!(open.changed(&Replace(list(&[2]))), Err(ListChangeError::Outdated(_))));
+        assert_matches!(open.changed(&Replace(list(&[2]))), Err(ListChangeError::Outdated(_)));
         assert_eq!(open.changed(&Replace(list(&[1]))).unwrap().keys(), [key(1)]);
     }
 

@@ -1,3 +1,4 @@
+use core::assert_matches;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -55,8 +56,8 @@ fn t1_t3_a_hanging_trial_fails_and_no_second_one_starts() {
         Box::new(kv::Kv::default())
     }));
     let run = || trials.begin().finish(&mut || true);
-    assert!(matches!(run(), Err(NotPassed::Failed(why)) if why.contains("no progress")));
-    assert!(matches!(run(), Err(NotPassed::Interrupted(_))));
+    assert_matches!(run(), Err(NotPassed::Failed(why)) if why.contains("no progress"));
+    assert_matches!(run(), Err(NotPassed::Interrupted(_)));
     assert!(trials.execution.trials.obstacle().unwrap().contains("another trial"));
     END.wait();
 }
@@ -85,7 +86,7 @@ fn t4_sampling_ends_with_a_failure() {
 fn t2_an_isolated_instance_leaves_space_to_the_live_one() {
     // This file system has no free space.
     let full = spare::check_space("/proc".as_ref(), RESERVE);
-    assert!(matches!(full, Err(NotPassed::Skipped(why)) if why.contains("64.0 MiB free in /proc")));
+    assert_matches!(full, Err(NotPassed::Skipped(why)) if why.contains("64.0 MiB free in /proc"));
     assert_eq!(spare::check_space(&std::env::temp_dir(), 1), Ok(()));
 }
 

@@ -1,5 +1,6 @@
 //! Clusters that keep their logs on disks: what was acknowledged survives the end of all nodes at once (design HC1c, HC11d).
 
+use core::assert_matches;
 use core::time::Duration;
 
 use dataplane::sim::Weather;
@@ -137,7 +138,7 @@ fn hc15d_one_full_disk_costs_its_leadership_and_a_majority_of_them_the_requests(
     let mut cluster = with_disks(8, 3, Mode::Hovercraft, 400);
     let first = cluster.leader().unwrap();
     cluster.strike_disk(first, DiskFault::Full(true));
-    assert!(matches!(served(&mut cluster, ms(1_500)), (100.., 0)));
+    assert_matches!(served(&mut cluster, ms(1_500)), (100.., 0));
     let leader = cluster.leader().unwrap();
     assert_ne!(leader, first);
     let (third, term) = (6 - first - leader, cluster.status(leader).term);
@@ -149,7 +150,7 @@ fn hc15d_one_full_disk_costs_its_leadership_and_a_majority_of_them_the_requests(
     );
     cluster.strike_disk(first, DiskFault::Full(false));
     served(&mut cluster, ms(1_000));
-    assert!(matches!(served(&mut cluster, ms(500)), (100.., 0)));
+    assert_matches!(served(&mut cluster, ms(500)), (100.., 0));
     assert_eq!(cluster.status(leader).term, term);
     judge(cluster, "full disks");
 }

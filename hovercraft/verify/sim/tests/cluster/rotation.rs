@@ -1,6 +1,8 @@
 //! `hovercraft-ctl keys rotate`, interrupted after each step (design HC13). The rules of the tool and of the nodes are
 //! the real ones. All key files keep the first key, as in a read-only directory.
 
+use core::assert_matches;
+
 use dataplane::sim::Weather;
 use evidence::history::OperationOutcome;
 use hovercraft::replica::Mode;
@@ -238,7 +240,7 @@ fn hc13_an_abort_returns_to_the_old_key_until_a_node_has_dropped_it() {
         site.interrupt_after(steps);
         pass(&mut site.cluster, 1_200);
         if steps == 7 {
-            assert!(matches!(site.run(abort), Step::Refuse(..)));
+            assert_matches!(site.run(abort), Step::Refuse(..));
             site.finish(rotation(OLD, NEW));
         } else {
             site.run(abort);
