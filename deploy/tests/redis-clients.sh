@@ -8,12 +8,12 @@ here=$(dirname "$(readlink -f "$0")")
 tools=$(target_directory)/tools/redis-clients
 mkdir -p "$tools"
 
-has_node() { node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)' 2>/dev/null && command -v npm >/dev/null; }
+has_node() { node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null && command -v npm >/dev/null; }
 PATH=$tools/node/bin:$PATH
 if ! has_node && command -v micromamba >/dev/null; then
-    micromamba create --quiet --yes --prefix "$tools/node" --channel conda-forge nodejs=20
+    micromamba create --quiet --yes --prefix "$tools/node" --channel conda-forge nodejs=26
 fi
-has_node || missing 'the clients need Node.js 20 or later, with npm. Install them, or micromamba'
+has_node || missing 'the clients need Node.js 26 or later, with npm. Install them, or micromamba'
 install_listed < <(absent openssl)
 python_tools "$tools/python" redis==8.2.1
 versions=$(sha256sum <"$here/redis-clients/package-lock.json")
