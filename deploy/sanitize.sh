@@ -26,14 +26,13 @@ folder=target/sanitize/$sanitizer
 install_rust_source() {
     local library=lib/rustlib/src/rust/library prefix=$PWD/target/sanitize/rust-src
     [ ! -d "$(rustc --print sysroot)/$library" ] || return 0
-    if command -v micromamba >/dev/null; then
-        [ -d "$prefix/$library" ] ||
-            micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "rust-src=$(rustc -vV | sed -n 's/^release: //p')"
-        # Cargo has no other way to name a source outside the toolchain.
-        export __CARGO_TESTS_ONLY_SRC_ROOT=$prefix/$library
-    else
-        rustup component add rust-src
+    if [ ! -d "$prefix/$library" ]; then
+        ! rustup component add rust-src || return 0
+        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "rust-src=$(rustc -vV | sed -n 's/^release: //p')" ||
+            missing "the thread sanitizer needs the source of this Rust release, which neither rustup nor micromamba could install"
     fi
+    # Cargo has no other way to name a source outside the toolchain.
+    export __CARGO_TESTS_ONLY_SRC_ROOT=$prefix/$library
 }
 [ "$sanitizer" != thread ] || install_rust_source
 
