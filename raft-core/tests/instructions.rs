@@ -39,7 +39,7 @@ fn work_at_batch_64() {
 fn per_entry(work: &str) -> (u64, u64) {
     let program = env::current_exe().unwrap();
     let arguments = [work, "--exact", "--test-threads=1"];
-    let counts = callgrind::instructions(&program, &arguments, Some("*::measured*"));
+    let counts = callgrind::instructions(&program, &arguments, Some("*::measured"));
     let counts = counts.unwrap_or_else(|error| panic!("the bound cannot be checked: {error}"));
     let leader = counts.function("Ours::lead").inclusive;
     println!("{work}: {} of all nodes, {} of the leader", counts.total / COUNTED, leader / COUNTED);

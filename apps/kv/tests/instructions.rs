@@ -93,15 +93,15 @@ fn each(work: &str, counted: &str) -> usize {
 #[test]
 fn a_snapshot_of_sixteen_times_as_much_takes_no_longer() {
     testing::needs!("valgrind");
-    let small = each("work_snapshots_small", "*::snapshots_taken*");
-    let large = each("work_snapshots_large", "*::snapshots_taken*");
+    let small = each("work_snapshots_small", "*::snapshots_taken");
+    let large = each("work_snapshots_large", "*::snapshots_taken");
     assert!(large < small + small / 4 && large < 2_000, "{small}, then {large} instructions");
 }
 
 #[test]
 fn a_write_after_a_snapshot_of_sixteen_times_as_much_goes_down_a_level_or_two_more() {
     testing::needs!("valgrind");
-    let small = each("work_writes_small", "*::written_after_snapshots*");
-    let large = each("work_writes_large", "*::written_after_snapshots*");
+    let small = each("work_writes_small", "*::written_after_snapshots");
+    let large = each("work_writes_large", "*::written_after_snapshots");
     assert!(large < 2 * small && large < 22_000, "{small}, then {large} instructions");
 }

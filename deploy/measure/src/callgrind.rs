@@ -137,7 +137,8 @@ pub fn missing() -> Option<String> {
 /// Runs `program` with `args` under callgrind, in the caller's environment. It runs about 50 times slower.
 ///
 /// `toggle` is a callgrind pattern for function names, in which `*` matches anything. If it is given, instructions are
-/// counted only while a matching function is on the stack.
+/// counted only while a matching function is on the stack. A nested match turns counting off again. Names include
+/// generic arguments, so a pattern that ends in `*` can also match the users of the function's closures.
 ///
 /// # Errors
 ///

@@ -141,7 +141,7 @@ impl Engines {
 impl Network for Engines {
     type Node = Engine;
 
-    const COUNTED: &str = "*::turn_counted*";
+    const COUNTED: &str = "*::turn_counted";
 
     fn open(shape: Shape) -> Result<Self> {
         let data = shape.disk.then(tempfile::tempdir).transpose();

@@ -242,7 +242,7 @@ fn per_counted(sum: u64, shape: Shape) -> f64 {
 fn count<N: Network>(shape: Shape) -> Result<Instructions> {
     // Counts are exact, whatever runs beside them.
     let (whole, leader) = thread::scope(|scope| {
-        let whole = scope.spawn(|| instructions(shape, Counted::Whole, "*World*::run_counted*"));
+        let whole = scope.spawn(|| instructions(shape, Counted::Whole, "*World*>::run_counted"));
         let leader = instructions(shape, Counted::Leader, N::COUNTED);
         (whole.join().unwrap_or_else(|panic| resume_unwind(panic)), leader)
     });

@@ -143,7 +143,7 @@ impl Wire for Links<'_> {
 impl Network for Memory {
     type Node = Machine;
 
-    const COUNTED: &str = "*Tape::replay_counted*";
+    const COUNTED: &str = "*::replay_counted";
 
     fn open(shape: Shape) -> Result<Self> {
         let inboxes = vec![Inbox::default(); shape.nodes.into()];

@@ -173,7 +173,7 @@ impl<F: Fabric> Node<F> {
 impl<F: Fabric> Network for Ports<F> {
     type Node = Machine;
 
-    const COUNTED: &str = "*::turn_counted*";
+    const COUNTED: &str = "*::turn_counted";
 
     fn open(shape: Shape) -> Result<Self> {
         let groups: &[_] = if shape.mode.is_multicast() { &[GROUP] } else { &[] };

@@ -135,11 +135,8 @@ impl core::fmt::Debug for Running {
 
 /// The instructions of the service itself.
 pub(crate) fn instructions(counts: &Counts) -> u64 {
-    let is_call = |name: &str| {
-        name.contains("services::Running")
-            && ["::execute", "::query", "::handle_event"].iter().any(|it| name.ends_with(it))
-    };
-    counts.functions.iter().filter(|(name, _)| is_call(name)).map(|(_, it)| it.inclusive).sum()
+    let calls = ["Running::execute", "Running::query", "Running::handle_event"];
+    calls.iter().map(|call| counts.function(call).inclusive).sum()
 }
 
 // A real node does not inline its service either.

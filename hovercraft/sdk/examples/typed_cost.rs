@@ -139,7 +139,7 @@ fn run_case(case: &str) {
 
 fn instructions(case: &str, title: &str) -> Result<u64, Box<dyn Error>> {
     let program = std::env::current_exe()?;
-    let counts = measure::callgrind::instructions(&program, &[case], Some("*measured_calls*"))?;
+    let counts = measure::callgrind::instructions(&program, &[case], Some("*::measured_calls"))?;
     let each = counts.total / CALLS;
     assert!(each > 0, "callgrind has not found the measured function");
     println!("{title}: {each} instructions per write");

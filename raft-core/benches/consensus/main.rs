@@ -173,7 +173,7 @@ fn instructions(name: &str, batch: usize) -> Result<(f64, f64)> {
     let program = env::current_exe()?;
     let batch = batch.to_string();
     let arguments = ["--work", name, "--batch", &batch];
-    let counts = callgrind::instructions(Path::new(&program), &arguments, Some("*::measured*"))?;
+    let counts = callgrind::instructions(Path::new(&program), &arguments, Some("*::measured"))?;
     let leader = counts.function("lead").inclusive;
     Ok((counts.total as f64 / COUNTED as f64, leader as f64 / COUNTED as f64))
 }

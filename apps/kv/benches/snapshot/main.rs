@@ -191,7 +191,7 @@ fn costs(work: &mut Work, arguments: &Arguments, counted: bool) -> Result<Vec<Co
 fn count_one(kind: usize, state: &str) -> Result<f64> {
     let program = env::current_exe()?;
     let arguments = ["--work", &kind.to_string(), "--state", state];
-    let counts = callgrind::instructions(&program, &arguments, Some("*::execute_all*"))?;
+    let counts = callgrind::instructions(&program, &arguments, Some("*::execute_all"))?;
     Ok(counts.total as f64 / per(COUNTED))
 }
 

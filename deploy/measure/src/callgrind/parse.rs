@@ -130,12 +130,12 @@ pub(super) fn without_generics(name: &str) -> String {
         rest = behind.strip_prefix('>').unwrap_or(behind);
     }
     while let Some(open) = rest.find('<') {
-        plain.push_str(&rest[..open]);
+        plain.push_str(rest[..open].trim_end_matches("::"));
         let closed = open + end_of_bracket(&rest[open..]);
         rest = rest[closed..].strip_prefix('>').unwrap_or_default();
     }
     plain.push_str(rest);
-    plain.replace("::::", "::")
+    plain
 }
 
 /// The position of the bracket that closes the one at the start of `text`, or the text's length.
@@ -322,6 +322,7 @@ totals: 135
             ("a::b<c<d>, e>::f", "a::b::f"),
             ("<a::b<c> as d::e<f>>::g", "a::b::g"),
             ("<a::b<c>>::g::{{closure}}", "a::b::g::{{closure}}"),
+            ("<a::b>::c::<d::e>", "a::b::c"),
             ("a::b::<c>::d<fn(e) -> f>", "a::b::d"),
         ] {
             assert_eq!(without_generics(name), plain);
