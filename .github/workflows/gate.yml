@@ -24,11 +24,11 @@ jobs:
       image: rust:1.100.1-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -41,7 +41,7 @@ jobs:
         env:
           ONLY: ${{ inputs.only }}
       - if: inputs.packages
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: packages
           path: target/package/out
@@ -51,7 +51,7 @@ jobs:
         env:
           ONLY: ${{ inputs.only || 'ordinary' }}
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ env.LOGS }}
           path: |

@@ -42,7 +42,7 @@ jobs:
       options: --privileged --init
     steps:
       - run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: dtolnay/rust-toolchain@1.100.1
       # The gate would skip the step without these programs.
       - run: hash p4c-bm2-ss simple_switch simple_switch_CLI
@@ -56,7 +56,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: deploy/test.sh --long --only containers
         env:
           # This machine has no DPDK, which would be an unexpected skip.

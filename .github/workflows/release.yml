@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
             { echo "::error::The tag $GITHUB_REF_NAME is not the version in Cargo.toml. Name it vVERSION."; exit 1; }
@@ -33,7 +33,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
       - run: sha256sum -- *.deb *.tar.gz >SHA256SUMS
