@@ -3,6 +3,7 @@
 mod text;
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use hovercraft_integrity::comparison::Comparison;
@@ -121,7 +122,8 @@ pub enum Cause {
     ChangePending(ChangeReport),
     ChangeInProgress,
     SeveralClusters {
-        ids: Vec<String>,
+        /// The nodes of each cluster ID.
+        nodes: BTreeMap<String, Vec<u8>>,
     },
     StaleObserver {
         address: SocketAddr,

@@ -334,7 +334,9 @@ checks! {
         }
         Cluster = "cluster" {
             cause: "The members belong to different clusters.",
-            remedy: "Find the cluster that has your data, and stop the nodes of the other one.",
+            remedy: "Decide which cluster has your data, and stop the nodes of the other one. If the remaining nodes \
+                serve, give each stopped node an [empty \
+                directory](../operations/recovery.md#replace-one-nodes-directory).",
         }
         DiskRoom = "disk-room" {
             cause: "A member's disk is full, or has less than three times the space that its next snapshot and log \

@@ -103,6 +103,12 @@ impl MemberFacts {
         self.status.as_ref().ok()
     }
 
+    /// `None` if it has no status, or has not joined a cluster yet.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        let id = self.status()?.cluster_id.as_str();
+        id.bytes().any(|digit| digit != b'0').then_some(id)
+    }
+
     pub(crate) fn disk(&self) -> Option<&DiskReport> {
         self.noticed.as_ref()?.disk.as_ref()
     }

@@ -134,8 +134,10 @@ impl Cause {
                 write!(f, "{} of node {} is pending", change.what, change.id)
             }
             Self::ChangeInProgress => f.write_str("a membership change is in progress"),
-            Self::SeveralClusters { ids } => {
-                write!(f, "the members belong to different clusters: {}", ids.join(", "))
+            Self::SeveralClusters { nodes } => {
+                let clusters = nodes.iter().map(|(id, nodes)| format!("{id} ({})", names(nodes)));
+                let clusters = Vec::from_iter(clusters).join(", ");
+                write!(f, "the members belong to different clusters: {clusters}")
             }
             Self::StaleObserver { address, reason } => {
                 write!(f, "the observer at {address} is stale: {reason}")

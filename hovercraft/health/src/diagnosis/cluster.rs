@@ -1,6 +1,6 @@
 //! Finds what is wrong with the cluster as a whole.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use hovercraft::disk::Room;
 use hovercraft_integrity::comparison::Verdict;
@@ -120,9 +120,13 @@ fn unfinished_change(best: &Members) -> Option<Cause> {
 }
 
 fn several_clusters(facts: &Facts) -> Option<Cause> {
-    let ids = facts.statuses().map(|status| &status.cluster_id);
-    let ids = BTreeSet::from_iter(ids.filter(|id| id.bytes().any(|digit| digit != b'0')));
-    (ids.len() > 1).then(|| Cause::SeveralClusters { ids: ids.into_iter().cloned().collect() })
+    let mut nodes = BTreeMap::<String, Vec<u8>>::new();
+    for member in &facts.members {
+        if let Some(cluster_id) = member.cluster_id() {
+            nodes.entry(cluster_id.to_owned()).or_default().push(member.id);
+        }
+    }
+    (nodes.len() > 1).then_some(Cause::SeveralClusters { nodes })
 }
 
 /// One cause for each observer that has reported a problem to a member.

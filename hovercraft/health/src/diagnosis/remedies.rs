@@ -3,7 +3,7 @@
 use super::{Analysis, Finding, Member};
 use crate::cause::{BAD_LOG, Cause, EXCUSES};
 use crate::check::Check;
-use crate::facts::{Denial, Failure, FailureKind};
+use crate::facts::{Denial, Failure, FailureKind, MemberFacts};
 use crate::readiness::Fault;
 use crate::remedy::{Remedy, Survivors};
 
@@ -135,10 +135,18 @@ impl<'a> Situation<'a> {
         self.cluster.iter().any(is_it)
     }
 
+    /// Whether this member and the leader have different cluster IDs.
+    fn is_in_other_cluster(&self, member: &Member<'_>) -> bool {
+        let of_leader = self.analysis.facts.leading_member().and_then(MemberFacts::cluster_id);
+        member.cluster_id().zip(of_leader).is_some_and(|(own, of_leader)| own != of_leader)
+    }
+
     /// For a member that runs, and exchanges no entries with the leader.
     fn of_lost_contact(&self, member: &Member<'_>) -> Remedy {
         if self.is_ignored(member) {
             Remedy::SeeCluster(Check::Address)
+        } else if self.has(Check::Cluster) && self.is_in_other_cluster(member) {
+            Remedy::SeeCluster(Check::Cluster)
         } else {
             Remedy::Standard(Check::Counted)
         }

@@ -162,6 +162,19 @@ fn a_member_on_another_host_gets_the_admin_address_of_the_file() {
 }
 
 #[test]
+fn a_member_of_another_cluster_is_named_and_not_told_to_wait() {
+    let mut facts = probed(cluster(), &[1, 2]);
+    status_of(&mut facts, 3).cluster_id = "01".to_owned();
+    let trouble = findings(&facts, 0)[0].cause.to_string();
+    assert!(trouble.ends_with("01 (node 3), 02 (nodes 1, 2)"), "{trouble}");
+    assert_eq!(remedies(&facts, 3), [Remedy::SeeCluster(Check::Cluster)]);
+    // A node without state belongs to no cluster yet.
+    status_of(&mut facts, 3).cluster_id = "00".to_owned();
+    assert_eq!(checks(&facts, 0), []);
+    assert_eq!(remedies(&facts, 3), [Remedy::Standard(Check::Counted)]);
+}
+
+#[test]
 fn slow_disks_explain_a_missing_leader_only_if_a_majority_runs() {
     let mut facts = led_by(None);
     let check_network = Remedy::Standard(Check::ClusterLeader);

@@ -251,7 +251,9 @@ fn standard_of_cluster(check: Check) -> &'static str {
             "Wait. If it does not finish, voters of the old or the new configuration are missing"
         }
         Check::Cluster => {
-            "Stop the nodes that bootstrapped a second cluster, and keep the cluster that has your data"
+            "Decide which cluster has your data, and stop the nodes of the other one. If the remaining nodes serve, \
+             move each stopped node's data directory aside if it has one, and start it with their cluster.ron. \
+             Otherwise recover from the lost majority (docs/operations/recovery.md)"
         }
         Check::Observer => {
             "Its state and its backups are out of date. Its log shows whether it lacks a source or does not keep up \

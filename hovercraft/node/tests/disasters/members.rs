@@ -127,9 +127,29 @@ fn a_node_of_another_cluster_is_stopped(on_disk: bool) {
     write_other(&site, on_disk, &[(&site.entries(&ALL), &alone), (".7:8200", ".8:8200")]);
     site.kill(3);
     let stranger = site.spawn_node(3, OTHER);
-    site.advises(0, "cluster", "Stop the nodes that bootstrapped a second");
+    site.advises(0, "cluster", "stop the nodes of the other one");
     drop(stranger);
     site.start(3);
+    site.assert_whole();
+}
+
+/// The majority is the newer cluster here.
+#[test]
+fn a_directory_from_before_a_bootstrap_is_replaced() {
+    let mut site = Site::serving(true, &[]);
+    site.ctl_until("snapshot save rescue.snapshot", Output::is_success);
+    site.kill(3);
+    site.copy_directory(3, "old/3");
+    site.restore();
+    site.assert_whole();
+    site.kill(3);
+    fs::remove_dir_all(site.directory(3)).unwrap();
+    fs::rename(site.path("old/3"), site.directory(3)).unwrap();
+    site.start(3);
+    let trouble = site.advises(0, "cluster", "move each stopped node's data directory aside");
+    assert!(trouble.contains("(nodes 1, 2)") && trouble.contains("(node 3)"), "{trouble}");
+    site.advises(3, "leader", "See the cluster's finding `cluster`");
+    site.renew(3);
     site.assert_whole();
 }
 
