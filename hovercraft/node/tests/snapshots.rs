@@ -55,7 +55,12 @@ fn a_backup_is_whole_or_not_there() {
     fs::write(cluster.path("spoiled"), &bytes).unwrap();
     snapshot("show spoiled").exits(1).prints("WRONG");
     fs::write(cluster.path("spoiled"), &whole[..whole.len() / 2]).unwrap();
-    snapshot("show spoiled").exits(1).warns("not a valid snapshot");
+    let truncated = format!("the file is truncated after {} bytes", whole.len() / 2);
+    snapshot("show spoiled").exits(1).warns("not a valid snapshot").warns(&truncated);
+    fs::write(cluster.path("spoiled"), "").unwrap();
+    snapshot("show spoiled").exits(1).warns("the file is empty");
+    fs::write(cluster.path("spoiled"), "no magic").unwrap();
+    snapshot("show spoiled").exits(1).warns("unreadable at byte 8");
 
     // Without the key no data is returned, and the existing file is kept.
     write_other_key(&cluster, &[]);

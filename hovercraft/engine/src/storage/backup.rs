@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use hovercraft::snapshot::{BLOCK_LEN, SnapshotError, SnapshotHead, Summary, inspect};
+use hovercraft::snapshot::{BLOCK_LEN, SnapshotHead, Summary, inspect};
 use r2p2::service::Snapshot;
 use raft_core::entry::Configuration;
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ fn summarize(bytes: &mut FileBytes, file: &Path) -> Result<Summary, Failure> {
     if let Some(error) = bytes.error.take() {
         return Err(unreadable(file, error));
     }
-    summary.map_err(|error: SnapshotError| damaged(file, &error.to_string()))
+    summary.map_err(|error| damaged(file, &bytes.describe(error)))
 }
 
 fn damaged(file: &Path, why: &str) -> Failure {

@@ -118,7 +118,8 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         return Err(refused(error.to_string()));
     }
     let origin = origin.map_err(|error| {
-        refused(format!("{error}; `hovercraft-ctl snapshot show` describes the file"))
+        let why = bytes.describe(error);
+        refused(format!("{why}; `hovercraft-ctl snapshot show` describes the file"))
     })?;
     let saved_at = SavedAt::of(file, origin.hash());
     let origin = if is_renumbered(&plan.group) { origin.renumbered(first_index) } else { origin };
@@ -154,8 +155,8 @@ fn imported<S: Service + Send + 'static>(
         return Err(error.to_string());
     }
     restored.map_err(
-        |_| "the Redis server cannot load this RDB file. It may come from a newer release, or from another flavor \
-             such as Valkey. If the log has no reason, check it with `redis-check-rdb`",
+        |_| "the Redis server cannot load this RDB file. It may be truncated, or come from a newer release or \
+             another flavor such as Valkey. If the log has no reason, check it with `redis-check-rdb`",
     )?;
     info!(
         file = %file.display(),
