@@ -185,7 +185,9 @@ pub enum SubmitError {
     #[error("too many requests are in flight, or no session is open yet")]
     Full,
     /// The request exceeds the maximum message size or the cluster's `limits.request_max`.
-    #[error("a request of {len} bytes: must be at most {max}")]
+    #[error(
+        "a request of {len} bytes: must be at most {max} (see limits.request_max in cluster.ron)"
+    )]
     TooLarge {
         /// Its length, in bytes.
         len: usize,
