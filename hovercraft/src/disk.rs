@@ -130,9 +130,9 @@ pub enum FoundError {
     Snapshot,
     /// The hashes in the log are under a key that this node cannot unwrap (HC6b).
     #[error(
-        "it was written under the cluster key with check value {0}, which this node does not have. If this cluster once \
-         had that key, add that key as the second line of key_file. If the key is lost, or the directory is from another \
-         cluster, move the data directory aside while a majority of the other nodes is serving"
+        "it was written under the cluster key with check value {0}, which this node does not have. If this cluster \
+         once had that key, add that key as the second line of key_file. If the key is lost, or the directory is from \
+         another cluster, move the data directory aside while a majority of the other nodes is serving"
     )]
     Key(KeyCheck),
 }
