@@ -17,6 +17,8 @@ use hovercraft::wire::{
 use kv::Kv;
 use raft_core::ids::{Incarnation, NodeId, NodeSet};
 
+use crate::halves::Halves;
+
 pub(crate) const CLUSTER_KEY: [u8; 32] = [7; 32];
 pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(300);
 const LOG_ENTRIES: u32 = 64;
@@ -163,10 +165,13 @@ impl Host {
     pub(crate) fn drain(&mut self, sent: &mut Vec<Sent>) {
         let begin = sent.len() + self.commands.len();
         self.commands.extend(core::iter::from_fn(|| self.replica.poll_command()));
+        let mut halves = Halves::default();
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, .. } => {
-                    check_own(packet, &self.encoder);
+                    if let Some(message) = halves.message(packet, self.encoder.key()) {
+                        check_own(&message, &self.encoder);
+                    }
                     sent.push(Sent::ToNodes(nodes, packet.to_vec()));
                 }
                 Output::ToClient { packet, .. } => sent.push(Sent::ToClient(packet.to_vec())),

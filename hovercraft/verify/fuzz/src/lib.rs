@@ -26,6 +26,7 @@ pub mod folder;
 mod forge;
 pub mod frames;
 mod group;
+mod halves;
 mod host;
 pub mod ipv6;
 pub mod machine;
