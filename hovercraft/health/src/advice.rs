@@ -13,7 +13,8 @@ pub const ROLLED_BACK_TROUBLE: &str =
 
 pub const HISTORY: &str = "This node may hold the only copy of acknowledged writes. Stop it, and save them \
     with `hovercraft-node recover --output FILE DIRECTORY`. To keep the other nodes' history, move the directory \
-    aside and start the node. To keep this node's history, restore FILE on all nodes (docs/operations/recovery.md)";
+    aside and start the node. To keep this node's history, bootstrap a new cluster from FILE \
+    (docs/operations/recovery.md)";
 
 pub const ADDRESS: &str = "If that node runs on a copy of a data directory, stop it. If the member has moved \
     there, run `hovercraft-ctl members replace` with its new addresses. If the cluster has no leader, put the address \

@@ -108,6 +108,7 @@ fn a_node_whose_history_was_overwritten_stops_and_keeps_it() {
     site.write(1);
     site.start(1);
     site.advises(1, "history", "hovercraft-node recover");
+    site.advises(1, "history", "bootstrap a new cluster from FILE");
     site.wait_for_log(1, "THIS NODE HAS STOPPED");
     assert_eq!(value_of(&mut site.client(), "key-30"), None);
     site.kill(1);
