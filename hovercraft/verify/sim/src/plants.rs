@@ -74,9 +74,7 @@ impl Planted {
             seed: None,
             seeds: 0,
             by: violation.map(|violation| violation.rule),
-            text: violation.map(|violation| {
-                violation.text.chars().take_while(|&it| it != '\n').take(TEXT_MAX).collect()
-            }),
+            text: violation.map(|violation| summary(&violation.text)),
             took: began.elapsed(),
         }
     }
@@ -86,6 +84,13 @@ impl Planted {
     pub fn is_right(&self) -> bool {
         self.covered.map_or(self.found, |times| !self.found && times > 0)
     }
+}
+
+/// The start of a violation's first line. It omits the source position of a panic, which any edit would outdate.
+fn summary(text: &str) -> String {
+    let panic = text.strip_prefix("panicked at ").and_then(|rest| rest.split_once(": "));
+    let message = panic.map_or(text, |(_position, message)| message);
+    message.chars().take_while(|&it| it != '\n').take(TEXT_MAX).collect()
 }
 
 /// Plants one bug and looks for it: by the seed `known` to have shown it, then from `from` on, for at most `seeds_max` seeds.
@@ -144,3 +149,14 @@ fn set(plant: Option<Plant>) {
 /// Without the feature nothing can be planted, and nothing is found.
 #[cfg(not(feature = "planted"))]
 fn set(_: Option<Plant>) {}
+
+#[cfg(test)]
+mod tests {
+    use super::summary;
+
+    #[test]
+    fn a_summary_has_one_line_and_no_source_position() {
+        assert_eq!(summary("panicked at src/log.rs:85:9: HC1a: no body"), "HC1a: no body");
+        assert_eq!(summary("HC1c: n1 says more:\nits state"), "HC1c: n1 says more:");
+    }
+}
