@@ -134,7 +134,9 @@ has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 need_rdma() { [ -e /etc/libibverbs.d/rxe.driver ] || install libibverbs1 ibverbs-providers; }
 
 # The Cargo features that build every program with every back end.
-ALL_BACK_ENDS=hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,hovercraft-sdk/dpdk,hovercraft-sdk/xdp,lancet-rs/dpdk
+PROGRAM_BACK_ENDS=hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk
+# The same for a build that includes the SDK. Cargo refuses the features of a crate that it does not build.
+ALL_BACK_ENDS=$PROGRAM_BACK_ENDS,hovercraft-sdk/dpdk,hovercraft-sdk/xdp
 
 has_dpdk() { [ -z "$(absent_for_dpdk)" ]; }
 

@@ -23,7 +23,7 @@ read_options 'native dpdk features= bin+ stage=' "$@"
 check_option bin 'hovercraft-(node|ctl|switch|redis|proxy|lab|bench)|lancet|kvctl' 'a program, such as hovercraft-node'
 check_option stage '(instrument|profile|optimize)?' 'instrument, profile or optimize'
 [ -z "$native" ] || export RUSTFLAGS="${RUSTFLAGS:-} -Ctarget-cpu=native"
-[ -z "$dpdk" ] || features=$ALL_BACK_ENDS${features:+,$features}
+[ -z "$dpdk" ] || features=$PROGRAM_BACK_ENDS${features:+,$features}
 [[ ${bin[*]:-hovercraft-lab} != *hovercraft-lab* ]] || features=hovercraft-lab/etcd${features:+,$features}
 programs=("${bin[@]/#/--bin=}")
 cd "$here/.."

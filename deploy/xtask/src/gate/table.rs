@@ -70,6 +70,7 @@ pub(super) const STEPS: &[Step] = &[
     background("virtual-share", r#"check_virtual_share "$TARGET/gate/tests.tsv""#).after("compile"),
     background("instructions", "instructions debug reference-debug.json").after("build").programs("valgrind"),
     background("quickstart-script", "deploy/tests/quickstart.sh"),
+    background("release-script", "deploy/tests/release.sh").only_with(&[DPDK]),
     background("alternate-script", "deploy/tests/alternate.sh").programs("jq"),
     background("edited-script", "deploy/tests/edited.sh").programs("git"),
     background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
