@@ -17,7 +17,7 @@
 #   --dpdk-from DIR
 #                  also pack hovercraft-dpdk, from the node, switch and lancet in DIR, which were built with DPDK
 #
-# The default build takes about 90 CPU-minutes. The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
+# The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
 # They are linked against Debian 11's C library, which apt downloads from this machine's mirror. If the mirror lacks it,
 # the script prints a warning and uses this machine's glibc.
 set -euo pipefail

@@ -11,7 +11,7 @@
 #                 profile: stop when the profile is collected
 #                 optimize: build with the profile that was collected last
 #
-# The programs are written to target/tuned/release. The build takes about 70 CPU-minutes.
+# The programs are written to target/tuned/release. They are compiled twice, so the build is slow.
 # It needs an llvm-profdata that matches the compiler's LLVM. The script tries $LLVM_PROFDATA, then rustup's component
 # llvm-tools, then Debian's package, which it installs when run as root.
 set -euo pipefail
