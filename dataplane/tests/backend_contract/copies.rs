@@ -40,6 +40,7 @@ fn no_offload(host: &Namespace, interface: &str) {
 
 #[test]
 fn tc_copies_for_nine_members_who_come_and_move_with_any_offload() {
+    testing::needs!("ethtool");
     let lab = match Bridged::new(10) {
         Ok(lab) => lab,
         Err(why) => return skipped("tc_copies_for_nine_members", &why),
