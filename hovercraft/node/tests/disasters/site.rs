@@ -6,7 +6,6 @@ use std::process::Command;
 
 use hovercraft_testkit::os::built;
 use hovercraft_testkit::processes::Network;
-use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::page::Step;
 use crate::support::*;
@@ -50,8 +49,6 @@ impl Site {
     }
 
     fn of(builder: Builder, on_disk: bool) -> Self {
-        // Some nodes abort on purpose.
-        setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
         let cluster =
             if on_disk { builder.on_disk().config(EARLY_SNAPSHOTS) } else { builder }.create();
         fs::create_dir(cluster.path("bin")).unwrap();
