@@ -109,9 +109,9 @@ impl Recorded {
             Some(_) => {
                 return Err(format!(
                     "the replay of the log differs from its first execution, at or before this entry. The program or \
-                     something that the service reads has changed, or its snapshots lose data. Start the previous \
-                     program, or see \"A replay that differs\" in docs/operations/recovery.md. To accept the different \
-                     state, which may lack acknowledged writes, delete {}",
+                     something that the service reads has changed, its snapshots lose data, or it is not deterministic. \
+                     Start the previous program, or see \"A replay that differs\" in docs/operations/recovery.md. To \
+                     accept the different state, which may lack acknowledged writes, delete {}",
                     self.file.display()
                 ));
             }

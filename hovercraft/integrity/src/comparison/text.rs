@@ -31,16 +31,23 @@ impl Comparison {
         }
         let compared: usize = self.states.iter().map(|state| state.nodes.len()).sum();
         match self.states.as_slice() {
-            [most, ..] if !self.repaired_at.is_empty() && 2 * most.nodes.len() > compared + self.missing.len() => {
+            [most, ..]
+                if !self.repaired_at.is_empty()
+                    && 2 * most.nodes.len() > compared + self.missing.len() =>
+            {
                 SELF_REPAIR.to_owned()
             }
-            _ if !self.repaired_at.is_empty() => NO_MAJORITY.to_owned(),
+            _ if !self.repaired_at.is_empty() => {
+                format!("{NO_MAJORITY} {SAVE_FIRST} (docs/operations/recovery.md)")
+            }
             // A single node differs, so its memory or its binary is suspect.
             [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
                 let node = alone.nodes[0];
                 let restart = match on_disk {
-                    true => "Stop only that node, move its data directory aside and keep it, and start the node on \
-                        an empty one",
+                    true => {
+                        "Stop only that node, move its data directory aside and keep it, and start the node on \
+                        an empty one"
+                    }
                     false => "Restart that node alone",
                 };
                 format!(
@@ -51,10 +58,10 @@ impl Comparison {
                 )
             }
             [_, _] if compared == 2 && !self.missing.is_empty() => THIRD_OPINION.to_owned(),
-            _ => "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
-                randomness or a varying iteration order. Fix the service, save the state that you trust \
-                (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
-                .to_owned(),
+            _ => format!(
+                "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
+                 randomness or a varying iteration order. {SAVE_FIRST} (docs/operations/recovery.md)"
+            ),
         }
     }
 
@@ -109,13 +116,17 @@ const SELF_REPAIR: &str = "Wait. A node in the minority saves its state for insp
     (docs/operations/servers.md)";
 
 const NO_MAJORITY: &str = "No majority agrees, so no node is restored. Start any member that is down. Otherwise the \
-    service is not deterministic. Fix it, save the state that you trust \
-    (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)";
+    service is not deterministic.";
+
+/// A restart replays the log, which gives yet another state if the service is not deterministic.
+const SAVE_FIRST: &str = "Before you restart a node, save the state that you trust \
+    (`hovercraft-ctl snapshot save FILE --node N`). Then fix the service, and restore that backup";
 
 const REORDERED: &str = "The snapshots have the same bytes in another order, so all nodes keep serving. Either values \
-    have changed places, or the snapshot has no fixed order. If `execute` depends on an iteration order, fix it, save \
-    the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it. If only `snapshot` does, \
-    sort its output, or declare `Node::unordered_snapshot` (docs/operations/recovery.md)";
+    have changed places, or the snapshot has no fixed order. Before you restart a node, save the state that you trust \
+    (`hovercraft-ctl snapshot save FILE --node N`). If `execute` depends on an iteration order, fix it, and restore \
+    that backup. If only `snapshot` does, sort its output, or declare `Node::unordered_snapshot` \
+    (docs/operations/recovery.md)";
 
 const UNORDERED: &str = "The service declares an unordered snapshot, so values that have only changed places are not \
     detected";

@@ -288,6 +288,7 @@ fn a_trusted_state_is_restored(on_disk: bool) {
     site.trigger("skew");
     compare_finds_a_difference(&site);
     site.advises(0, "states", "--node N");
+    site.advises(0, "states", "Before you restart a node, save");
     site.attempt(Step::SaveSurvivors, 0, &[]).exits(1).warns("choose one with --node");
     site.run(Step::SaveTrusted, 3, &[]);
     site.restore();
