@@ -393,7 +393,7 @@ impl Harness {
 }
 
 const NOT_DETERMINISTIC: &str = "The service is not deterministic, an earlier read has changed it, or two releases \
-     differ. Look for clocks, random numbers and iteration over a HashMap";
+     differ. Look for clocks, random numbers, iteration over a HashMap, or a change without `#[since]`";
 const NOT_RESTORED: &str =
     "Only a replica that was restored differs, so the snapshot or `restore` probably omits state";
 const READS_DIFFER: &str = "The old and the new release execute this read differently";

@@ -48,7 +48,7 @@ fn a_deposit_survives_the_restart_of_a_process() -> Outcome {
 
 mod second_release {
     use hovercraft_sdk::testing::Harness;
-    use hovercraft_sdk::typed::{Map, Runtime, Set, Since, State, service};
+    use hovercraft_sdk::typed::{Context, Map, Runtime, Set, Since, State, service};
 
     use super::{Outcome, bank as old_bank};
 
@@ -67,6 +67,11 @@ mod second_release {
         pub fn balance(&self, account: &str) -> Option<u64> {
             self.balances.get(account).copied()
         }
+
+        #[since(2)]
+        pub fn freeze(&mut self, context: &mut Context<Self>, branch: u32) {
+            self.frozen.get_mut(context).unwrap().insert(branch);
+        }
     }
 
     #[test]
@@ -74,7 +79,8 @@ mod second_release {
         let mut harness = Harness::with_releases(Runtime::<old_bank::Bank>::default(), Runtime::<Bank>::default, 1);
         harness.configure(1, "")?;
         let session = harness.open_session()?;
-        BankRequest::deposit("ann".into(), 20).run(&mut harness, session)?;   // also send each new call
+        BankRequest::deposit("ann".into(), 20).run(&mut harness, session)?;
+        assert!(BankRequest::freeze(7).run(&mut harness, session).is_err());  // both must reject each new call
 
         harness.configure(2, "")?;                                            // runs the migration
         assert_eq!(BankRequest::balance("ann").run(&mut harness, session)?, Some(20));
