@@ -45,7 +45,9 @@ fn differing_and_missing_nodes_are_named() {
     assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
     assert!(one.remedy(false).contains("Restart that node alone"));
     assert!(one.text(false).contains("node 4: not compared: it is busy"));
-    assert!(!judged(&["1", "2"]).remedy(false).contains("estart"), "nobody is known to be right");
+    let tied = judged(&["1", "2"]).remedy(false);
+    let (before, after) = tied.split_once("Before you restart a node, save the state").unwrap();
+    assert!(!before.contains("estart") && !after.contains("estart"), "nobody is known to be right");
 }
 
 #[test]
