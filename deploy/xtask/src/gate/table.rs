@@ -202,6 +202,13 @@ pub(super) const STEPS: &[Step] = &[
         .after("build-release build-600be66").only_with(&[X86]).programs("curl jq redis-server memcached"),
     rooted("mixed-600be66", "mixed 600be66").after("build-release build-600be66"),
     rooted("mixed-600be66-disk", "mixed 600be66 --durability disk").after("build-release build-600be66"),
+    long("build-88ade87", "build_earlier 88ade87 lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
+    rooted("upgrade-88ade87-memory", r#"deploy/tests/upgrade.sh "$(earlier 88ade87)" "$RELEASE" memory"#).after("build-release build-88ade87"),
+    rooted("upgrade-88ade87-disk", r#"deploy/tests/upgrade.sh "$(earlier 88ade87)" "$RELEASE" disk"#).after("build-release build-88ade87"),
+    release("upgrade-88ade87-services", r#"deploy/tests/upgrade-services.sh "$(earlier 88ade87)" "$RELEASE""#)
+        .after("build-release build-88ade87").only_with(&[X86]).programs("curl jq redis-server memcached"),
+    rooted("mixed-88ade87", "mixed 88ade87").after("build-release build-88ade87"),
+    rooted("mixed-88ade87-disk", "mixed 88ade87 --durability disk").after("build-release build-88ade87"),
     release("upgrade-samples", r#"deploy/tests/upgrade-samples.sh "$RELEASE""#).after("build-release"),
 
     // Builds with link-time optimization.
