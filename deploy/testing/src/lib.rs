@@ -7,11 +7,13 @@
 //! Without the runner, a missed time limit panics. Plain `cargo test` only prints it, because that command runs other
 //! tests beside one that measures time. It gets `HOVERCRAFT_TIME_LIMITS=warn` from `.cargo/config.toml`.
 //!
-//! The crate also has what the tests of several crates share: [`scripts`], [`Page`], [`Random`] and [`shared_library`].
+//! The crate also has what the tests of several crates share: [`scripts`], [`Page`], [`Random`], [`reserve_port`] and
+//! [`shared_library`].
 #![forbid(unsafe_code)]
 
 mod libraries;
 mod page;
+mod ports;
 mod random;
 pub mod scripts;
 
@@ -22,6 +24,7 @@ use std::panic::Location;
 
 pub use libraries::shared_library;
 pub use page::Page;
+pub use ports::reserve_port;
 pub use random::Random;
 
 /// Names the file that the runner reads after the test. Each line is a kind, a tab and a text.

@@ -1,10 +1,10 @@
 //! A standalone Redis as the source, and `hovercraft-redis` as a child process.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use hovercraft_client::test_server::TestServer;
@@ -80,23 +80,22 @@ impl Standalone {
     /// `PORT` in the settings stands for its port.
     pub(crate) fn start(settings: &str) -> Self {
         let files = Scratch::new();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let port = testing::reserve_port();
         let common = "bind 127.0.0.1\nport PORT\nunixsocket socket\nsave ''\nrepl-diskless-sync-delay 0\nhz 100\n\
             enable-debug-command yes\n";
-        files.write(
-            "redis.conf",
-            [common, settings].concat().replace("PORT", &address.port().to_string()),
-        );
-        let server = Self { child: Self::spawn(&files), files, address: address.to_string() };
-        server.client();
-        server
+        files.write("redis.conf", [common, settings].concat().replace("PORT", &port.to_string()));
+        Self { child: Self::spawn(&files), files, address: format!("127.0.0.1:{port}") }
     }
 
+    /// Returns when the server accepts connections.
     fn spawn(files: &Scratch) -> Process {
-        let mut command = Command::new("redis-server");
-        Process::spawn(
-            command.arg("./redis.conf").current_dir(files.path("")).stdout(Stdio::null()),
-        )
+        let (mut command, log) = (Command::new("redis-server"), files.path("log"));
+        let mut child = Process::logged(command.arg("./redis.conf").current_dir(&files.0), &log);
+        eventually(|| {
+            assert!(!child.has_exited(), "{}", fs::read_to_string(&log).unwrap());
+            UnixStream::connect(files.path("socket")).ok()
+        });
+        child
     }
 
     /// Kills it, and starts it with its last RDB file.

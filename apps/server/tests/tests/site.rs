@@ -1,7 +1,7 @@
 //! The description of a server, and the temporary directory in which a test runs it.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -79,8 +79,7 @@ fn is_installed(package: &str) -> bool {
 }
 
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
-    let held: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    held.iter().map(|listener| listener.local_addr().unwrap().port()).collect()
+    (0..count).map(|_| testing::reserve_port()).collect()
 }
 
 pub(crate) fn local(port: u16) -> SocketAddr {
