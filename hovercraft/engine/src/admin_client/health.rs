@@ -16,13 +16,18 @@ use hovercraft_health::readiness::Fault;
 use hovercraft_health::survey::RequestError as _;
 
 use super::limits::difference;
-use super::survey::Survey;
+use super::survey::{Survey, survey};
 use super::{AdminError, ask_each, get, get_json};
 
-/// Queries all members, and sends a probe through the log. Renews `seen` if a member delays that.
+/// Queries all members, and sends a probe through the log. Renews `seen` if a member delays that, or has
+/// begun to respond since.
 pub fn gather(group: &Group, timeout: Duration, seen: &mut Survey) -> Facts {
-    let asked = ask_each(&seen.all_nodes(group), |&(id, admin)| Ok(ask(id, admin, timeout)));
-    let members = Vec::from_iter(asked.into_iter().flatten());
+    let mut members = ask_members(group, timeout, seen);
+    // Without the member list of a node that has just started or resumed, its cluster would seem to have no leader.
+    if members.iter().any(|member| member.status.is_ok() && seen.error_at(member.admin).is_some()) {
+        *seen = survey(group, timeout);
+        members = ask_members(group, timeout, seen);
+    }
     if members.iter().any(|member| member.status.is_err()) {
         let silent = members.iter().filter(|member| !member.answers).map(|member| member.admin);
         seen.renew(&Vec::from_iter(silent), timeout);
@@ -54,6 +59,11 @@ fn file_of(group: &Group) -> ClusterFile {
     file.settings = group.settings.clone().unwrap_or_default();
     file.election_max = group.timing.election_max;
     file
+}
+
+fn ask_members(group: &Group, timeout: Duration, seen: &Survey) -> Vec<MemberFacts> {
+    let asked = ask_each(&seen.all_nodes(group), |&(id, admin)| Ok(ask(id, admin, timeout)));
+    asked.into_iter().flatten().collect()
 }
 
 fn ask(id: u8, admin: SocketAddr, timeout: Duration) -> MemberFacts {

@@ -10,6 +10,7 @@ use crate::support::*;
 mod advice;
 mod blocked;
 mod drain;
+mod late;
 mod stuck;
 mod voters;
 
