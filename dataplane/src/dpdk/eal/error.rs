@@ -26,9 +26,10 @@ pub enum EalError {
     },
     /// Too few huge pages are free.
     #[error(
-        "{free} MB of huge pages are free, but {}. Without `--in-memory`, which the packaged unit passes, \
-         `--no-huge -m {needed}` runs without them. Otherwise reserve them: \
-         echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages",
+        "{free} MB of huge pages are free, but {}. If this host is not prepared for the packaged unit yet, run \
+         `hovercraft-host apply --persist --address DATA_ADDRESS`. Otherwise reserve more pages: \
+         `echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages`. A virtual device also runs with \
+         `--no-huge -m {needed}` in place of `--in-memory`",
         match asked {
             0 => "DPDK needs more".to_owned(),
             _ => format!("the EAL arguments request {asked} MB"),

@@ -11,7 +11,7 @@ pub(super) use self::drivers::libraries;
 use self::ports::Choice;
 pub(super) use self::routes::routes;
 use super::memory::nodes_of_cores;
-use super::{Machine, Verdict, network};
+use super::{Machine, Verdict, host, network};
 
 const GROUPS: &str = "sys/kernel/iommu_groups";
 const NO_IOMMU: &str = "sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
@@ -277,24 +277,25 @@ fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
     let users = machine.root.text("etc/passwd").unwrap_or_default();
     let is_packaged = users.lines().any(|line| line.starts_with("hovercraft:"));
     let user = if is_packaged { " --user hovercraft" } else { "" };
+    let once = |address: &str| {
+        format!(
+            "hovercraft-host apply --device {address}{user}   (deploy/host.sh in a checkout; `undo` reverts this)"
+        )
+    };
     let mut idle = devices.iter().filter(|device| device.is_idle());
     if let Some(Device { address, .. }) = idle.next() {
         if idle.next().is_some() {
             // One of them may be the host's own NIC, which is only down for now.
-            return Verdict::fail(
-                found,
-                format!(
-                    "choose a NIC that the host never uses, also not for SSH or the admin port: hovercraft-host apply \
-                     --device ADDRESS{user}   (deploy/host.sh in a checkout; `undo` reverts this)"
-                ),
-            );
+            let command =
+                host::preparation(machine, Some("PCI_ADDRESS")).unwrap_or_else(|| once("ADDRESS"));
+            let choice =
+                "choose a NIC that the host never uses, also not for SSH or the admin port";
+            return Verdict::fail(found, format!("{choice}: {command}"));
         }
-        return Verdict::fail(
-            found,
-            format!(
-                "hovercraft-host apply --device {address}{user}   (deploy/host.sh in a checkout; `undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
-            ),
-        );
+        let advice = host::preparation(machine, Some(address)).unwrap_or_else(|| {
+            format!("{}, or dpdk-devbind.py --bind=vfio-pci {address}", once(address))
+        });
+        return Verdict::fail(found, advice);
     }
     let shared = devices.iter().flat_map(|device| &device.interfaces).next();
     let shared = shared.map_or("eth0", |(name, _)| name);

@@ -194,3 +194,25 @@ pub(super) fn key_files(machine: &Machine) -> Verdict {
         ),
     }
 }
+
+/// The command that prepares a host with the package hovercraft-dpdk, also for later boots. `None` without that package,
+/// and for a virtual device.
+pub(super) fn preparation(machine: &Machine, nic: Option<&str>) -> Option<String> {
+    let root = &machine.root;
+    if machine.subject.eal.is_virtual || !root.has("usr/lib/systemd/system/hovercraft-host.service")
+    {
+        return None;
+    }
+    // Another `apply --persist` would replace the saved options.
+    if root.has("etc/default/hovercraft-host") {
+        let advice = "systemctl restart hovercraft-host   (it applies the saved options; if that fails, read \
+                      `journalctl -u hovercraft-host`)";
+        return Some(advice.to_owned());
+    }
+    let address =
+        machine.subject.member.map_or("DATA_ADDRESS".to_owned(), |it| it.data.ip().to_string());
+    let device = nic.map(|nic| format!(" --device {nic}")).unwrap_or_default();
+    Some(format!(
+        "hovercraft-host apply --persist --address {address}{device}   (`undo` reverts this)"
+    ))
+}

@@ -90,13 +90,13 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
     });
     let needed = needed(machine);
     match (reserved, free, without_pages) {
-        (0, ..) => Verdict::fail(
-            format!("none reserved ({found})"),
-            format!(
-                "{}   (or start with --no-huge, which is slower but sufficient for virtual devices)",
-                reserve(USUAL_PAGES)
-            ),
-        ),
+        (0, ..) => {
+            let without =
+                "start with --no-huge, which is slower but sufficient for virtual devices";
+            let by_hand = format!("{}   (or {without})", reserve(USUAL_PAGES));
+            let advice = host::preparation(machine, None).unwrap_or(by_hand);
+            Verdict::fail(format!("none reserved ({found})"), advice)
+        }
         _ if reserved < needed => Verdict::fail(
             format!("less than the {} MiB that the node needs ({found})", needed >> 20),
             reserve(USUAL_PAGES),

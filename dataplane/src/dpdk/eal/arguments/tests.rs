@@ -47,7 +47,7 @@ fn cores_that_exist_are_left_to_eal() {
 }
 
 #[test]
-fn without_huge_pages_both_ways_out_are_named() {
+fn without_huge_pages_all_remedies_are_named() {
     let none = Machine {
         huge_megabytes: 0,
         huge_megabytes_free: 0,
@@ -56,6 +56,7 @@ fn without_huge_pages_both_ways_out_are_named() {
     };
     for line in ["-l 0-1", "--in-memory", "-m 100"] {
         let said = checked(line, &none).unwrap_err();
+        assert!(said.contains("hovercraft-host apply --persist --address"), "{line}: {said}");
         assert!(said.contains("--no-huge -m 512"), "{line}: {said}");
         assert!(said.contains("echo 256 > /sys/kernel/mm/hugepages"), "{line}: {said}");
     }

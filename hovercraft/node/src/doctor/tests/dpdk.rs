@@ -244,3 +244,23 @@ fn a_nic_is_bound_for_the_user_of_the_packaged_unit() {
     let text = found(&made, "devices", &[]);
     assert!(text.contains("apply --device 0000:01:00.0 --user hovercraft "), "{text}");
 }
+
+#[test]
+fn a_host_with_the_package_is_prepared_for_each_boot() {
+    let made = Made::well();
+    made.remove(NIC);
+    made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"0");
+    made.put("usr/lib/systemd/system/hovercraft-host.service", b"");
+    let advises = |check, arguments: &[&str], advice: &str| {
+        let text = found(&made, check, arguments);
+        assert!(text.contains(advice), "{text}");
+    };
+    advises("hugepages", &[], "-> hovercraft-host apply --persist --address ");
+    advises("devices", &[], "-> hovercraft-host apply --persist --address ");
+    advises("devices", &[], " --device 0000:01:00.0 ");
+    advises("hugepages", &["--eal", "--vdev net_af_packet0,iface=eth0"], "-> echo 512 ");
+
+    made.put("etc/default/hovercraft-host", b"");
+    advises("hugepages", &[], "-> systemctl restart hovercraft-host ");
+    advises("devices", &[], "-> systemctl restart hovercraft-host ");
+}
