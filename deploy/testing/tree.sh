@@ -101,8 +101,12 @@ END
     cat >"$1/bin/systemctl" <<'END'
 #!/bin/sh
 file=${0%/bin/systemctl}/etc/irqbalance-runs
-case $* in *hovercraft-node*) file=${file%/*}/node-runs ;; esac
+case $* in
+*hovercraft-node*) file=${file%/*}/node-runs ;;
+*hovercraft-host*) file=${file%/*}/host-unit-runs ;;
+esac
 case $1 in
+list-units) [ ! -e "$file" ] || echo 'hovercraft-node-dpdk@1.service loaded activating start start HovercRaft node 1' ;;
 is-active) [ -e "$file" ] ;;
 start) : >"$file" ;;
 stop) rm "$file" ;;

@@ -173,9 +173,13 @@ succeeds "${client[@]}" 'lancet --dpdk -l 0 --no-huge -m 128 --no-pci --vdev net
     --config cluster.ron --from 10.0.0.9 --open 4 --duration 5s'
 passed 'hovercraft-node --dpdk serves lancet --dpdk'
 
-succeeds guest 'systemctl stop hovercraft-readme; hovercraft-host undo; ! systemctl is-enabled hovercraft-host'
+succeeds guest 'systemctl stop hovercraft-readme; dpkg --remove hovercraft-dpdk'
+said 'install hovercraft-dpdk again'
+succeeds guest 'dpkg -i hovercraft-dpdk.deb; systemctl start hovercraft-host; hovercraft-host undo'
+fails guest 'systemctl is-enabled hovercraft-host'
+fails guest 'systemctl is-active hovercraft-host'
 succeeds guest 'dpkg --verify hovercraft-dpdk; dpkg --purge hovercraft-dpdk; readlink /sys/bus/pci/devices/0000:01:00.0/driver'
 said virtio-pci
 ! grep /etc/default "$work/said" || fail 'undo has not restored the configuration file'
 fails guest 'ls /etc/systemd/system/*.wants/hovercraft-*'
-passed 'undo returns the NIC to the kernel, and a purge disables the units'
+passed 'a removal advises undo, undo returns the NIC to the kernel, and a purge disables the units'

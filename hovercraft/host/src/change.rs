@@ -57,12 +57,28 @@ impl Root {
         directories.map(|it| it.join(name)).find(|it| access(it, Access::EXEC_OK).is_ok())
     }
 
-    /// Runs a command whose words have no spaces, and returns whether it succeeded.
-    pub(crate) fn call(&self, command: &str) -> bool {
-        let mut words = command.split(' ');
-        let Some(program) = words.next().and_then(|name| self.program(name)) else { return false };
-        let status = Command::new(program).args(words).stdout(Stdio::null()).status();
-        status.is_ok_and(|status| status.success())
+    /// A command whose words have no spaces. `None` if its program is not installed.
+    fn command(&self, line: &str) -> Option<Command> {
+        let mut words = line.split(' ');
+        let mut command = Command::new(self.program(words.next()?)?);
+        command.args(words);
+        Some(command)
+    }
+
+    /// Runs a command, and returns whether it succeeded.
+    pub(crate) fn call(&self, line: &str) -> bool {
+        let Some(mut command) = self.command(line) else { return false };
+        command.stdout(Stdio::null()).status().is_ok_and(|status| status.success())
+    }
+
+    /// The units of this pattern whose program is starting or running. A unit that waits for its restart has none.
+    pub(crate) fn started_units(&self, pattern: &str) -> Vec<String> {
+        let line =
+            format!("systemctl list-units --plain --no-legend --state=start,running {pattern}");
+        let output = self.command(&line).and_then(|mut command| command.output().ok());
+        let list = output.map(|output| output.stdout).unwrap_or_default();
+        let name = |line: &str| line.split_whitespace().next().map(str::to_owned);
+        String::from_utf8_lossy(&list).lines().filter_map(name).collect()
     }
 
     pub(crate) fn is_active(&self, service: &str) -> bool {

@@ -7,7 +7,7 @@ use stdio::println;
 
 use crate::cores::{self, CPUS, Cores};
 use crate::pci::VFIO;
-use crate::{Options, Pci, Root, Route, routes};
+use crate::{Options, Pci, Root, Route, journal, routes};
 
 /// Returns the NICs to bind.
 pub(crate) fn all<'a>(root: &'a Root, options: &Options) -> Result<Vec<Pci<'a>>, String> {
@@ -24,11 +24,24 @@ pub(crate) fn all<'a>(root: &'a Root, options: &Options) -> Result<Vec<Pci<'a>>,
     }
     if options.devices.is_empty() {
         println!("no --device: no NIC is bound");
+    } else {
+        note_other_bound_nics(root, options);
     }
     if isolated.is_empty() {
         println!("no --cores: no core is isolated, and interrupts are not moved");
     }
     Ok(nics)
+}
+
+fn note_other_bound_nics(root: &Root, options: &Options) {
+    let is_named = |nic: &Pci<'_>| options.devices.iter().any(|device| device == nic.address());
+    for nic in Pci::nics(root).filter(|nic| !is_named(nic) && journal::has_bound(root, nic)) {
+        println!(
+            "note: an earlier `apply` has bound {}, and it stays bound. To return it to the kernel, run `undo`, and \
+             then this command again",
+            nic.address()
+        );
+    }
 }
 
 fn check_cores(root: &Root, isolated: &Cores) -> Result<(), String> {
@@ -79,12 +92,28 @@ fn needs_binding(root: &Root, nic: &Pci<'_>, options: &Options) -> Result<bool, 
     }
     if driver.as_ref() != Some(&options.driver) {
         nic.check_unused()?;
-        check_traffic(root, nic, options.force)?;
+        check_or_force_traffic(root, nic, options)?;
         if options.driver == VFIO {
             check_group(nic, options)?;
         }
     }
     Ok(true)
+}
+
+/// Fails if the NIC has traffic, unless `--force` allows that.
+fn check_or_force_traffic(root: &Root, nic: &Pci<'_>, options: &Options) -> Result<(), String> {
+    let traffic = traffic(root, nic)?;
+    if traffic.is_empty() || options.force {
+        return Ok(());
+    }
+    let interfaces = BTreeSet::from_iter(traffic.iter().map(|it| it.interface.as_str()));
+    let commands = interfaces.iter().map(|interface| format!("`ip link set {interface} down`"));
+    Err(format!(
+        "{}. If the host does not need this NIC, remove it from the network configuration, and run {}. \
+         --force binds it without that, and cuts off this traffic",
+        Traffic::list(&traffic),
+        Vec::from_iter(commands).join(" and ")
+    ))
 }
 
 /// An IOMMU group is bound as a whole.
@@ -117,8 +146,20 @@ pub(crate) fn interfaces(root: &Root, nic: &Pci<'_>) -> Vec<String> {
     found
 }
 
-/// Fails if unbinding the NIC would cut the machine off (H2), or if it has other traffic and is not forced.
-pub(crate) fn check_traffic(root: &Root, nic: &Pci<'_>, force: bool) -> Result<(), String> {
+/// A sign that the host uses an interface.
+pub(crate) struct Traffic {
+    interface: String,
+    description: String,
+}
+
+impl Traffic {
+    pub(crate) fn list(all: &[Self]) -> String {
+        Vec::from_iter(all.iter().map(|it| it.description.as_str())).join(", ")
+    }
+}
+
+/// The traffic that unbinding the NIC would cut off. Fails if that would cut off the machine (H2).
+pub(crate) fn traffic(root: &Root, nic: &Pci<'_>) -> Result<Vec<Traffic>, String> {
     let interfaces = interfaces(root, nic);
     let has_kernel_driver = nic.driver().is_some() && !nic.is_bound();
     if interfaces.is_empty() && has_kernel_driver {
@@ -128,8 +169,9 @@ pub(crate) fn check_traffic(root: &Root, nic: &Pci<'_>, force: bool) -> Result<(
     let session = env::var("SSH_CONNECTION").unwrap_or_default();
     let ssh_port = session.rsplit(' ').next().and_then(|port| port.parse().ok()).unwrap_or(22);
     let (routes, connections) = (Route::all(root), routes::connections(root));
-    let mut reasons = Vec::new();
+    let mut found = Vec::new();
     for interface in &interfaces {
+        let sign = |description| Traffic { interface: interface.clone(), description };
         let is_own = |route: &Route| route.interface == *interface;
         // Several interfaces can have the best route, as for a link-local peer. The connection then counts for all.
         let carried = connections.iter().filter(|it| Route::towards(&routes, it.1).any(is_own));
@@ -139,13 +181,10 @@ pub(crate) fn check_traffic(root: &Root, nic: &Pci<'_>, force: bool) -> Result<(
         } else if ports.contains(&22) || ports.contains(&ssh_port) {
             return Err(format!("an SSH connection goes over {interface}"));
         } else if routes.iter().any(|route| is_own(route) && !route.is_link_local()) {
-            reasons.push(format!("a route is on {interface}"));
+            found.push(sign(format!("a route is on {interface}")));
         }
         let describe = |port| format!("a TCP connection goes over {interface} (own port {port})");
-        reasons.extend(ports.iter().map(describe));
+        found.extend(ports.iter().map(describe).map(sign));
     }
-    if reasons.is_empty() || force {
-        return Ok(());
-    }
-    Err(format!("{}. Use --force to bind it anyway", reasons.join(", ")))
+    Ok(found)
 }

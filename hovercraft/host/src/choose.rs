@@ -6,6 +6,7 @@ use core::net::IpAddr;
 
 use stdio::println;
 
+use crate::check::Traffic;
 use crate::cores::{self, CPUS, Cores};
 use crate::{Options, Pci, Root, Route, check, journal, routes};
 
@@ -75,8 +76,7 @@ fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
     let those = |test: &dyn Fn(&Pci<'_>) -> bool| Vec::from_iter(all.iter().filter(|it| test(it)));
     let shared = those(&|nic| nic.is_bifurcated() && is_in_subnet(root, nic, address));
     // Another NIC on vfio-pci may belong to a virtual machine.
-    let bound =
-        those(&|nic| !is_local && nic.is_bound() && journal::has_bound(root, nic.address()));
+    let bound = those(&|nic| !is_local && journal::has_bound(root, nic));
     match (&bound[..], &shared[..], only_spare(root)) {
         ([nic], ..) | ([], [nic], _) => Ok((*nic).clone()),
         ([], [], Some(nic)) => Ok(nic),
@@ -95,7 +95,8 @@ fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
             };
             Err(format!(
                 "cannot tell which NIC is for {address}. DPDK needs one that the host does not use. \
-                 Add --device with its PCI address. Ethernet NICs found: {}{}",
+                 Remove that NIC from the network configuration, set its interface down, and add --device with its PCI \
+                 address. Ethernet NICs found: {}{}",
                 all.len(),
                 String::from_iter(all.iter().map(line))
             ))
@@ -115,8 +116,14 @@ fn is_down(root: &Root, nic: &Pci<'_>) -> bool {
 fn obstacle(root: &Root, nic: &Pci<'_>) -> Option<String> {
     let own = nic.interfaces();
     let has_no_link = |name| root.number(&format!("/sys/class/net/{name}/carrier")) == Some(0);
-    if let Err(why) = nic.check_unused().and_then(|()| check::check_traffic(root, nic, false)) {
-        Some(why)
+    let traffic = match nic.check_unused().and_then(|()| check::traffic(root, nic)) {
+        Ok(traffic) => traffic,
+        Err(why) => return Some(why),
+    };
+    if !traffic.is_empty() {
+        Some(Traffic::list(&traffic))
+    } else if journal::has_bound(root, nic) {
+        Some("an earlier `apply` has bound it".to_owned())
     } else if nic.is_bound() {
         Some("it is already bound, possibly for another program".to_owned())
     } else if own.is_empty() {

@@ -20,7 +20,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::Root;
+use crate::{Pci, Root};
 
 pub(crate) const DIRECTORY: &str = "/var/lib/hovercraft-host";
 pub(crate) const STATE: &str = "/var/lib/hovercraft-host/state";
@@ -75,9 +75,10 @@ fn is_recorded(root: &Root, test: impl Fn(Change) -> bool) -> bool {
     root.text(STATE).unwrap_or_default().lines().filter_map(Change::parse).any(test)
 }
 
-/// Whether an earlier `apply` has bound this NIC.
-pub(crate) fn has_bound(root: &Root, address: &str) -> bool {
-    is_recorded(root, |change| change.kind == Kind::Driver && change.path == address)
+/// Whether an earlier `apply` has bound this NIC, and it is still bound.
+pub(crate) fn has_bound(root: &Root, nic: &Pci<'_>) -> bool {
+    nic.is_bound()
+        && is_recorded(root, |change| change.kind == Kind::Driver && change.path == nic.address())
 }
 
 /// Whether an earlier `apply` has written the content with this hash to the file.

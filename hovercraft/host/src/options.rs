@@ -42,7 +42,7 @@ pub struct Options {
     #[arg(value_enum)]
     mode: Vec<Mode>,
     /// Choose the NIC and two cores for a node with this data address, unless --device and --cores name them
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "IP", value_parser = ip_address)]
     pub(crate) address: Option<IpAddr>,
     /// Repeat the changes at each boot, and give the NIC and the cores to hovercraft-node-dpdk@.service. It needs
     /// --address, or both --device and --cores. --user then defaults to hovercraft
@@ -114,6 +114,15 @@ pub(crate) fn pci_address(text: &str) -> Result<String, &'static str> {
         return Err("not a PCI address, such as 0000:03:00.0");
     }
     Ok(address.to_lowercase())
+}
+
+fn ip_address(text: &str) -> Result<IpAddr, String> {
+    text.parse().map_err(|_| {
+        match text.split_once('/').map(|(address, _)| address.parse::<IpAddr>()) {
+            Some(Ok(address)) => format!("give the address without its prefix length: {address}"),
+            _ => "not an IP address, such as 10.0.1.5".to_owned(),
+        }
+    })
 }
 
 fn user_name(name: &str) -> Result<String, &'static str> {

@@ -13,12 +13,14 @@ use crate::journal::{Kind, NONE, has_written};
 use crate::pci::VFIO;
 use crate::{Options, Pci, Root, apply, cores};
 
-const UNIT: &str = "hovercraft-host.service";
-const HOST_ARGUMENTS: &str = "/etc/default/hovercraft-host";
+pub(crate) const UNIT: &str = "hovercraft-host.service";
+pub(crate) const NODE_UNITS: &str = "hovercraft-node-dpdk@*.service";
+pub(crate) const HOST_ARGUMENTS: &str = "/etc/default/hovercraft-host";
 const EAL_ARGUMENTS: &str = "/etc/default/hovercraft-dpdk";
 /// The setting in that file as the package installs it.
 const PACKAGED: &str = r#"EAL_ARGUMENTS="-l 2-3""#;
 pub(crate) const DROP_INS: &str = "/etc/systemd/system/hovercraft-node-dpdk@.service.d";
+const DROP_IN: &str = "/etc/systemd/system/hovercraft-node-dpdk@.service.d/60-hovercraft-host.conf";
 const HEADER: &str = "# Written by `hovercraft-host apply --persist`.";
 
 /// The EAL's option `-l` takes only lower CPU numbers.
@@ -70,6 +72,9 @@ pub(crate) fn all(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     // It is recorded before the files, so that systemd reloads after they have been reverted.
     let applies = host.record(Kind::Program, &format!("systemctl disable {UNIT}"), NONE, NONE)?;
     host.set_file(HOST_ARGUMENTS, &format!("{HEADER}\nHOST_ARGUMENTS=\"{}\"", options.at_boot()))?;
+    let root = host.root;
+    let node_settings = || [EAL_ARGUMENTS, DROP_IN].map(|path| root.text(path));
+    let earlier_settings = node_settings();
     eal_arguments(host, options)?;
     privileges(host, options)?;
     let enable = format!("systemctl enable {UNIT}");
@@ -80,6 +85,21 @@ pub(crate) fn all(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
         }
         // A power cut must not leave empty files.
         rustix::fs::syncfs(File::open(host.root.at("/etc"))?)?;
+    }
+    if options.force {
+        println!(
+            "  WARNING: --force is saved, so each boot binds the NIC even if the host has routes or connections on it. \
+             To end that, remove the NIC from the network configuration, and run this command without --force"
+        );
+    }
+    // A unit that was failing for lack of a NIC can start as soon as that is bound, before its settings are written.
+    if node_settings() != earlier_settings {
+        for unit in root.started_units(NODE_UNITS) {
+            println!(
+                "  WARNING: {unit} has started with the earlier settings. When the cluster can spare the node, run \
+                 `systemctl restart {unit}`"
+            );
+        }
     }
     Ok(())
 }
@@ -114,8 +134,8 @@ fn privileges(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     };
     let mut names = Vec::from_iter(options.devices.iter().filter_map(needed));
     names.dedup();
-    let (file, mut text) = (format!("{DROP_INS}/60-hovercraft-host.conf"), HEADER.to_owned());
-    if names.is_empty() && !host.root.has(&file) {
+    let mut text = HEADER.to_owned();
+    if names.is_empty() && !host.root.has(DROP_IN) {
         return Ok(());
     }
     for source in names.iter().map(|name| format!("/usr/share/hovercraft/{name}.conf")) {
@@ -125,5 +145,5 @@ fn privileges(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
         }
     }
     host.create_directory(DROP_INS)?;
-    host.set_file(&file, &text)
+    host.set_file(DROP_IN, &text)
 }

@@ -9,10 +9,8 @@ use stdio::println;
 use crate::change::{already, hash, problem, would};
 use crate::journal::{Change, Journal, Kind, NONE};
 use crate::pci::DRIVERS;
-use crate::persist::DROP_INS;
+use crate::persist::{DROP_INS, HOST_ARGUMENTS, NODE_UNITS, UNIT};
 use crate::{Pci, Root};
-
-const NODE_UNITS: &str = "hovercraft-node-dpdk@*.service";
 
 /// Why a change was not reverted.
 type Undone = Result<(), String>;
@@ -53,6 +51,15 @@ pub(crate) fn all(root: &Root, journal: &mut Journal<'_>) -> usize {
             return problems + 1;
         }
     }
+    // The unit counts as active until it is stopped.
+    if !root.has(HOST_ARGUMENTS) && root.is_active(UNIT) {
+        let command = format!("systemctl stop {UNIT}");
+        would(&command, "");
+        if !root.call(&command) {
+            problem(format!("{UNIT}: cannot be stopped"));
+            problems += 1;
+        }
+    }
     problems
 }
 
@@ -65,7 +72,14 @@ fn revert(root: &Root, Change { kind, path, old, new, .. }: &Change) -> Undone {
     match kind {
         Kind::Value => value(root, path, old, new)?,
         Kind::File => file(root, path, old, new)?,
-        Kind::Driver => driver(root, path, old)?,
+        Kind::Driver => {
+            driver(root, path, old)?;
+            for interface in Pci::new(root, path).interfaces() {
+                println!(
+                    "  note: {path} is now the interface {interface}. Its name may have changed"
+                );
+            }
+        }
         Kind::Owner | Kind::Folder if !root.has(path) => already(format!("{path} does not exist")),
         Kind::Owner => {
             would(format!("chown {old} {path}"), "");
@@ -173,7 +187,7 @@ fn file(root: &Root, path: &str, encoded: &str, new_hash: &str) -> Undone {
                 .map_err(|error| format!("cannot be removed: {error}"))?;
         }
         (Some(old), _) => {
-            would(format!("{print_old} > {path}"), "");
+            println!("  restoring the earlier content of {path}");
             fs::write(root.at(path), old).map_err(|error| format!("cannot be written: {error}"))?;
         }
     }

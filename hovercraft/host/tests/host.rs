@@ -127,7 +127,8 @@ fn h2_a_nic_with_traffic_is_refused() {
     let mut tree = Tree::new(&format!("{no_default}; sed -i 's/:0016 /:1F90 /' proc/net/tcp"));
     tree.refuses(
         "--device 01:00.0",
-        "a route is on eth0, a TCP connection goes over eth0 (own port 8080). Use --force to bind it anyway",
+        "a route is on eth0, a TCP connection goes over eth0 (own port 8080). If the host does not need this NIC, \
+         remove it from the network configuration, and run `ip link set eth0 down`. --force binds it",
     );
     tree.run(0, "apply --device 01:00.0 --force");
     tree.undoes();
@@ -315,6 +316,7 @@ fn h1_bad_input_changes_nothing() {
     ] {
         tree.run(2, &format!("apply {line}"));
     }
+    tree.run(2, "apply --address 10.0.0.5/24").said("without its prefix length: 10.0.0.5");
     tree.refuses("--cores 0", "the kernel needs core 0");
     tree.refuses("--cores 7", "the online cores are 0-3");
     tree.refuses("--device 09:00.0", "no such PCI device");

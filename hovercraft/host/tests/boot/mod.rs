@@ -55,6 +55,53 @@ fn nothing_is_saved_without_the_package_or_after_a_problem_and_edits_stay() {
 }
 
 #[test]
+fn a_nic_with_a_route_should_be_set_down_and_a_saved_force_is_reported() {
+    let tree = installed(
+        "mkdir sys/class/net/{eth1/upper_br0,br0}; echo br0 0000000A 00000000 0001 0 0 0 00FFFFFF 0 0 0 >>proc/net/route",
+    );
+    let list = tree.run(1, PERSIST);
+    list.said("set its interface down").said("(eth1, ixgbe): a route is on br0");
+    assert!(!list.output.contains("--force"), "{}", list.output);
+    tree.refuses("--persist --address 10.0.0.1 --device 03:00.0", "run `ip link set br0 down`");
+
+    tree.run(0, &format!("{PERSIST} --device 03:00.0 --force")).said("WARNING: --force is saved");
+    assert!(tree.text(SAVED).contains("--force"));
+    let unforced = tree.run(0, PERSIST).output;
+    assert!(!unforced.contains("WARNING") && !tree.text(SAVED).contains("--force"), "{unforced}");
+}
+
+#[test]
+fn a_node_that_has_started_with_other_settings_is_named() {
+    let (tree, restart) =
+        (installed("touch etc/node-runs"), "systemctl restart hovercraft-node-dpdk@1.service");
+    tree.run(0, PERSIST).said(restart);
+    assert!(!tree.run(0, PERSIST).output.contains("restart"));
+    tree.run(0, &format!("{PERSIST} --cores 1")).said(restart);
+    tree.shell("rm etc/node-runs");
+    assert!(!tree.run(0, PERSIST).output.contains("restart"));
+}
+
+#[test]
+fn a_nic_that_an_earlier_apply_has_bound_is_named() {
+    let tree = installed("card . 0000:03:00.1 ixgbe eth2 13; touch dev/vfio/13");
+    let second = &format!("{PERSIST} --device 03:00.1");
+    tree.run(0, &format!("{PERSIST} --device 03:00.0"));
+    tree.run(0, second).said("an earlier `apply` has bound 0000:03:00.0, and it stays bound");
+    tree.run(1, PERSIST).said("0000:03:00.1 (vfio-pci): an earlier `apply` has bound it");
+    tree.run(0, "undo").said("0000:03:00.0 is now the interface eth1");
+    assert!(!tree.run(0, second).output.contains("stays bound"));
+    assert_eq!(tree.driver(), "ixgbe");
+}
+
+#[test]
+fn undo_stops_the_unit_that_has_prepared_this_boot() {
+    let tree = installed("");
+    tree.run(0, PERSIST);
+    tree.shell("touch etc/host-unit-runs");
+    tree.undoes();
+}
+
+#[test]
 fn h4_a_nic_is_not_guessed() {
     for (setup, refusal) in [
         ("card . 0000:04:00.0 ixgbe eth2 13", "(eth1, ixgbe): unused"),
