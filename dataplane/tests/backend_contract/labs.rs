@@ -2,7 +2,6 @@
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use core::time::Duration;
-use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 
 use dataplane::backend::{ArrivedAt, Instant, Queue};
@@ -127,11 +126,6 @@ pub(crate) fn at(address: Ipv4Addr, port: u16) -> SocketAddr {
     SocketAddrV4::new(address, port).into()
 }
 
-/// A port that no process of this network uses now.
-pub(crate) fn free_port() -> u16 {
-    UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 /// Kernel UDP, each peer on an address of its own on the loopback interface: processes of one host.
 pub(crate) struct Loopback {
     clock: Clock,
@@ -157,11 +151,11 @@ impl Lab for Loopback {
 
     fn group(&mut self) -> SocketAddr {
         self.groups += 1;
-        at(Ipv4Addr::new(239, 77, 0, self.groups), free_port())
+        at(Ipv4Addr::new(239, 77, 0, self.groups), testing::reserve_port())
     }
 
     fn nobody(&self) -> SocketAddr {
-        at(Ipv4Addr::new(127, 78, 0, 1), free_port())
+        at(Ipv4Addr::new(127, 78, 0, 1), testing::reserve_port())
     }
 
     fn pass_time(&mut self) {}

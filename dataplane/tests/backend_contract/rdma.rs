@@ -8,7 +8,7 @@ use dataplane::rdma::{Connector, Device, Fabric, Rdma, State};
 use dataplane::udp::{Udp, UdpConfig};
 
 use super::keeps_every_promise;
-use super::labs::{Inbox, Peer, at, free_port};
+use super::labs::{Inbox, Peer, at};
 use super::meshed::{Mesh, Meshed};
 
 /// Peers on loopback addresses, which use the devices in turn. Two peers cannot share a Soft-RoCE device.
@@ -54,11 +54,11 @@ impl Mesh for Connected {
     }
 
     fn group(&self, number: u8) -> SocketAddr {
-        at(Ipv4Addr::new(239, 76, 0, number), free_port())
+        at(Ipv4Addr::new(239, 76, 0, number), testing::reserve_port())
     }
 
     fn nobody(&self) -> SocketAddr {
-        at(Ipv4Addr::new(127, 78, 0, 1), free_port())
+        at(Ipv4Addr::new(127, 78, 0, 1), testing::reserve_port())
     }
 
     fn is_ready(&mut self) -> bool {

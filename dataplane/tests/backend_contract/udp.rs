@@ -8,7 +8,7 @@ use std::time::Instant;
 use dataplane::backend::{ArrivedAt, Queue};
 use dataplane::udp::{GROUPS_MAX, Udp, UdpConfig};
 
-use super::labs::{Inbox, Lab, Loopback, at, expect, free_port, receive};
+use super::labs::{Inbox, Lab, Loopback, at, expect, receive};
 use super::namespaces::{Bridged, Namespace};
 use super::skipped;
 
@@ -19,7 +19,7 @@ fn loopback(last: u8) -> SocketAddr {
 /// To one address and to a group, for sockets of ours and for others.
 #[test]
 fn packets_that_travel_as_one_arrive_as_they_were_sent() {
-    let group = at(Ipv4Addr::new(239, 255, 79, 20), free_port());
+    let group = at(Ipv4Addr::new(239, 255, 79, 20), testing::reserve_port());
     let open = |last, groups| Udp::open(UdpConfig { groups, ..UdpConfig::new(loopback(last)) });
     let mut sender = open(20, vec![]).unwrap();
     let mut member = open(21, vec![group]).unwrap();
@@ -120,7 +120,7 @@ fn no_wake_is_lost_between_threads() {
 
 #[test]
 fn a_packet_ends_a_wait() {
-    let group = at(Ipv4Addr::new(239, 79, 0, 1), free_port());
+    let group = at(Ipv4Addr::new(239, 79, 0, 1), testing::reserve_port());
     let config = UdpConfig { groups: vec![group], ..UdpConfig::new(loopback(4)) };
     let mut queue = Udp::open(config).unwrap();
     let mut sender = Udp::open(UdpConfig::new(loopback(5))).unwrap();
@@ -211,7 +211,7 @@ fn addresses_that_cannot_be_a_node_or_a_group_are_refused() {
         let config = UdpConfig { groups: vec![group], ..UdpConfig::new(loopback(9)) };
         assert_eq!(Udp::open(config).unwrap_err().address, group);
     }
-    let group = at(Ipv4Addr::new(239, 79, 1, 1), free_port());
+    let group = at(Ipv4Addr::new(239, 79, 1, 1), testing::reserve_port());
     let groups = vec![group; GROUPS_MAX + 1];
     let error = Udp::open(UdpConfig { groups, ..UdpConfig::new(loopback(9)) }).unwrap_err();
     assert_eq!(error.operation, "join the groups");

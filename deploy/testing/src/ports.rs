@@ -1,6 +1,6 @@
-//! TCP ports for servers that a test starts as child processes.
+//! Ports that a test must choose before something binds them.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 const FIRST: u32 = 20_000;
 const COUNT: u32 = 12_000;
 
-/// Returns a TCP port of 127.0.0.1 that no other test gets while this process runs.
+/// Returns a port for TCP or UDP that no other test gets while this process runs.
 ///
 /// A port that was found by binding port 0 is not reserved. The kernel can give it to another test before the server has
 /// bound it, or while the server restarts.
@@ -26,11 +26,12 @@ pub fn reserve_port() -> u16 {
         let name = SocketAddr::from_abstract_name(format!("hovercraft-test-port-{port}"));
         if let Ok(reservation) = name.and_then(|name| UnixDatagram::bind_addr(&name))
             && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+            && UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
         {
             // The kernel closes the socket when the process exits.
             core::mem::forget(reservation);
             return port;
         }
     }
-    panic!("cannot bind a TCP port of 127.0.0.1. Is the interface `lo` up?")
+    panic!("cannot bind a port of 127.0.0.1. Is the interface `lo` up?")
 }

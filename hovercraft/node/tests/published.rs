@@ -86,7 +86,7 @@ fn answered(
 
 /// An address on the host of node 1 with a free port.
 fn free_port(cluster: &TestCluster) -> SocketAddr {
-    UdpSocket::bind((cluster.data(1).ip(), 0)).unwrap().local_addr().unwrap()
+    SocketAddr::new(cluster.data(1).ip(), testing::reserve_port())
 }
 
 #[track_caller]

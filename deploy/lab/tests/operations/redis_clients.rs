@@ -8,7 +8,6 @@
 //! - The client-side cache answers repeated reads, and that write invalidates it. ioredis has no such cache.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 
 use super::*;
 
@@ -65,8 +64,7 @@ fn survive_each_fault() {
     issue(cluster, "proxy");
     issue(cluster, "client");
     // A restarted proxy needs its old ports, so they are chosen here.
-    let sockets = [(); 5].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let ports = sockets.map(|socket| socket.local_addr().unwrap().port());
+    let ports = [(); 5].map(|()| testing::reserve_port());
     let mut proxies = [0, 1, 2].map(|number| start_proxy(cluster, ports, number));
     let cli = |line: &str| {
         let tls = "--tls --cacert ca.crt --cert client.crt --key client.key";
