@@ -132,7 +132,8 @@ pub enum DpdkError {
     /// The EAL found no device.
     #[error(
         "EAL found no Ethernet port; give it one before `--`: -a 0000:01:00.0 (a NIC bound to vfio-pci), or \
-         --vdev net_af_packet0,iface=eth1. `hovercraft-node doctor --for dpdk` tells whether a NIC lacks its driver"
+         --vdev net_af_packet0,iface=eth1. `hovercraft-node doctor --for dpdk` tells whether a NIC lacks its driver. \
+         On a host that `hovercraft-host apply --persist` has prepared, first read `journalctl -u hovercraft-host`"
     )]
     NoPort,
     /// A virtual device refers to an interface that does not exist.

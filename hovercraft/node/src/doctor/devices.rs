@@ -273,6 +273,9 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
 
 /// Fails with advice on which of these unbound devices to use (D4).
 fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
+    if let Some(advice) = host::saved_preparation(machine) {
+        return Verdict::fail(found, advice);
+    }
     // The packaged unit runs as this user, who must be able to open the NIC.
     let users = machine.root.text("etc/passwd").unwrap_or_default();
     let is_packaged = users.lines().any(|line| line.starts_with("hovercraft:"));
@@ -286,13 +289,13 @@ fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
     if let Some(Device { address, .. }) = idle.next() {
         if idle.next().is_some() {
             // One of them may be the host's own NIC, which is only down for now.
-            let command =
-                host::preparation(machine, Some("PCI_ADDRESS")).unwrap_or_else(|| once("ADDRESS"));
+            let command = host::preparation(machine, " --device PCI_ADDRESS")
+                .unwrap_or_else(|| once("ADDRESS"));
             let choice =
                 "choose a NIC that the host never uses, also not for SSH or the admin port";
             return Verdict::fail(found, format!("{choice}: {command}"));
         }
-        let advice = host::preparation(machine, Some(address)).unwrap_or_else(|| {
+        let advice = host::preparation(machine, "").unwrap_or_else(|| {
             format!("{}, or dpdk-devbind.py --bind=vfio-pci {address}", once(address))
         });
         return Verdict::fail(found, advice);

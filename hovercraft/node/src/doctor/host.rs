@@ -195,24 +195,27 @@ pub(super) fn key_files(machine: &Machine) -> Verdict {
     }
 }
 
-/// The command that prepares a host with the package hovercraft-dpdk, also for later boots. `None` without that package,
-/// and for a virtual device.
-pub(super) fn preparation(machine: &Machine, nic: Option<&str>) -> Option<String> {
-    let root = &machine.root;
-    if machine.subject.eal.is_virtual || !root.has("usr/lib/systemd/system/hovercraft-host.service")
-    {
-        return None;
-    }
-    // Another `apply --persist` would replace the saved options.
-    if root.has("etc/default/hovercraft-host") {
-        let advice = "systemctl restart hovercraft-host   (it applies the saved options; if that fails, read \
-                      `journalctl -u hovercraft-host`)";
-        return Some(advice.to_owned());
-    }
+/// Whether the node is meant for the units of the package hovercraft-dpdk, which do not run virtual devices.
+fn is_packaged(machine: &Machine) -> bool {
+    !machine.subject.eal.is_virtual
+        && machine.root.has("usr/lib/systemd/system/hovercraft-host.service")
+}
+
+/// The advice for a host that `hovercraft-host.service` should have prepared. Another `apply --persist` would replace
+/// the saved options.
+pub(super) fn saved_preparation(machine: &Machine) -> Option<String> {
+    let advice = "systemctl restart hovercraft-host   (it applies the saved options; if that fails, \
+                  `journalctl -u hovercraft-host` has the remedy)";
+    (is_packaged(machine) && machine.root.has("etc/default/hovercraft-host"))
+        .then(|| advice.to_owned())
+}
+
+/// The command that prepares a host with the package hovercraft-dpdk, also for later boots. `options` are appended.
+pub(super) fn preparation(machine: &Machine, options: &str) -> Option<String> {
     let address =
         machine.subject.member.map_or("DATA_ADDRESS".to_owned(), |it| it.data.ip().to_string());
-    let device = nic.map(|nic| format!(" --device {nic}")).unwrap_or_default();
-    Some(format!(
-        "hovercraft-host apply --persist --address {address}{device}   (`undo` reverts this)"
-    ))
+    let first = format!(
+        "hovercraft-host apply --persist --address {address}{options}   (`undo` reverts this)"
+    );
+    saved_preparation(machine).or(is_packaged(machine).then_some(first))
 }

@@ -94,7 +94,7 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
             let without =
                 "start with --no-huge, which is slower but sufficient for virtual devices";
             let by_hand = format!("{}   (or {without})", reserve(USUAL_PAGES));
-            let advice = host::preparation(machine, None).unwrap_or(by_hand);
+            let advice = host::preparation(machine, "").unwrap_or(by_hand);
             Verdict::fail(format!("none reserved ({found})"), advice)
         }
         _ if reserved < needed => Verdict::fail(

@@ -257,10 +257,14 @@ fn a_host_with_the_package_is_prepared_for_each_boot() {
     };
     advises("hugepages", &[], "-> hovercraft-host apply --persist --address ");
     advises("devices", &[], "-> hovercraft-host apply --persist --address ");
-    advises("devices", &[], " --device 0000:01:00.0 ");
     advises("hugepages", &["--eal", "--vdev net_af_packet0,iface=eth0"], "-> echo 512 ");
 
     made.put("etc/default/hovercraft-host", b"");
     advises("hugepages", &[], "-> systemctl restart hovercraft-host ");
+    advises("devices", &[], "-> systemctl restart hovercraft-host ");
+    // The network configuration has taken the NIC at boot.
+    made.put("sys/bus/pci/devices/0000:01:00.0/net/eth2", b"");
+    made.put("sys/class/net/eth2/flags", b"0x1003");
+    advises("devices", &[], "eth2 in use");
     advises("devices", &[], "-> systemctl restart hovercraft-host ");
 }
