@@ -106,7 +106,7 @@ case $* in
 *hovercraft-host*) file=${file%/*}/host-unit-runs ;;
 esac
 case $1 in
-list-units) [ ! -e "$file" ] || echo 'hovercraft-node-dpdk@1.service loaded activating start start HovercRaft node 1' ;;
+list-units) [ ! -e "$file" ] || echo "hovercraft-node-dpdk@1.service loaded $(grep . "$file" || echo active running) Node 1" ;;
 is-active) [ -e "$file" ] ;;
 start) : >"$file" ;;
 stop) rm "$file" ;;

@@ -31,8 +31,10 @@ pub(crate) fn all(host: &mut Host<'_>, options: &Options, nics: &[Pci<'_>]) -> i
     huge_pages(host, options.hugepages_2m, 2, "2M", "/dev/hugepages")?;
     huge_pages(host, options.hugepages_1g, 1_024, "1G", "/dev/hugepages1G")?;
     bind_all(host, nics, &options.driver)?;
+    // After a problem the NICs are not bound, and have no VFIO files.
+    let has_files = options.driver == VFIO && host.problems == 0;
     match &options.user {
-        Some(user) => give_to_user(host, user, if options.driver == VFIO { nics } else { &[] }),
+        Some(user) => give_to_user(host, user, if has_files { nics } else { &[] }),
         None => Ok(()),
     }
 }

@@ -71,14 +71,10 @@ impl Root {
         command.stdout(Stdio::null()).status().is_ok_and(|status| status.success())
     }
 
-    /// The units of this pattern whose program is starting or running. A unit that waits for its restart has none.
-    pub(crate) fn started_units(&self, pattern: &str) -> Vec<String> {
-        let line =
-            format!("systemctl list-units --plain --no-legend --state=start,running {pattern}");
-        let output = self.command(&line).and_then(|mut command| command.output().ok());
-        let list = output.map(|output| output.stdout).unwrap_or_default();
-        let name = |line: &str| line.split_whitespace().next().map(str::to_owned);
-        String::from_utf8_lossy(&list).lines().filter_map(name).collect()
+    /// The standard output of a command. Empty if it cannot run.
+    pub(crate) fn output(&self, line: &str) -> String {
+        let output = self.command(line).and_then(|mut command| command.output().ok());
+        String::from_utf8_lossy(&output.map(|it| it.stdout).unwrap_or_default()).into_owned()
     }
 
     pub(crate) fn is_active(&self, service: &str) -> bool {

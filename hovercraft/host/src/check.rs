@@ -131,14 +131,26 @@ fn check_group(nic: &Pci<'_>, options: &Options) -> Result<(), String> {
     }
 }
 
+/// An interface whose flags are unreadable counts as up.
+pub(crate) fn is_up(root: &Root, interface: &str) -> bool {
+    const UP: u32 = 1;
+    let flags = root.text(&format!("/sys/class/net/{interface}/flags")).unwrap_or_default();
+    !u32::from_str_radix(flags.trim_start_matches("0x"), 16).is_ok_and(|it| it & UP == 0)
+}
+
+/// The interfaces that are built directly on this one.
+fn uppers(root: &Root, interface: &str) -> Vec<String> {
+    let names = root.names(&format!("/sys/class/net/{interface}"));
+    names.iter().filter_map(|name| name.strip_prefix("upper_")).map(str::to_owned).collect()
+}
+
 /// The NIC's interfaces, and all that are built on them, such as bonds, bridges and VLANs.
 pub(crate) fn interfaces(root: &Root, nic: &Pci<'_>) -> Vec<String> {
     let (mut found, mut next) = (nic.interfaces(), 0);
     while let Some(interface) = found.get(next) {
-        let names = root.names(&format!("/sys/class/net/{interface}"));
-        for upper in names.iter().filter_map(|name| name.strip_prefix("upper_")) {
-            if !found.iter().any(|known| known == upper) {
-                found.push(upper.to_owned());
+        for upper in uppers(root, interface) {
+            if !found.contains(&upper) {
+                found.push(upper);
             }
         }
         next += 1;
@@ -185,6 +197,13 @@ pub(crate) fn traffic(root: &Root, nic: &Pci<'_>) -> Result<Vec<Traffic>, String
         }
         let describe = |port| format!("a TCP connection goes over {interface} (own port {port})");
         found.extend(ports.iter().map(describe).map(sign));
+    }
+    // A bridge of virtual machines forwards without a route.
+    for interface in nic.interfaces().into_iter().filter(|it| is_up(root, it)) {
+        for upper in uppers(root, &interface) {
+            let description = format!("{interface} is up and carries {upper}");
+            found.push(Traffic { interface: interface.clone(), description });
+        }
     }
     Ok(found)
 }

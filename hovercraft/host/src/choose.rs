@@ -105,11 +105,7 @@ fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
 }
 
 fn is_down(root: &Root, nic: &Pci<'_>) -> bool {
-    const UP: u32 = 1;
-    nic.interfaces().iter().all(|name| {
-        let flags = root.text(&format!("/sys/class/net/{name}/flags")).unwrap_or_default();
-        u32::from_str_radix(flags.trim_start_matches("0x"), 16).is_ok_and(|it| it & UP == 0)
-    })
+    !nic.interfaces().iter().any(|name| check::is_up(root, name))
 }
 
 /// Why a NIC is no candidate for binding.

@@ -22,6 +22,7 @@ mod persist;
 mod root;
 mod routes;
 mod undo;
+mod units;
 
 use stdio::println;
 

@@ -77,8 +77,8 @@ pub struct Options {
     /// `uio_pci_generic` needs no IOMMU, but the NIC can write to all memory and nodes need root's capabilities
     #[arg(long, value_name = "NAME", default_value = VFIO, value_parser = [VFIO, "uio_pci_generic"])]
     pub(crate) driver: String,
-    /// Bind a NIC even if it has routes or TCP connections. A NIC with the default route or an SSH connection is always
-    /// refused
+    /// Bind a NIC even if it has routes or TCP connections, or is up in a bridge, bond or VLAN. A NIC with the default
+    /// route or an SSH connection is always refused
     #[arg(long)]
     pub(crate) force: bool,
     /// Rehearse on a mock tree: use DIR/sys, DIR/proc, DIR/etc and the programs in DIR

@@ -11,10 +11,9 @@ use crate::change::{Host, hash, would};
 use crate::identity::Identity;
 use crate::journal::{Kind, NONE, has_written};
 use crate::pci::VFIO;
-use crate::{Options, Pci, Root, apply, cores};
+use crate::{Options, Pci, Root, apply, cores, units};
 
 pub(crate) const UNIT: &str = "hovercraft-host.service";
-pub(crate) const NODE_UNITS: &str = "hovercraft-node-dpdk@*.service";
 pub(crate) const HOST_ARGUMENTS: &str = "/etc/default/hovercraft-host";
 const EAL_ARGUMENTS: &str = "/etc/default/hovercraft-dpdk";
 /// The setting in that file as the package installs it.
@@ -94,7 +93,7 @@ pub(crate) fn all(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     }
     // A unit that was failing for lack of a NIC can start as soon as that is bound, before its settings are written.
     if node_settings() != earlier_settings {
-        for unit in root.started_units(NODE_UNITS) {
+        for unit in units::live(root).into_iter().filter(|it| it.has_started).map(|it| it.name) {
             println!(
                 "  WARNING: {unit} has started with the earlier settings. When the cluster can spare the node, run \
                  `systemctl restart {unit}`"
@@ -121,7 +120,9 @@ fn eal_arguments(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     if is_packaged || is_own {
         host.set_file(EAL_ARGUMENTS, &format!("{HEADER}\n{setting}"))?;
     } else {
-        println!("  note: {EAL_ARGUMENTS} was edited, so it stays. It should agree with {setting}");
+        println!(
+            "  WARNING: {EAL_ARGUMENTS} was edited, so it stays. It should agree with {setting}"
+        );
     }
     Ok(())
 }

@@ -9,8 +9,8 @@ use stdio::println;
 use crate::change::{already, hash, problem, would};
 use crate::journal::{Change, Journal, Kind, NONE};
 use crate::pci::DRIVERS;
-use crate::persist::{DROP_INS, HOST_ARGUMENTS, NODE_UNITS, UNIT};
-use crate::{Pci, Root};
+use crate::persist::{DROP_INS, HOST_ARGUMENTS, UNIT};
+use crate::{Pci, Root, units};
 
 /// Why a change was not reverted.
 type Undone = Result<(), String>;
@@ -20,17 +20,18 @@ pub(crate) fn all(root: &Root, journal: &mut Journal<'_>) -> usize {
     if journal.changes.is_empty() {
         println!("nothing to undo");
     }
-    // Nothing is reverted while a node runs.
+    // Nothing is reverted while a node runs or starts. A node on a shared NIC has no bound device, but needs the huge pages.
+    let nodes = Vec::from_iter(units::live(root).into_iter().map(|unit| unit.name));
+    if !journal.changes.is_empty() && !nodes.is_empty() {
+        let command = format!("systemctl disable --now {}", nodes.join(" "));
+        problem(format!("a node is running or starting. Run `{command}`, then undo again"));
+        return 1;
+    }
     for nic in journal.changes.iter().filter(|it| it.kind == Kind::Driver && journal.lasts(it)) {
         if let Err(why) = check_unused(&Pci::new(root, &nic.path)) {
             problem(format!("{}: {why}", nic.path));
             return 1;
         }
-    }
-    // A node on a shared NIC has no bound device, but needs the huge pages.
-    if !journal.changes.is_empty() && root.is_active(NODE_UNITS) {
-        problem(format!("a node is running. Run `systemctl stop '{NODE_UNITS}'`, then undo again"));
-        return 1;
     }
     if journal.changes.iter().any(|change| change.path.contains("hugepages")) {
         remove_unused_page_files(root);
@@ -59,6 +60,11 @@ pub(crate) fn all(root: &Root, journal: &mut Journal<'_>) -> usize {
             problem(format!("{UNIT}: cannot be stopped"));
             problems += 1;
         }
+    }
+    for unit in units::enabled(root) {
+        println!(
+            "note: {unit} still starts at each boot, and needs a prepared host. `systemctl disable {unit}` ends that"
+        );
     }
     problems
 }

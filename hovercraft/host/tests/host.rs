@@ -153,6 +153,18 @@ fn h2_traffic_is_found_above_the_nic_on_ipv6_and_in_long_tables() {
 }
 
 #[test]
+fn the_port_of_a_bridge_without_routes_is_refused_until_it_is_down() {
+    let tree =
+        Tree::new("mkdir sys/class/net/eth1/upper_br0; echo 0x1003 >sys/class/net/eth1/flags");
+    tree.refuses("--device 03:00.0", "eth1 is up and carries br0");
+    tree.refuses("--device 03:00.0", "run `ip link set eth1 down`");
+    tree.run(0, "--device 03:00.0 --force");
+    tree.shell("echo 0x1002 >sys/class/net/eth1/flags");
+    tree.run(0, "apply --device 03:00.0");
+    assert_eq!(tree.driver(), "vfio-pci");
+}
+
+#[test]
 fn an_iommu_group_is_bound_as_a_whole() {
     let tree = Tree::new("card . 0000:03:00.1 ixgbe eth2 12");
     tree.refuses(

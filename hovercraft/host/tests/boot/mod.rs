@@ -77,7 +77,9 @@ fn a_node_that_has_started_with_other_settings_is_named() {
     tree.run(0, PERSIST).said(restart);
     assert!(!tree.run(0, PERSIST).output.contains("restart"));
     tree.run(0, &format!("{PERSIST} --cores 1")).said(restart);
-    tree.shell("rm etc/node-runs");
+    tree.shell("echo activating start >etc/node-runs");
+    tree.run(0, &format!("{PERSIST} --cores 2")).said(restart);
+    tree.shell("echo activating auto-restart >etc/node-runs");
     assert!(!tree.run(0, PERSIST).output.contains("restart"));
 }
 
@@ -91,6 +93,23 @@ fn a_nic_that_an_earlier_apply_has_bound_is_named() {
     tree.run(0, "undo").said("0000:03:00.0 is now the interface eth1");
     assert!(!tree.run(0, second).output.contains("stays bound"));
     assert_eq!(tree.driver(), "ixgbe");
+}
+
+#[test]
+fn nothing_is_undone_while_a_node_starts() {
+    let mut tree = installed("");
+    tree.run(0, PERSIST);
+    for state in ["inactive dead start", "activating start start", "activating auto-restart"] {
+        tree.shell(&format!("echo {state} >etc/node-runs"));
+        tree.before = tree.files();
+        tree.run(1, "undo").said("`systemctl disable --now hovercraft-node-dpdk@1.service`");
+        tree.is_unchanged();
+    }
+    tree.shell(
+        "echo failed failed >etc/node-runs; cd etc/systemd/system
+        mkdir multi-user.target.wants; touch multi-user.target.wants/hovercraft-node-dpdk@1.service",
+    );
+    tree.run(0, "undo").said("hovercraft-node-dpdk@1.service still starts at each boot");
 }
 
 #[test]
