@@ -11,7 +11,7 @@ use crate::journal::{Kind, NONE};
 use crate::pci::{DRIVERS, VFIO};
 use crate::{Options, Pci, Root, undo};
 
-const NODES: &str = "/sys/devices/system/node";
+pub(crate) const NODES: &str = "/sys/devices/system/node";
 const LIMITS: &str = "/etc/security/limits.d";
 const GRUB: &str = "/etc/default/grub.d";
 const NO_IOMMU: &str = "/sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
@@ -172,12 +172,15 @@ fn huge_pages(
         match root.number(&path) {
             None => host.problem(format!("{path}: not found: no pages of {size} on this machine")),
             Some(now) if now >= pages => already(format!("{path} is {now}")),
-            Some(_) => {
+            Some(before) => {
                 host.set_value(&path, &pages.to_string())?;
                 if host.journal.is_some() && root.number(&path) < Some(pages) {
                     println!(
-                        "  memory is fragmented: run apply right after booting, or add hugepages= to the boot arguments"
+                        "  too little memory is free, or it is fragmented. Ask for fewer pages, run apply right after \
+                         booting, or add hugepages= to the boot arguments"
                     );
+                    // The kernel has granted all the memory that it could find, and the host needs it back.
+                    host.set_value(&path, &before.to_string())?;
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::env;
 
 use stdio::println;
 
+use crate::apply::NODES;
 use crate::cores::{self, CPUS, Cores};
 use crate::pci::VFIO;
 use crate::{Options, Pci, Root, Route, journal, routes};
@@ -14,6 +15,7 @@ pub(crate) fn all<'a>(root: &'a Root, options: &Options) -> Result<Vec<Pci<'a>>,
     let isolated = &options.cores;
     check_cores(root, isolated)
         .map_err(|why| format!("--cores {}: {why}", cores::list(isolated)))?;
+    check_memory(root, options)?;
     options.identities.iter().try_for_each(|identity| identity.check(root))?;
     let mut nics = Vec::new();
     for address in &options.devices {
@@ -61,6 +63,22 @@ fn check_cores(root: &Root, isolated: &Cores) -> Result<(), String> {
                 cores::list(&siblings)
             );
         }
+    }
+    Ok(())
+}
+
+/// The kernel would try to grant such a request, and leave no memory for the host's processes.
+fn check_memory(root: &Root, options: &Options) -> Result<(), String> {
+    let total = root.field("/proc/meminfo", "MemTotal");
+    let kib = total.and_then(|total| total.strip_suffix(" kB")?.parse::<u64>().ok());
+    let Some(total_mib) = kib.map(|kib| kib >> 10) else { return Ok(()) };
+    let nodes = root.numbered(NODES, "node").len() as u64;
+    let wanted_mib = nodes * (options.hugepages_2m * 2 + options.hugepages_1g * 1_024);
+    if wanted_mib >= total_mib {
+        return Err(format!(
+            "the huge pages would take {wanted_mib} MiB, and the machine has {total_mib} MiB. Lower --hugepages-2m or \
+             --hugepages-1g, which count the pages on each NUMA node"
+        ));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use stdio::println;
 
 use crate::check::Traffic;
 use crate::cores::{self, CPUS, Cores};
-use crate::{Options, Pci, Root, Route, check, journal, routes};
+use crate::{Options, Pci, Root, Route, check, journal};
 
 /// The options, with a NIC and cores where they name none.
 pub(crate) fn complete(root: &Root, options: &Options) -> Result<Options, String> {
@@ -42,7 +42,7 @@ fn ethernet_nics(root: &Root) -> impl Iterator<Item = Pci<'_>> {
 /// Whether the NIC is in the subnet of the address. For an address of the kernel any route counts, because it can be a /32.
 fn is_in_subnet(root: &Root, nic: &Pci<'_>, address: IpAddr) -> bool {
     let (routes, interfaces) = (Route::all(root), check::interfaces(root, nic));
-    let is_local = routes::is_local(root, address);
+    let is_local = root.has_address(address);
     Route::towards(&routes, address)
         .filter(|route| is_local || (route.prefix > 0 && !route.has_gateway))
         .any(|route| interfaces.contains(&route.interface))
@@ -54,7 +54,7 @@ fn check_address(root: &Root, address: IpAddr, devices: &[String]) -> Result<(),
         [] => nic.is_bifurcated(),
         _ => devices.iter().any(|device| device == nic.address()),
     });
-    if routes::is_local(root, address) && !candidates.any(|nic| is_in_subnet(root, &nic, address)) {
+    if root.has_address(address) && !candidates.any(|nic| is_in_subnet(root, &nic, address)) {
         return Err(format!(
             "the kernel has the address {address}, and only a ConnectX can share an address with DPDK. --address needs \
              the member's data address, and not its admin address. If the data address is on a second NIC, remove it \
@@ -72,7 +72,7 @@ pub(crate) fn only_spare(root: &Root) -> Option<Pci<'_>> {
 }
 
 fn nic(root: &Root, address: IpAddr) -> Result<Pci<'_>, String> {
-    let (all, is_local) = (Vec::from_iter(ethernet_nics(root)), routes::is_local(root, address));
+    let (all, is_local) = (Vec::from_iter(ethernet_nics(root)), root.has_address(address));
     let those = |test: &dyn Fn(&Pci<'_>) -> bool| Vec::from_iter(all.iter().filter(|it| test(it)));
     let shared = those(&|nic| nic.is_bifurcated() && is_in_subnet(root, nic, address));
     // Another NIC on vfio-pci may belong to a virtual machine.

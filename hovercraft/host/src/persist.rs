@@ -87,8 +87,9 @@ pub(crate) fn all(host: &mut Host<'_>, options: &Options) -> io::Result<()> {
     }
     if options.force {
         println!(
-            "  WARNING: --force is saved, so each boot binds the NIC even if the host has routes or connections on it. \
-             To end that, remove the NIC from the network configuration, and run this command without --force"
+            "  WARNING: `apply --persist` saves --force, so each boot binds the NIC even if the host has routes or \
+             connections on it. To avoid that, remove the NIC from the network configuration, and run this command \
+             without --force"
         );
     }
     // A unit that was failing for lack of a NIC can start as soon as that is bound, before its settings are written.

@@ -90,14 +90,21 @@ impl Route {
     }
 }
 
-/// Whether a kernel interface has this address.
-pub(crate) fn is_local(root: &Root, address: IpAddr) -> bool {
-    if let IpAddr::V6(address) = address {
-        let digits = format!("{:032x}", address.to_bits());
-        return root.table("proc/net/if_inet6").iter().any(|line| line.first() == Some(&digits));
+impl Root {
+    /// Whether a kernel interface has this address.
+    #[must_use]
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        if let IpAddr::V6(address) = address {
+            let digits = format!("{:032x}", address.to_bits());
+            return self
+                .table("proc/net/if_inet6")
+                .iter()
+                .any(|line| line.first() == Some(&digits));
+        }
+        let (trie, leaf) =
+            (self.table("proc/net/fib_trie"), ["|--".to_owned(), address.to_string()]);
+        trie.windows(2).any(|lines| lines[0] == leaf && lines[1] == ["/32", "host", "LOCAL"])
     }
-    let (trie, leaf) = (root.table("proc/net/fib_trie"), ["|--".to_owned(), address.to_string()]);
-    trie.windows(2).any(|lines| lines[0] == leaf && lines[1] == ["/32", "host", "LOCAL"])
 }
 
 /// The local port and the peer of each established TCP connection.

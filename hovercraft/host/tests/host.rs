@@ -256,6 +256,24 @@ fn too_little_memory_is_a_problem_and_a_fixed_interrupt_is_not() {
 }
 
 #[test]
+fn a_failed_request_for_huge_pages_keeps_only_the_earlier_ones() {
+    let tree = Tree::new("");
+    tree.run(0, "apply --hugepages-2m 20");
+    tree.run_with("fewer 40", 1, "apply --hugepages-2m 100").said("Ask for fewer pages");
+    assert_eq!([0, 1].map(|node| tree.text(&pages(node, 2_048))), ["20", "20"]);
+    tree.run_with("fewer 40", 0, "apply --hugepages-2m 40");
+    tree.undoes();
+}
+
+#[test]
+fn more_huge_pages_than_memory_are_refused() {
+    let tree = Tree::new("echo 'MemTotal:        4194304 kB' >proc/meminfo");
+    tree.refuses("--hugepages-2m 1024", "would take 4096 MiB, and the machine has 4096 MiB");
+    tree.refuses("--hugepages-1g 2 --edit-boot", "would take 6144 MiB");
+    tree.run(0, "apply --hugepages-2m 900");
+}
+
+#[test]
 fn h2_no_nic_is_unbound_after_a_problem() {
     let tree = Tree::new(
         "rm -r etc/{default,security} bin/update-grub sys/devices/system/{node/node1/*/*1048576kB,cpu/cpu?/cpufreq}",

@@ -64,7 +64,10 @@ fn a_nic_with_a_route_should_be_set_down_and_a_saved_force_is_reported() {
     assert!(!list.output.contains("--force"), "{}", list.output);
     tree.refuses("--persist --address 10.0.0.1 --device 03:00.0", "run `ip link set br0 down`");
 
-    tree.run(0, &format!("{PERSIST} --device 03:00.0 --force")).said("WARNING: --force is saved");
+    let warning = "WARNING: `apply --persist` saves --force";
+    tree.run(0, "--persist --address 10.0.0.1 --device 03:00.0 --force").said(warning);
+    tree.is_unchanged();
+    tree.run(0, &format!("{PERSIST} --device 03:00.0 --force")).said(warning);
     assert!(tree.text(SAVED).contains("--force"));
     let unforced = tree.run(0, PERSIST).output;
     assert!(!unforced.contains("WARNING") && !tree.text(SAVED).contains("--force"), "{unforced}");
