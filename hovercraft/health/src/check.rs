@@ -235,7 +235,7 @@ checks! {
         Stall = "stall" {
             cause: "A majority is running, but the [probe](#progress) was not committed.",
             remedy: "Follow the other findings first. Check the voters' disks and the network between them. If only the \
-                leader is at fault, run `transfer`.",
+                leader is at fault and there is another voter, run `transfer`.",
         }
         Observer = "observer" {
             cause: "An observer has reported to a member that it is [stale](observers.md#status).",

@@ -240,7 +240,8 @@ fn standard_of_cluster(check: Check) -> &'static str {
         }
         Check::Stall => {
             "Follow the remedies of the other findings first. Check the voters' disks, and that UDP passes in both \
-             directions between them. If only the leader is at fault, run `hovercraft-ctl transfer`"
+             directions between them. If only the leader is at fault and there is another voter, run \
+             `hovercraft-ctl transfer`"
         }
         Check::Sessions => {
             "Close clients that are not needed. Sessions of killed clients expire after `limits.session_expiry`. Or \

@@ -29,6 +29,12 @@ fn own(machine: &Machine) -> BTreeSet<usize> {
     machine.subject.cores.iter().copied().collect()
 }
 
+/// The node's cores, if they are known and `hovercraft-host` accepts them. It keeps core 0 for the kernel.
+pub(super) fn isolable(machine: &Machine) -> Option<BTreeSet<usize>> {
+    let own = own(machine);
+    (!own.is_empty() && !own.contains(&0) && own.is_subset(&online(machine)?)).then_some(own)
+}
+
 /// The number of the node's polling threads. Two if two cores are listed, unless the file sets `threads: inline`.
 fn threads(machine: &Machine) -> usize {
     let group = machine.subject.group.as_ref();

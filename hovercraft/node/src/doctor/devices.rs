@@ -4,6 +4,8 @@ mod drivers;
 mod ports;
 mod routes;
 
+use core::net::IpAddr;
+
 use dataplane::nic::{Access, BOND_FORM, bifurcated_driver, check_interface};
 use hovercraft_host::{Pci, USER_SPACE_DRIVERS};
 
@@ -222,10 +224,7 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
                     format!(
                         "the node uses {name}, but the kernel also has its data address on {interface}{among}"
                     ),
-                    format!(
-                        "remove {address} from {interface}, or give `data` an unused address, as `hovercraft-ctl init \
-                         --dpdk` does. The node refuses an address for which the kernel answers"
-                    ),
+                    unshare_address(address, &interface),
                 ),
                 None => Verdict::ok(format!("the node uses {name}{among}")),
             },
@@ -271,8 +270,22 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     suggest(machine, &opened, format!("no NIC is bound for DPDK: {found}"))
 }
 
+/// The advice for a data address that the kernel has.
+fn unshare_address(address: IpAddr, interface: &str) -> String {
+    format!(
+        "give `data` an unused address, as `hovercraft-ctl init --dpdk` does. Or, if the host does not need {address}, \
+         remove it from {interface} and from the network configuration. The node refuses an address for which the \
+         kernel answers"
+    )
+}
+
 /// Fails with advice on which of these unbound devices to use (D4).
 fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
+    // `hovercraft-host` would refuse this address.
+    if let Some((address, interface)) = network::kernel_with_data_address(machine) {
+        let found = format!("{found}. The kernel has the node's data address on {interface}");
+        return Verdict::fail(found, unshare_address(address, &interface));
+    }
     if let Some(advice) = host::saved_preparation(machine) {
         return Verdict::fail(found, advice);
     }

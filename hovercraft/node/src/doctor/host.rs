@@ -1,7 +1,7 @@
 //! Checks the host: clock source, capabilities, kernel version and virtualisation.
 
 use super::devices::{self, Binding};
-use super::{Machine, Verdict};
+use super::{Machine, Verdict, cores, list};
 
 const SOURCES: &str = "sys/devices/system/clocksource/clocksource0";
 const CPUS: &str = "proc/cpuinfo";
@@ -214,8 +214,10 @@ pub(super) fn saved_preparation(machine: &Machine) -> Option<String> {
 pub(super) fn preparation(machine: &Machine, options: &str) -> Option<String> {
     let address =
         machine.subject.member.map_or("DATA_ADDRESS".to_owned(), |it| it.data.ip().to_string());
+    let cores = cores::isolable(machine).map(|cores| format!(" --cores {}", list(&cores)));
+    let cores = cores.unwrap_or_default();
     let first = format!(
-        "hovercraft-host apply --persist --address {address}{options}   (`undo` reverts this)"
+        "hovercraft-host apply --persist --address {address}{cores}{options}   (`undo` reverts this)"
     );
     saved_preparation(machine).or(is_packaged(machine).then_some(first))
 }

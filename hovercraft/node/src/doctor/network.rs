@@ -100,10 +100,14 @@ pub(super) fn local_member(machine: &Machine) -> Option<(Member, String)> {
     members.iter().find_map(|member| Some((*member, interface(member.admin.ip())?)))
 }
 
-/// The data address of this machine's member, and the kernel interface that has it. Only a live kernel can tell.
+/// The data address of this machine's member, and the kernel interface that has it.
 pub(super) fn kernel_with_data_address(machine: &Machine) -> Option<(IpAddr, String)> {
-    let address = local_member(machine).filter(|_| machine.root.is_live())?.0.data.ip();
-    Some((address, udp::interface_of(address)?))
+    let address = local_member(machine)?.0.data.ip();
+    let interface = match machine.root.is_live() {
+        true => udp::interface_of(address),
+        false => towards(machine, address).filter(|_| machine.root.has_address(address)),
+    };
+    Some((address, interface?))
 }
 
 /// Checks that the node can listen on its admin address. On DPDK, that needs a NIC that the kernel keeps.

@@ -127,6 +127,9 @@ fn local(directory: &Path, hosts: &[Host], service: &str) -> Step {
     step("Start the nodes:", [export].into_iter().chain((1..=hosts.len()).map(start)))
 }
 
+const SPARE_NICS: &str = "Remove each host's spare NIC from its network configuration, and set its interface down. If a host \
+                          has several, add --device with the PCI address of one to its command below.";
+
 fn units(setup: Setup, hosts: &[Host], dpdk: bool) -> Vec<Step> {
     let install = if setup == Setup::UnitsInPlace {
         let keys = KEY_FILES.map(|name| format!("/etc/hovercraft/{name}")).join(" ");
@@ -152,8 +155,10 @@ fn units(setup: Setup, hosts: &[Host], dpdk: bool) -> Vec<Step> {
     let (udp, tcp) = (ports(|host| host.port), ports(Host::admin_port));
     let firewall =
         step(format!("Firewalls must allow UDP to port {udp}, and TCP to port {tcp}."), []);
+    let has_spare_nics = dpdk && hosts.iter().any(|host| host.network.is_some());
+    let spare_nics = has_spare_nics.then(|| step(SPARE_NICS, []));
     let starts = (1..).zip(hosts).map(|(id, host)| start(id, host, dpdk));
-    [install, firewall].into_iter().chain(starts).collect()
+    [install, firewall].into_iter().chain(spare_nics).chain(starts).collect()
 }
 
 fn start(id: u8, host: &Host, dpdk: bool) -> Step {

@@ -246,6 +246,22 @@ fn a_nic_is_bound_for_the_user_of_the_packaged_unit() {
 }
 
 #[test]
+fn a_data_address_of_the_kernel_is_reported_before_and_after_a_nic_is_bound() {
+    let made = Made::well();
+    made.put("proc/net/fib_trie", b" |-- 10.0.0.1\n /32 host LOCAL\n");
+    let reports = |start: &str| {
+        let text = found(&made, "devices", &["--id", "1"]);
+        assert!(
+            text.starts_with(start) && text.contains("10.0.0.1, remove it from eth1"),
+            "{text}"
+        );
+    };
+    reports("Warn: the node uses 0000:01:00.0, but the kernel");
+    made.remove(NIC);
+    reports("Fail: no NIC is bound");
+}
+
+#[test]
 fn a_host_with_the_package_is_prepared_for_each_boot() {
     let made = Made::well();
     made.remove(NIC);
@@ -257,6 +273,11 @@ fn a_host_with_the_package_is_prepared_for_each_boot() {
     };
     advises("hugepages", &[], "-> hovercraft-host apply --persist --address ");
     advises("devices", &[], "-> hovercraft-host apply --persist --address ");
+    made.put("sys/devices/system/cpu/online", b"0-7");
+    advises("devices", &["--eal", "-l 4-5"], " --cores 4,5   (");
+    for refused in ["-l 0-1", "-l 7-8"] {
+        assert!(!found(&made, "devices", &["--eal", refused]).contains("--cores"), "{refused}");
+    }
     advises("hugepages", &["--eal", "--vdev net_af_packet0,iface=eth0"], "-> echo 512 ");
 
     made.put("etc/default/hovercraft-host", b"");
