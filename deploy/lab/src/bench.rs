@@ -334,7 +334,7 @@ impl<'a> Peers<'a> {
     fn new(plan: &'a Plan, system: System) -> anyhow::Result<Self> {
         let mut members = Members::start(system, plan.disks().is_some())?;
         let servers = members.identities()?;
-        let echo_at = beside::free(1)?[0].into();
+        let echo_at = beside::reserve_address().into();
         let echo = members.spawn(&mut echo(plan, echo_at)?, "echo.log")?;
         Ok(Self { plan, members, servers, echo, echo_at })
     }

@@ -6,7 +6,7 @@ mod etcd;
 mod redis;
 
 use std::fs::{self, File};
-use std::net::{SocketAddrV4, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -221,12 +221,7 @@ impl Drop for Members {
     }
 }
 
-/// Unused loopback addresses.
-pub(super) fn free(count: usize) -> anyhow::Result<Vec<SocketAddrV4>> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    let own = |listener: &TcpListener| {
-        Ok(SocketAddrV4::new([127, 0, 0, 1].into(), listener.local_addr()?.port()))
-    };
-    listeners.iter().map(own).collect()
+/// A loopback address whose port stays reserved, also while its server starts or restarts.
+pub(super) fn reserve_address() -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::LOCALHOST, testing::reserve_port())
 }

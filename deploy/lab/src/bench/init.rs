@@ -26,7 +26,7 @@ impl<'a> InitCluster<'a> {
     pub(super) fn start(plan: &'a Plan) -> anyhow::Result<Self> {
         let node_program = &plan.clusters.first().context("no node program")?.1.node_program;
         let nodes = InitNodes::start(node_program, &[])?;
-        let echo_at = beside::free(1)?[0].into();
+        let echo_at = beside::reserve_address().into();
         let echo = nodes.spawn(&mut echo(plan, echo_at)?, "echo.log")?;
         Ok(Self { plan, echo, echo_at, nodes })
     }

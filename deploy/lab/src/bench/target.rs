@@ -14,7 +14,7 @@ use lancet_rs::report::Line;
 use stdio::eprintln;
 
 use super::WARM;
-use super::beside::{Members, free};
+use super::beside::{Members, reserve_address};
 use super::cpu::{Sample, Times, family};
 use super::init_nodes::InitNodes;
 use super::quota::Quota;
@@ -61,7 +61,7 @@ pub(super) struct Measured {
 impl Target {
     /// Starts memcached with the arguments that it has in a cluster.
     pub(super) fn memcached() -> anyhow::Result<Self> {
-        let (address, [program, arguments @ ..]) = (free(1)?[0], memcached::COMMAND);
+        let (address, [program, arguments @ ..]) = (reserve_address(), memcached::COMMAND);
         let mut command = Command::new(program);
         // memcached ignores -u unless it runs as root.
         command.args(arguments).args(["-u", "root", "-l", &address.to_string()]);

@@ -4,11 +4,11 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 use std::process::Command;
 
-use super::{Members, free};
+use super::{Members, reserve_address};
 use crate::admin;
 
 pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<SocketAddrV4> {
-    let addresses = free(6)?;
+    let addresses: [_; 6] = core::array::from_fn(|_| reserve_address());
     let (peers, clients) = addresses.split_at(3);
     let all: Vec<String> =
         peers.iter().enumerate().map(|(place, peer)| format!("m{place}=http://{peer}")).collect();

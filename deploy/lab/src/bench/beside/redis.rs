@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::{Members, free};
+use super::{Members, reserve_address};
 use crate::redis::Client;
 
 /// A slower acknowledgement means that a replica is not ready yet.
@@ -16,7 +16,7 @@ pub(super) fn start(
     program: &Path,
     replicas: usize,
 ) -> anyhow::Result<SocketAddrV4> {
-    let addresses = free(1 + replicas)?;
+    let addresses = Vec::from_iter((0..=replicas).map(|_| reserve_address()));
     let leader = addresses[0];
     for own in &addresses {
         let mut command = Command::new(program);

@@ -210,7 +210,8 @@ fn node(setup: &Setup<'_>) -> anyhow::Result<Command> {
 /// Writes the key and the files of a cluster. Returns the admin address of node 1.
 fn write_cluster(setup: &Setup<'_>, mode: ModeName) -> anyhow::Result<SocketAddr> {
     let nodes = if mode == ModeName::Unreplicated { 1 } else { setup.options.nodes };
-    let (admins, [a, b, c, _]) = (beside::free(nodes.into())?, SERVER.ip().octets());
+    let admins = Vec::from_iter((0..nodes).map(|_| beside::reserve_address()));
+    let [a, b, c, _] = SERVER.ip().octets();
     let member = |(id, admin)| {
         format!("(id: {id}, data: \"{a}.{b}.{c}.{id}:{}\", admin: \"{admin}\"),", SERVER.port())
     };

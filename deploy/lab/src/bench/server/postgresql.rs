@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 
 use super::ratios::Cost;
-use crate::bench::beside::free;
+use crate::bench::beside::reserve_address;
 use crate::bench::cpu::Sample;
 use crate::bench::init_nodes::InitNodes;
 use crate::process::{Identity, Owned, spawn};
@@ -134,7 +134,7 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn start(node_program: &Path) -> anyhow::Result<Self> {
-        let (installation, plain_at) = (Installation::create()?, free(1)?[0].into());
+        let (installation, plain_at) = (Installation::create()?, reserve_address().into());
         let plain = installation.start(plain_at)?;
         output(installation.client("pgbench", plain_at).args(["--initialize", "--scale", SCALE]))?;
         drop(plain);
