@@ -171,7 +171,11 @@ fn huge_pages(
         let path = format!("{NODES}/node{node}/hugepages/hugepages-{}kB/nr_hugepages", mib << 10);
         match root.number(&path) {
             None => host.problem(format!("{path}: not found: no pages of {size} on this machine")),
-            Some(now) if now >= pages => already(format!("{path} is {now}")),
+            Some(now) if now == pages => already(format!("{path} is {now}")),
+            Some(now) if now > pages => println!(
+                "  note: {path} stays {now}, because another program may need the pages. `echo {pages} > {path}` \
+                 releases the others"
+            ),
             Some(before) => {
                 host.set_value(&path, &pages.to_string())?;
                 if host.journal.is_some() && root.number(&path) < Some(pages) {

@@ -79,6 +79,11 @@ fn check_memory(root: &Root, options: &Options) -> Result<(), String> {
             "the huge pages would take {wanted_mib} MiB, and the machine has {total_mib} MiB. Lower --hugepages-2m or \
              --hugepages-1g, which count the pages on each NUMA node"
         ));
+    } else if wanted_mib > total_mib / 2 {
+        println!(
+            "WARNING: the huge pages take {wanted_mib} of the machine's {total_mib} MiB. They hold only packet \
+             buffers, and the node's log and state need ordinary memory"
+        );
     }
     Ok(())
 }

@@ -65,8 +65,9 @@ fn check_address(root: &Root, address: IpAddr, devices: &[String]) -> Result<(),
     Ok(())
 }
 
-/// The only unused NIC, if it is down.
-pub(crate) fn only_spare(root: &Root) -> Option<Pci<'_>> {
+/// The only unused NIC, if it is down. `--address` chooses it without `--device`.
+#[must_use]
+pub fn only_spare(root: &Root) -> Option<Pci<'_>> {
     let mut spare = ethernet_nics(root).filter(|nic| obstacle(root, nic).is_none());
     spare.next().filter(|nic| spare.next().is_none() && is_down(root, nic))
 }

@@ -27,6 +27,7 @@ mod units;
 use stdio::println;
 
 use self::change::Host;
+pub use self::choose::only_spare;
 use self::journal::{DIRECTORY, Journal, STATE};
 use self::options::Mode;
 pub use self::options::Options;

@@ -270,7 +270,10 @@ fn more_huge_pages_than_memory_are_refused() {
     let tree = Tree::new("echo 'MemTotal:        4194304 kB' >proc/meminfo");
     tree.refuses("--hugepages-2m 1024", "would take 4096 MiB, and the machine has 4096 MiB");
     tree.refuses("--hugepages-1g 2 --edit-boot", "would take 6144 MiB");
-    tree.run(0, "apply --hugepages-2m 900");
+    tree.run(0, "apply --hugepages-2m 900").said("WARNING: the huge pages take 3600 of");
+    let fewer = tree.run(0, "apply --hugepages-2m 512");
+    fewer.said(&format!("`echo 512 > /{}` releases", pages(0, 2_048)));
+    assert!(!fewer.output.contains("WARNING") && tree.text(&pages(0, 2_048)) == "900");
 }
 
 #[test]
