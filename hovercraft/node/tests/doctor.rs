@@ -38,7 +38,10 @@ fn the_exit_status_tells_for_the_back_end_asked_about() {
     let (code, out, _) = doctor(&["--root", root, "--for", "dpdk"]);
     assert!(code == Some(1) && out.contains("must be fixed"), "{code:?}: {out}");
     let (code, out, _) = doctor(&["--root", root, "--for", "udp", "--cores", "0,2"]);
-    assert!(code == Some(1) && out.contains("the node needs 2, but this machine has 0,1"), "{out}");
+    assert!(
+        code == Some(1) && out.contains("the node needs core 2, but this machine has 0,1"),
+        "{out}"
+    );
     let (code, out, _) = doctor(&["--root", root, "--for", "udp", "--cores", "0,1", "--json"]);
     let json: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &json["failures"]), (Some(0), &0.into()));

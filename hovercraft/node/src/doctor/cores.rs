@@ -68,7 +68,7 @@ pub(super) fn exist(machine: &Machine) -> Verdict {
             format!("set cores: {:?} in cluster.ron, or -l before `--`", Vec::from_iter(cores))
         };
         return Verdict::fail(
-            format!("the node needs {}, but this machine has {here}", list(&missing)),
+            format!("the node needs core {}, but this machine has {here}", list(&missing)),
             format!("{advice}   (a container has only the cores of its cpuset)"),
         );
     }

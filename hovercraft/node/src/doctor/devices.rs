@@ -7,13 +7,13 @@ mod routes;
 use core::net::IpAddr;
 
 use dataplane::nic::{Access, BOND_FORM, bifurcated_driver, check_interface};
-use hovercraft_host::{Pci, USER_SPACE_DRIVERS};
+use hovercraft_host::{Pci, USER_SPACE_DRIVERS, only_spare};
 
 pub(super) use self::drivers::libraries;
 use self::ports::Choice;
 pub(super) use self::routes::routes;
 use super::memory::nodes_of_cores;
-use super::{Machine, Verdict, host, network};
+use super::{Machine, Verdict, network, preparation};
 
 const GROUPS: &str = "sys/kernel/iommu_groups";
 const NO_IOMMU: &str = "sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
@@ -86,6 +86,11 @@ fn in_use(machine: &Machine) -> Vec<Device> {
     let Some(Choice { name, members, .. }) = ports::choice(machine) else { return Vec::new() };
     let is_used = |device: &Device| device.address == name || members.contains(&device.address);
     devices(machine).into_iter().filter(is_used).collect()
+}
+
+/// Their PCI addresses.
+pub(super) fn addresses_in_use(machine: &Machine) -> Vec<String> {
+    in_use(machine).into_iter().map(|device| device.address).collect()
 }
 
 /// The first of them.
@@ -258,9 +263,9 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     let is_bound = |device: &&Device| {
         device.driver.as_deref().is_some_and(|it| USER_SPACE_DRIVERS.contains(&it))
     };
-    // A NIC that is named and can be bound is probably meant for a second node.
+    // A NIC that is named and can be bound is probably meant for a second node. The package prepares only one.
     if let Some(Device { address, .. }) = excluded.into_iter().find(is_bound)
-        && !opened.iter().any(|device| device.is_idle())
+        && (preparation::saved(machine).is_some() || !opened.iter().any(|device| device.is_idle()))
     {
         return Verdict::fail(
             format!("-a or -b excludes {address}, which is bound for DPDK. NICs: {found}"),
@@ -286,7 +291,7 @@ fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
         let found = format!("{found}. The kernel has the node's data address on {interface}");
         return Verdict::fail(found, unshare_address(address, &interface));
     }
-    if let Some(advice) = host::saved_preparation(machine) {
+    if let Some(advice) = preparation::saved(machine) {
         return Verdict::fail(found, advice);
     }
     // The packaged unit runs as this user, who must be able to open the NIC.
@@ -300,15 +305,19 @@ fn suggest(machine: &Machine, devices: &[&Device], found: String) -> Verdict {
     };
     let mut idle = devices.iter().filter(|device| device.is_idle());
     if let Some(Device { address, .. }) = idle.next() {
-        if idle.next().is_some() {
+        let is_named = machine.subject.eal.allowed.contains(address);
+        let is_unclear =
+            preparation::is_packaged(machine) && !is_named && only_spare(&machine.root).is_none();
+        if idle.next().is_some() || is_unclear {
             // One of them may be the host's own NIC, which is only down for now.
-            let command = host::preparation(machine, " --device PCI_ADDRESS")
-                .unwrap_or_else(|| once("ADDRESS"));
+            let command =
+                preparation::command(machine, &["PCI_ADDRESS"]).unwrap_or_else(|| once("ADDRESS"));
             let choice =
                 "choose a NIC that the host never uses, also not for SSH or the admin port";
             return Verdict::fail(found, format!("{choice}: {command}"));
         }
-        let advice = host::preparation(machine, "").unwrap_or_else(|| {
+        let named = is_named.then_some(address.as_str());
+        let advice = preparation::command(machine, named.as_slice()).unwrap_or_else(|| {
             format!("{}, or dpdk-devbind.py --bind=vfio-pci {address}", once(address))
         });
         return Verdict::fail(found, advice);

@@ -1,7 +1,7 @@
 //! Checks the host: clock source, capabilities, kernel version and virtualisation.
 
 use super::devices::{self, Binding};
-use super::{Machine, Verdict, cores, list};
+use super::{Machine, Verdict};
 
 const SOURCES: &str = "sys/devices/system/clocksource/clocksource0";
 const CPUS: &str = "proc/cpuinfo";
@@ -193,31 +193,4 @@ pub(super) fn key_files(machine: &Machine) -> Verdict {
             "Run doctor as the node's user. A new node does not start without this file",
         ),
     }
-}
-
-/// Whether the node is meant for the units of the package hovercraft-dpdk, which do not run virtual devices.
-fn is_packaged(machine: &Machine) -> bool {
-    !machine.subject.eal.is_virtual
-        && machine.root.has("usr/lib/systemd/system/hovercraft-host.service")
-}
-
-/// The advice for a host that `hovercraft-host.service` should have prepared. Another `apply --persist` would replace
-/// the saved options.
-pub(super) fn saved_preparation(machine: &Machine) -> Option<String> {
-    let advice = "systemctl restart hovercraft-host   (it applies the saved options; if that fails, \
-                  `journalctl -u hovercraft-host` has the remedy)";
-    (is_packaged(machine) && machine.root.has("etc/default/hovercraft-host"))
-        .then(|| advice.to_owned())
-}
-
-/// The command that prepares a host with the package hovercraft-dpdk, also for later boots. `options` are appended.
-pub(super) fn preparation(machine: &Machine, options: &str) -> Option<String> {
-    let address =
-        machine.subject.member.map_or("DATA_ADDRESS".to_owned(), |it| it.data.ip().to_string());
-    let cores = cores::isolable(machine).map(|cores| format!(" --cores {}", list(&cores)));
-    let cores = cores.unwrap_or_default();
-    let first = format!(
-        "hovercraft-host apply --persist --address {address}{cores}{options}   (`undo` reverts this)"
-    );
-    saved_preparation(machine).or(is_packaged(machine).then_some(first))
 }

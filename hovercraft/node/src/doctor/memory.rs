@@ -2,7 +2,7 @@
 
 use super::devices::{self, Binding};
 use super::host::{self, Capability};
-use super::{Machine, Verdict};
+use super::{Machine, Verdict, preparation};
 
 const PAGES: &str = "sys/kernel/mm/hugepages";
 const NODES: &str = "sys/devices/system/node";
@@ -12,8 +12,8 @@ const LIMITS: &str = "proc/self/limits";
 /// Approximate bytes that the EAL and a driver use themselves.
 const EAL_BYTES: u64 = 6 << 20;
 
-/// The pages of 2 MiB that a remedy reserves for a node.
-const USUAL_PAGES: u64 = 512;
+/// The pages of 2 MiB that `hovercraft-host` reserves by default.
+pub(super) const USUAL_PAGES: u64 = 512;
 
 /// The command that sets the number of 2 MiB pages.
 fn reserve(pages: u64) -> String {
@@ -31,6 +31,27 @@ fn needed(machine: &Machine) -> u64 {
     let pools = buffers * ((u64::from(mtu) + 64).next_multiple_of(1_024) + 320);
     let asked = machine.subject.eal.megabytes.unwrap_or(0).saturating_mul(1 << 20);
     (pools + EAL_BYTES).next_multiple_of(2 << 20).max(asked)
+}
+
+/// The pages of 2 MiB that a remedy reserves for the node.
+pub(super) fn advised_pages(machine: &Machine) -> u64 {
+    needed(machine).div_ceil(2 << 20).max(USUAL_PAGES)
+}
+
+/// The advice for a machine without huge pages.
+fn first_reservation(machine: &Machine) -> String {
+    if let Some(advice) = preparation::saved(machine) {
+        return advice;
+    }
+    let nics = devices::addresses_in_use(machine);
+    if nics.is_empty() && preparation::is_packaged(machine) && machine.subject.port.is_none() {
+        return "follow the advice for `devices` first, because hovercraft-host also reserves the pages".to_owned();
+    }
+    let nics = Vec::from_iter(nics.iter().map(String::as_str));
+    preparation::command(machine, &nics).filter(|_| !nics.is_empty()).unwrap_or_else(|| {
+        let without = "start with --no-huge, which is slower but sufficient for virtual devices";
+        format!("{}   (or {without})", reserve(advised_pages(machine)))
+    })
 }
 
 /// The supported hugepage sizes, with their directory names.
@@ -90,16 +111,10 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
     });
     let needed = needed(machine);
     match (reserved, free, without_pages) {
-        (0, ..) => {
-            let without =
-                "start with --no-huge, which is slower but sufficient for virtual devices";
-            let by_hand = format!("{}   (or {without})", reserve(USUAL_PAGES));
-            let advice = host::preparation(machine, "").unwrap_or(by_hand);
-            Verdict::fail(format!("none reserved ({found})"), advice)
-        }
+        (0, ..) => Verdict::fail(format!("none reserved ({found})"), first_reservation(machine)),
         _ if reserved < needed => Verdict::fail(
             format!("less than the {} MiB that the node needs ({found})", needed >> 20),
-            reserve(USUAL_PAGES),
+            reserve(advised_pages(machine)),
         ),
         _ if free < needed => Verdict::warn(
             format!("most or all are in use ({found})"),
@@ -109,7 +124,7 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
                 reserve(
                     count(&format!("{PAGES}/hugepages-2048kB"), "nr")
                         .unwrap_or(0)
-                        .saturating_add(USUAL_PAGES)
+                        .saturating_add(advised_pages(machine))
                 )
             ),
         ),

@@ -25,6 +25,7 @@ mod eal;
 mod host;
 mod memory;
 mod network;
+mod preparation;
 mod rdma;
 mod report;
 #[cfg(test)]

@@ -261,31 +261,74 @@ fn a_data_address_of_the_kernel_is_reported_before_and_after_a_nic_is_bound() {
     reports("Fail: no NIC is bound");
 }
 
+/// A host with the package, without huge pages. Its second NIC is down, and has the kernel's driver.
+fn unprepared() -> Made {
+    let made = Made::well();
+    add_spare_nic(&made, "0000:01:00.0", "eth2");
+    made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"0");
+    made.put("sys/devices/system/cpu/online", b"0-7");
+    made.put("usr/lib/systemd/system/hovercraft-host.service", b"");
+    made
+}
+
+fn add_spare_nic(made: &Made, address: &str, interface: &str) {
+    let device = format!("sys/bus/pci/devices/{address}");
+    made.put(&format!("{device}/class"), b"0x020000");
+    made.put(&format!("{device}/net/{interface}"), b"");
+    made.link(&format!("{device}/driver"), "../ixgbe");
+    made.put(&format!("sys/class/net/{interface}/flags"), b"0x1002");
+}
+
+#[track_caller]
+fn advises(made: &Made, check: &str, eal: &str, advice: &str) {
+    let text = found(made, check, &["--id", "1", "--eal", eal]);
+    assert!(text.contains(advice), "{text}");
+}
+
 #[test]
 fn a_host_with_the_package_is_prepared_for_each_boot() {
-    let made = Made::well();
-    made.remove(NIC);
-    made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"0");
-    made.put("usr/lib/systemd/system/hovercraft-host.service", b"");
-    let advises = |check, arguments: &[&str], advice: &str| {
-        let text = found(&made, check, arguments);
-        assert!(text.contains(advice), "{text}");
-    };
-    advises("hugepages", &[], "-> hovercraft-host apply --persist --address ");
-    advises("devices", &[], "-> hovercraft-host apply --persist --address ");
-    made.put("sys/devices/system/cpu/online", b"0-7");
-    advises("devices", &["--eal", "-l 4-5"], " --cores 4,5   (");
+    let (made, apply) = (unprepared(), "-> hovercraft-host apply --persist --address 10.0.0.1");
+    advises(&made, "hugepages", "", "-> follow the advice for `devices` first");
+    advises(&made, "hugepages", "--vdev net_af_packet0,iface=eth0", "-> echo 512 ");
+    advises(&made, "devices", "-l 4-5", &format!("{apply} --cores 4,5   ("));
     for refused in ["-l 0-1", "-l 7-8"] {
-        assert!(!found(&made, "devices", &["--eal", refused]).contains("--cores"), "{refused}");
+        advises(&made, "devices", refused, &format!("{apply}   ("));
     }
-    advises("hugepages", &["--eal", "--vdev net_af_packet0,iface=eth0"], "-> echo 512 ");
+    made.link(NIC, "../vfio-pci");
+    advises(&made, "hugepages", "-l 4", &format!("{apply} --cores 4 --device 0000:01:00.0   ("));
+}
 
+#[test]
+fn the_advice_names_the_nic_unless_hovercraft_host_can_choose_it() {
+    let made = unprepared();
+    add_spare_nic(&made, "0000:04:00.0", "eth3");
+    advises(&made, "devices", "", "--device PCI_ADDRESS");
+    advises(&made, "devices", "-a 04:00.0", "--device 0000:04:00.0   (");
+    // It is up without a route, so it may be the spare one.
+    made.put("sys/class/net/eth3/flags", b"0x1003");
+    advises(&made, "devices", "", "--device PCI_ADDRESS");
+}
+
+#[test]
+fn the_advice_reserves_the_memory_that_the_eal_asks_for() {
+    let made = unprepared();
+    advises(&made, "devices", "-m 2048", " --hugepages-2m 1024 ");
+    made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"512");
+    advises(&made, "hugepages", "-m 2048", "-> echo 1024 ");
+}
+
+#[test]
+fn saved_options_are_applied_again_and_not_replaced() {
+    let (made, restart) = (unprepared(), "-> systemctl restart hovercraft-host ");
     made.put("etc/default/hovercraft-host", b"");
-    advises("hugepages", &[], "-> systemctl restart hovercraft-host ");
-    advises("devices", &[], "-> systemctl restart hovercraft-host ");
+    advises(&made, "hugepages", "", restart);
+    advises(&made, "devices", "", restart);
     // The network configuration has taken the NIC at boot.
-    made.put("sys/bus/pci/devices/0000:01:00.0/net/eth2", b"");
     made.put("sys/class/net/eth2/flags", b"0x1003");
-    advises("devices", &[], "eth2 in use");
-    advises("devices", &[], "-> systemctl restart hovercraft-host ");
+    advises(&made, "devices", "", "eth2 in use");
+    advises(&made, "devices", "", restart);
+
+    made.link(NIC, "../vfio-pci");
+    add_spare_nic(&made, "0000:04:00.0", "eth3");
+    advises(&made, "devices", "-a 04:00.0", "-> replace those EAL arguments with -a 0000:01:00.0");
 }

@@ -238,7 +238,12 @@ fn cores() {
         reports_with(name, without, &[], State::NotApplicable, "--cores");
     }
     let online = |text| Put("sys/devices/system/cpu/online", text);
-    reports("cores", &[online("0-2")], State::Fail, "the node needs 3, but this machine has 0,1,2");
+    reports(
+        "cores",
+        &[online("0-2")],
+        State::Fail,
+        "the node needs core 3, but this machine has 0,1,2",
+    );
     reports("cores", &[online("")], State::NotApplicable, "cpu/online");
     let isolated = |text| Put("sys/devices/system/cpu/isolated", text);
     reports("isolation", &[isolated("3")], State::Warn, "2,3: not in isolcpus: other tasks");
