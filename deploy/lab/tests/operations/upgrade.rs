@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use super::*;
 
+/// The first protocol level whose nodes can take part in `keys rotate`.
+const STORES_KEYS_FROM: u64 = 8;
+
 fn kvctl(cluster: &TestCluster, release: &Path, line: &str) -> Output {
     run(&mut cluster
         .command(release.join("kvctl"), &format!("--config cluster.ron --timeout 20 {line}")))
@@ -46,9 +49,14 @@ fn roll(cluster: &TestCluster, earlier: &Path, new: &Path) {
     }
     replace(cluster, 2, new);
     let health = replace(cluster, 1, earlier);
-    cluster.ctl("keys rotate").exits(1).warns("earlier release").warns("Nothing was changed");
     let statuses = cluster.ctl("status --json").json();
     let protocol = |at: usize| statuses[at]["protocol"].as_u64().unwrap();
+    let stores_keys = protocol(0) >= STORES_KEYS_FROM;
+    if stores_keys {
+        rotate_key(cluster);
+    } else {
+        cluster.ctl("keys rotate").exits(1).warns("earlier release").warns("Nothing was changed");
+    }
     if protocol(0) != protocol(1) {
         health.prints("nodes 1, 3 to go");
     }
@@ -58,7 +66,9 @@ fn roll(cluster: &TestCluster, earlier: &Path, new: &Path) {
     replace(cluster, 1, new);
     let health = replace(cluster, 3, new);
     if has_new_rules {
-        cluster.ctl("keys rotate").exits(1).warns("Run `hovercraft-ctl upgrade` first");
+        if !stores_keys {
+            cluster.ctl("keys rotate").exits(1).warns("Run `hovercraft-ctl upgrade` first");
+        }
         health.prints("hovercraft-ctl upgrade");
         activate_rules(cluster, earlier, new);
     }
@@ -91,9 +101,7 @@ fn activate_rules(cluster: &TestCluster, earlier: &Path, new: &Path) {
     start(cluster, 3, new);
 }
 
-/// Replaces the key that the earlier release has bootstrapped the cluster with.
 fn rotate_key(cluster: &TestCluster) {
-    cluster.ctl("upgrade").succeeds();
     cluster.ctl("--timeout 20s keys rotate").succeeds().prints("starting a new rotation");
     healthy(cluster);
 }
@@ -121,6 +129,7 @@ fn under_load() {
                 || by_new += add(new, "new"),
                 || {
                     roll(cluster, earlier, new);
+                    cluster.ctl("upgrade").succeeds();
                     rotate_key(cluster);
                 },
             );

@@ -14,6 +14,9 @@ use super::*;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/upgrade/samples");
 
+/// The first version of the service `server` that runs images.
+const IMAGES_FROM: u64 = 4;
+
 /// Nodes, clients and observers of both releases serve in one cluster.
 fn roll(site: &mut Site, earlier: &Path, new: &Path) {
     site.start_cluster(earlier, "--config outdated.ron");
@@ -83,7 +86,10 @@ fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
     site.ctl("server image --output server.image --program memcached").succeeds();
     // Release 0.2.0 does not know which files its server has written.
     let restart = "server restart --image server.image --discard /";
-    site.ctl(restart).exits(1).warns("hovercraft-ctl upgrade");
+    let service: Value = serde_json::from_str(&site.cluster.get(1, "/service")).unwrap();
+    if service["version"].as_u64().unwrap() < IMAGES_FROM {
+        site.ctl(restart).exits(1).warns("hovercraft-ctl upgrade");
+    }
     site.ctl("upgrade").succeeds();
     site.check();
     site.ctl(restart).succeeds();
