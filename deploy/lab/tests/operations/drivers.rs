@@ -161,7 +161,7 @@ fn wrong_arguments() {
     host.configure("10.77.0.2", "");
     host.links(NODE, "address add 10.77.0.2/24 dev eth1");
     host.refuses("", ETH0, "cannot use this address: this machine's kernel has it on eth1");
-    host.doctor(ETH0).succeeds().says("remove 10.77.0.2 from eth1");
+    host.doctor(ETH0).succeeds().says("does not need 10.77.0.2, remove it from eth1");
 }
 
 #[test]
