@@ -43,16 +43,13 @@ pub(crate) fn cluster(
     settings: File,
 ) -> Result<Cluster, ConfigError> {
     let check = Check { file, positions };
+    let omissions = check.omissions(&settings)?;
     let File { name, key_file, groups, fabric, .. } = settings;
     check.label("name", &name)?;
     let mut warnings = Vec::new();
-    match key_file.as_deref() {
-        None => warnings.push(Warning::NoKey),
-        Some("") => {
-            let remedy = "specify a file, or omit the field to run without authentication";
-            return Err(check.error("key_file", Problem::Missing { remedy }));
-        }
-        Some(_) => {}
+    if key_file.as_deref() == Some("") {
+        let remedy = "specify a file, or replace the field with `authentication: off`";
+        return Err(check.error("key_file", Problem::Missing { remedy }));
     }
     if groups.is_empty() {
         let remedy = "add at least one group with its members";
@@ -88,6 +85,7 @@ pub(crate) fn cluster(
         fabric,
         names,
         warnings,
+        omissions,
     };
     let key_path = cluster.key_path();
     for server in cluster.groups.iter_mut().filter_map(|group| group.server.as_mut()) {

@@ -107,7 +107,7 @@ impl Check<'_> {
             return Err(refused("clients", "mode unreplicated".to_owned(), remedy));
         }
         if written == ClientsSettings::default() {
-            let remedy = "add a key or an address, or omit `clients` to admit all clients";
+            let remedy = "add a key or an address, or replace `clients` with `authentication: off`";
             return Err(self.error("clients.keys", Problem::Missing { remedy }));
         }
         let lists = [

@@ -15,6 +15,7 @@ use crate::bounds::Check;
 use crate::check;
 use crate::clients::Clients;
 use crate::error::{ConfigError, Problem, Warning};
+use crate::explicit::Omissions;
 use crate::fabric::Fabric;
 use crate::family::Family;
 use crate::file::File;
@@ -53,6 +54,7 @@ pub struct Cluster {
     pub names: Vec<Named>,
     /// Warnings for the operator.
     pub warnings: Vec<Warning>,
+    pub(crate) omissions: Omissions,
 }
 
 /// One replicated group. All fields except [`Group::node`] must be equal on all its nodes.
@@ -321,7 +323,8 @@ impl Cluster {
             let mut settings = ron_options()
                 .from_str::<File>(text)
                 .map_err(|error| mistakes::unreadable(path, text, &positions, error))?;
-            let (clients, encryption) = (settings.clients.take(), settings.encryption.take());
+            let clients = settings.clients.clone();
+            let encryption = settings.encryption.clone();
             let admin_tls = settings.admin_tls.take();
             let check = Check { file: path, positions: &positions };
             check.member_gateways(&settings)?;

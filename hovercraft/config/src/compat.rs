@@ -20,7 +20,9 @@ use crate::settings::{
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
     pub name: String,
+    pub authentication: Option<Name>,
     pub key_file: Option<String>,
+    pub encryption: Option<Name>,
     pub groups: Vec<GroupSettings>,
     pub fabric: Option<FabricSettings>,
 }
@@ -44,6 +46,7 @@ pub struct GroupSettings {
     pub timing: TimingSettings,
     pub durability: Name,
     pub data_dir: Option<String>,
+    pub allow_tmpfs: bool,
     pub snapshot_after: Size,
     pub resources: ResourceSettings,
     pub threads: Name,
@@ -118,10 +121,11 @@ macro_rules! converts {
     };
 }
 
-converts!(Settings, File: name key_file fabric, list groups by name);
+converts!(Settings, File: name authentication key_file encryption fabric, list groups by name);
 converts!(
     GroupSettings, GroupFile: name mode multicast fan_out mtu switches middlebox service replier bound limits timing
-    durability data_dir snapshot_after resources threads idle cores audit kernel_quorum fast_ack trace stop_wait,
+    durability data_dir allow_tmpfs snapshot_after resources threads idle cores audit kernel_quorum fast_ack trace
+    stop_wait,
     list members by id, part dpdk
 );
 converts!(

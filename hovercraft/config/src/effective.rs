@@ -11,18 +11,18 @@ use crate::redis::RedisFile;
 use crate::settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,
 };
-use crate::{Encryption, keywords, names};
+use crate::{keywords, names};
 
 impl From<&Cluster> for File {
     fn from(cluster: &Cluster) -> Self {
         let mut file = Self {
             name: cluster.name.clone(),
+            authentication: cluster.clients.is_none().then(|| "off".into()),
             key_file: cluster.key_file.clone(),
             groups: cluster.groups.iter().map(GroupFile::from).collect(),
             fabric: cluster.fabric.as_ref().map(FabricSettings::from),
             clients: cluster.clients.as_ref().map(|clients| clients.written.clone()),
-            encryption: (cluster.encryption != Encryption::Off)
-                .then(|| ENCRYPTIONS.name(cluster.encryption)),
+            encryption: cluster.key_file.is_some().then(|| ENCRYPTIONS.name(cluster.encryption)),
             admin_tls: cluster.admin_tls.clone(),
         };
         names::write(&cluster.names, &mut file);
@@ -94,7 +94,8 @@ impl From<&Group> for GroupFile {
             },
             settings: group.settings.clone().filter(|_| group.server.is_none()),
             server: group.server.as_ref().map(Into::into),
-            require_data_dir: storage.require_data_dir.then_some(true),
+            allow_tmpfs: storage.allow_tmpfs,
+            require_data_dir: None,
             xdp: (!nic.zero_copy).then_some(XdpFile { zero_copy: Some(false) }),
             redis: group.redis_program.clone().map(|it| RedisFile { program: Some(it) }),
             audit: *audit,

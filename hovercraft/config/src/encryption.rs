@@ -74,11 +74,11 @@ mod tests {
     }
 
     #[test]
-    fn the_setting_is_printed_only_if_it_is_on_and_reads_back() {
+    fn the_setting_is_printed_and_reads_back() {
         for &(word, encryption) in ENCRYPTIONS.keywords {
             let cluster = read(&format!("{KEYS}, encryption: {word}"), "raft").unwrap();
             assert_eq!(cluster.encryption, encryption);
-            assert_eq!(cluster.to_ron().contains("encryption"), encryption != Encryption::Off);
+            assert!(cluster.to_ron().contains(&format!("encryption: {word}")));
             assert_eq!(Cluster::from_str_at(&cluster.file, &cluster.to_ron()).unwrap(), cluster);
         }
         assert_eq!(read(KEYS, "raft").unwrap().encryption, Encryption::Off);

@@ -192,12 +192,6 @@ pub enum Bound {
 /// A valid setting that the operator should know about.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Warning {
-    /// No key file is configured.
-    #[error(
-        "no key_file: messages between nodes are not authenticated, so any host that reaches their ports can disrupt \
-         the cluster (HC13)"
-    )]
-    NoKey,
     /// Other users can read the key file.
     #[error("{}: mode {mode:03o} lets others read the cluster key; run `chmod 600` on it", path.display())]
     KeyReadable {

@@ -24,6 +24,9 @@ use crate::settings::{
 pub(crate) struct File {
     /// The cluster's name.
     pub(crate) name: String,
+    /// `off` lets a node run without `key_file` or `clients`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) authentication: Option<Name>,
     /// The file with the cluster key as 64 hex digits, relative to this file. With `None`, messages are not
     /// authenticated (HC13).
     pub(crate) key_file: Option<String>,
@@ -77,6 +80,9 @@ pub(crate) struct GroupFile {
     pub(crate) durability: Name,
     /// The data directory for `durability: disk`, relative to this file. `{id}` expands to the node ID.
     pub(crate) data_dir: Option<String>,
+    /// Whether a new data directory may be on tmpfs or ramfs.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) allow_tmpfs: bool,
     /// A node takes a snapshot when its log on disk exceeds this size, or the size of the last snapshot if that is
     /// larger.
     pub(crate) snapshot_after: Size,
@@ -105,7 +111,8 @@ pub(crate) struct GroupFile {
     pub(crate) stop_wait: Span,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) settings: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Read only so that a node can say that it is gone.
+    #[serde(skip_serializing)]
     pub(crate) require_data_dir: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) xdp: Option<XdpFile>,
@@ -181,6 +188,7 @@ impl Default for File {
     fn default() -> Self {
         Self {
             name: "hovercraft".to_owned(),
+            authentication: None,
             key_file: None,
             groups: Vec::new(),
             fabric: None,
@@ -209,6 +217,7 @@ impl Default for GroupFile {
             timing: TimingSettings::default(),
             durability: "memory".into(),
             data_dir: None,
+            allow_tmpfs: false,
             snapshot_after: Size(64 << 20),
             resources: ResourceSettings::default(),
             threads: "auto".into(),

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Invariants:
-//! 1. Every field is required or has its default in one `Default` impl. Unknown fields are errors.
+//! 1. Every field is required or has its default in one `Default` impl. Unknown fields are errors. A node takes no
+//!    default for authentication, encryption and durability ([`Cluster::check_explicit`]).
 //! 2. An error names the file, line, column, field, value, valid range and remedy.
 //! 3. Printing a cluster and reading it again gives the same cluster ([`Cluster::to_ron`]).
 //! 4. [`Group`] holds the settings that must be equal on all nodes. [`NodeConfig`] holds those that may differ.
@@ -27,6 +28,7 @@ mod core_dumps;
 mod effective;
 mod encryption;
 mod error;
+mod explicit;
 mod fabric;
 mod family;
 mod fan_out;

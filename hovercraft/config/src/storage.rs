@@ -25,8 +25,8 @@ pub struct Storage {
     pub data_dir: Option<String>,
     /// The log size in bytes that triggers a snapshot. The size of the last snapshot applies if it is larger.
     pub snapshot_after: u64,
-    /// The node refuses to start when its directory does not exist, instead of creating it.
-    pub require_data_dir: bool,
+    /// Whether a new data directory may be on a file system in memory, which a restart of the host empties.
+    pub allow_tmpfs: bool,
 }
 
 impl Cluster {
@@ -85,13 +85,6 @@ impl Check<'_> {
         }
         let snapshot_after = self.bytes(&after, settings.snapshot_after, SNAPSHOT_AFTER, PLAIN)?;
         let data_dir = settings.data_dir.clone().filter(|_| durability == Durability::Disk);
-        Ok((
-            durability,
-            Storage {
-                data_dir,
-                snapshot_after,
-                require_data_dir: settings.require_data_dir.unwrap_or(false),
-            },
-        ))
+        Ok((durability, Storage { data_dir, snapshot_after, allow_tmpfs: settings.allow_tmpfs }))
     }
 }

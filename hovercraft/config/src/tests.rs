@@ -213,7 +213,7 @@ fn the_shipped_files_are_valid() {
     let mut files = 0;
     for entry in std::fs::read_dir(directory).unwrap() {
         let cluster = Cluster::load(&entry.unwrap().path()).unwrap();
-        assert_eq!(cluster.warnings, [Warning::NoKey]);
+        assert_eq!(cluster.warnings, []);
         files += 1;
     }
     assert!(files > 0);

@@ -61,7 +61,7 @@ fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String
     let (mut file, nic) = (settings.over(File::default()), Nic::default());
     let group = &mut file.groups[0];
     (group.dpdk.transmit_queues, group.dpdk.offloads) = (transmit_queues, Some(nic.offloads));
-    (group.settings, group.require_data_dir) = (Some(String::new()), Some(false));
+    group.settings = Some(String::new());
     group.dpdk.prefix = Some(Subnets::PREFIX.into());
     // These have no default either.
     let prefix = transmit_queues.and(group.dpdk.prefix);
@@ -102,6 +102,12 @@ fn server_fields() -> impl Iterator<Item = Field> {
     });
     let printed = fields(&file.to_ron()).into_iter();
     printed.filter(|field| field.path.starts_with("groups.server.")).chain(unset)
+}
+
+/// Its default is not printed.
+fn allow_tmpfs() -> Field {
+    let value = GroupSettings::default().allow_tmpfs.to_string();
+    Field { path: "groups.allow_tmpfs".to_owned(), value, line: 0 }
 }
 
 /// The tightest bound on the side of `value`.
@@ -146,6 +152,7 @@ fn columns() -> BTreeMap<String, String> {
     let defaults: BTreeMap<String, String> = fields(&with_newer_fields(defaults, None))
         .into_iter()
         .chain(server_fields())
+        .chain([allow_tmpfs()])
         .map(|field| (field.path, field.value))
         .collect();
     let column = |field: Field| {
@@ -168,6 +175,7 @@ fn columns() -> BTreeMap<String, String> {
         };
         let default = match defaults.get(&field.path).map_or("", String::as_str) {
             "\"\"" | "0" if field.path.contains("members") => "required".to_owned(),
+            _ if field.path == "groups.durability" => "required".to_owned(),
             "None" | "" | "[]" => "none".to_owned(),
             value => format!("`{value}`"),
         };
@@ -177,7 +185,7 @@ fn columns() -> BTreeMap<String, String> {
     };
     let redis =
         Field { path: "groups.redis.program".to_owned(), value: "None".to_owned(), line: 0 };
-    let optional = server_fields().chain(address_fields()).chain([redis]);
+    let optional = server_fields().chain(address_fields()).chain([redis, allow_tmpfs()]);
     fields(&text).into_iter().chain(optional).map(column).collect()
 }
 

@@ -123,6 +123,7 @@ fn group(place: u8) -> impl Strategy<Value = GroupSettings> {
                     receive_descriptors: 1 << (6 + place),
                     ..DpdkSettings::default()
                 },
+                allow_tmpfs: audit,
                 audit,
                 trace: TraceSettings { events: if audit { 0 } else { 1 << 20 } },
                 stop_wait: ms(ttl),
@@ -136,7 +137,9 @@ proptest! {
     fn a_printed_cluster_reads_back(first in group(0), second in group(1), key in any::<bool>()) {
         let settings = Settings {
             name: "any".to_owned(),
+            authentication: Some("off".into()),
             key_file: key.then(|| "a \"key\".hex".to_owned()),
+            encryption: key.then(|| "off".into()),
             groups: vec![first, second],
             fabric: None,
         };

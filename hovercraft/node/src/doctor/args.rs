@@ -144,6 +144,7 @@ fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
     subject.port.clone_from(&args.port);
     if let Some(file) = file(args)? {
         let cluster = Cluster::load(&file)?;
+        subject.omissions = Some(cluster.check_explicit().map_err(|error| error.to_string()));
         let has_files = cluster.key_path().is_some() || cluster.certificate_files("").is_some();
         let id = args.id.filter(|_| has_files);
         subject.key_files = id.map(|id| hovercraft_engine::program::check_key_files(&cluster, id));

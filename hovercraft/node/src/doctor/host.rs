@@ -183,6 +183,15 @@ pub(super) fn virtualisation(machine: &Machine) -> Verdict {
     Verdict::ok("none")
 }
 
+/// The settings without which a node refuses its cluster.ron.
+pub(super) fn settings(machine: &Machine) -> Verdict {
+    match &machine.subject.omissions {
+        None => Verdict::not_applicable("no cluster.ron"),
+        Some(Ok(())) => Verdict::ok("authentication, encryption and durability are stated"),
+        Some(Err(why)) => Verdict::fail(why, "Edit cluster.ron, because a node refuses it"),
+    }
+}
+
 /// The files that a node reads when it starts.
 pub(super) fn key_files(machine: &Machine) -> Verdict {
     match &machine.subject.key_files {

@@ -131,6 +131,8 @@ struct Subject {
     port: Option<String>,
     /// Its argument of `--rdma`.
     rdma_device: String,
+    /// The settings that its cluster.ron must state and does not, if there is such a file.
+    omissions: Option<Result<(), String>>,
     /// The result of reading its key files and its certificate, if it has any.
     key_files: Option<Result<(), String>>,
 }
@@ -153,7 +155,7 @@ const fn check(name: &'static str, concerns: Concerns, run: fn(&Machine) -> Verd
 }
 
 /// In the order in which an operator sets a machine up.
-const CHECKS: [Check; 35] = [
+const CHECKS: [Check; 36] = [
     check("virtualisation", Concerns::All, host::virtualisation),
     check("clock", Concerns::All, host::clock),
     check("capabilities", Concerns::Dpdk, host::capabilities),
@@ -184,6 +186,7 @@ const CHECKS: [Check; 35] = [
     check("MTU", Concerns::All, network::mtu),
     check("rings", Concerns::Xdp, network::rings),
     check("socket buffers", Concerns::Udp, network::buffers),
+    check("settings", Concerns::All, host::settings),
     check("key files", Concerns::All, host::key_files),
     check("RDMA device", Concerns::Rdma, rdma::device),
     check("RDMA port", Concerns::Rdma, rdma::port),

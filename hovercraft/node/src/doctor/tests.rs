@@ -77,7 +77,7 @@ const LINKS: &[(&str, &str)] = &[
     ("sys/bus/pci/devices/0000:01:00.0/iommu_group", "../../../../kernel/iommu_groups/7"),
 ];
 
-const CLUSTER: &str = "(groups: [(mode: hovercraft, multicast: \"239.255.71.7:8100\", idle: spin, cores: [2, 3], members: [
+const CLUSTER: &str = "(authentication: off, groups: [(durability: memory, mode: hovercraft, multicast: \"239.255.71.7:8100\", idle: spin, cores: [2, 3], members: [
     (id: 1, data: \"10.0.0.1:8100\", admin: \"10.0.0.1:9100\"),
     (id: 2, data: \"10.0.0.2:8100\", admin: \"10.0.0.2:9100\"),
     (id: 3, data: \"10.0.0.3:8100\", admin: \"10.0.0.3:9100\"),
@@ -147,7 +147,8 @@ impl Made {
 fn nothing_is_said_of_a_machine_where_all_is_well() {
     let made = Made::well();
     made.put("cluster.key", &[b'1'; 64]);
-    let cluster = CLUSTER.replacen("(groups", "(key_file: \"cluster.key\", groups", 1);
+    let cluster =
+        CLUSTER.replacen("groups", "key_file: \"cluster.key\", encryption: off, groups", 1);
     for finding in examine(&made.asked(&cluster, &["--id", "1"]).machine, None) {
         assert_eq!((finding.state, &finding.advice), (State::Ok, &None), "{finding:?}");
     }
@@ -162,9 +163,15 @@ fn a_missing_key_or_certificate_is_a_failure() {
         (r#"key_file: "k", clients: (keys: [(name: "a", may: read, file: "a.key")])"#, "a.key"),
         (r#"admin_tls: (cert_file: "{id}.pem", key_file: "{id}.pem")"#, "1.pem"),
     ] {
-        let finding = made.find("key files", "(groups", &format!("({fields}, groups"));
+        let finding = made.find("key files", "authentication: off", fields);
         assert!(finding.state == State::Fail && finding.found.contains(file), "{finding:?}");
     }
+}
+
+#[test]
+fn a_file_that_a_node_refuses_is_a_failure() {
+    let finding = Made::well().find("settings", "authentication: off,", "");
+    assert!(finding.state == State::Fail && finding.found.contains("key_file"), "{finding:?}");
 }
 
 #[test]

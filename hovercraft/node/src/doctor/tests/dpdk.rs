@@ -172,9 +172,12 @@ fn a_peer_or_a_listed_client_needs_a_route() {
     );
     let routed = routes(r#"10.0.0.1:8100""#, r#"10.0.1.1:8100", dpdk: (gateway: "10.0.1.9")"#);
     assert_eq!(routed, "Ok: 10.0.1.1/24 (default), gateway 10.0.1.9 (configured) -> ");
-    let listed =
-        r#"(key_file: "k", clients: (addresses: [(from: "10.0.0.0/20", may: read)]), groups"#;
-    says(&routes("(groups", listed), "Warn: no route to clients in 10.0.0.0/20:", setting);
+    let listed = r#"key_file: "k", clients: (addresses: [(from: "10.0.0.0/20", may: read)])"#;
+    says(
+        &routes("authentication: off", listed),
+        "Warn: no route to clients in 10.0.0.0/20:",
+        setting,
+    );
 }
 
 #[test]
