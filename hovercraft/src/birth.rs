@@ -22,6 +22,7 @@
 //! - B5. The members of a bootstrap start from the same state. Each report carries the state's hash, and a different
 //!   hash is no agreement. The hash is part of the cluster ID. It changes only when a node gives up renumbering, so
 //!   like the list it never returns to an earlier value.
+//! - B6. A node that awaits permission reports only itself, so no cluster bootstraps with it. It can still adopt one.
 //!
 //! B2 to B4 make bootstraps mutually exclusive. Suppose that incarnation a bootstraps with list A, incarnation b with
 //! list B, b is in A, and a is in B. Then b reported A before it adopted B, so no entry of A is newer than that of B.
@@ -143,6 +144,8 @@ pub struct Birth {
     origin: u64,
     /// A member with a different initial state, and that state's hash.
     other_origin: Option<(NodeId, u64)>,
+    /// B6.
+    is_permitted: bool,
     random: u64,
     older_lives: u64,
     outputs: VecDeque<Output>,
@@ -188,6 +191,7 @@ impl Birth {
             quiet_since: now,
             origin: 0,
             other_origin: None,
+            is_permitted: true,
             random: settings.seed,
             older_lives: 0,
             outputs: VecDeque::new(),
@@ -199,6 +203,11 @@ impl Birth {
     pub fn begin_with(&mut self, origin: u64) {
         (self.origin, self.other_origin) = (origin, None);
         self.agreed.fill(None);
+    }
+
+    /// Sets whether this node takes part in a bootstrap (B6). It does by default.
+    pub fn permit(&mut self, is_permitted: bool) {
+        self.is_permitted = is_permitted;
     }
 
     /// Records that an earlier run of this incarnation belonged to a cluster (HC11d). Call it before any other method.
@@ -246,8 +255,8 @@ impl Birth {
     /// Replies to a query. A silent node reports only itself, so that no node bootstraps with it.
     pub fn on_question(&mut self, from: NodeId, nonce: u64) {
         let lives = match self.standing {
-            Standing::Asking => self.list,
-            Standing::Silent { .. } => self.list.only(self.settings.me),
+            Standing::Asking if self.is_permitted => self.list,
+            Standing::Asking | Standing::Silent { .. } => self.list.only(self.settings.me),
             Standing::Member { .. } => return,
         };
         self.outputs.push_back(Output::Report { to: from, nonce, lives });
@@ -378,11 +387,13 @@ impl Birth {
         now.saturating_sub(self.quiet_since) >= self.wait()
     }
 
-    /// Whether every other member reported our list in answer to a question that is fresh at `now`, and all may vote.
+    /// Whether all members may vote and agree to a bootstrap. Another member agrees by reporting our list in answer to a
+    /// question that is fresh at `now`.
     fn is_unanimous(&self, now: Instant) -> bool {
         let limit = self.settings.election_timeout_max;
         let may_vote = self.list.iter().count() <= usize::from(VOTERS_MAX);
         may_vote
+            && self.is_permitted
             && self.list.iter().zip(self.agreed).all(|(member, agreed)| {
                 member.id == self.settings.me.id
                     || agreed.is_some_and(|asked_at| now.saturating_sub(asked_at) <= limit)

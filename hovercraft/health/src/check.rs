@@ -104,8 +104,9 @@ checks! {
         }
         Born = "born" {
             cause: "The node has not [bootstrapped](membership.md#bootstrapping-a-cluster) or joined a cluster yet.",
-            remedy: "Start all members in the file. Give them the same mode, and the same `--restore` file or none. If \
-                the cluster already runs, [add the node](../operations/operating.md#adding-and-removing-nodes).",
+            remedy: "If the nodes had data on disk, mount their volumes. For a new cluster, start all members in the \
+                file, and on disk run `hovercraft-ctl bootstrap`. Give them the same mode, and the same `--restore` file \
+                or none. If the cluster already runs, [add the node](../operations/operating.md#adding-and-removing-nodes).",
         }
         Member = "member" {
             cause: "The node is not a voter. It restarted and is catching up, or it was removed.",

@@ -349,7 +349,8 @@ impl fmt::Display for Fault {
                 entry.map_or(Ok(()), |index| write!(f, ": executing entry {index}"))
             }
             Self::NotJoined => f.write_str(
-                "this node has not joined a cluster yet. It is waiting for the other members, or for a majority of them",
+                "this node has not joined a cluster yet. It is waiting for the other members, or on disk for \
+                 `hovercraft-ctl bootstrap`",
             ),
             Self::NotReadmitted => f.write_str(
                 "this node restarted and is not yet a member of the running cluster. The leader readmits it after its \

@@ -44,8 +44,7 @@ fn the_last_backup_outlives_a_cluster_that_was_born_empty() {
     assert_eq!(names(&cluster).len(), 2);
     assert_eq!(read(kept), bytes);
 
-    cluster
-        .ctl_until("health", |it| it.is_success() && it.stdout.contains("was bootstrapped EMPTY"));
+    cluster.ctl_until("health", |it| it.is_success() && it.stdout.contains("started empty"));
     let health = cluster.ctl("health --json").succeeds().json();
     assert!(health["healthy"] == true && health["notes"].as_array().unwrap().len() == 1);
 }

@@ -232,7 +232,7 @@ fn an_outdated_backup_does_not_keep_a_node_from_rejoining() {
 fn hc30_a_client_without_a_key_sends_clear_text_only_on_request() {
     let cluster = &nodes(1).encryption(Encryption::Preferred).start();
     for clients in ["", r#"clients: (addresses: [(from: "127.0.0.0/8", may: write)]),"#] {
-        let file = cluster.variant("client.ron", &[("groups:", &format!("{clients} groups:"))]);
+        let file = cluster.variant("client.ron", &[("authentication: off,", clients)]);
         let builder = Client::builder(&Cluster::load(&file).unwrap())
             .connect_timeout(PATIENCE)
             .request_timeout(PATIENCE);

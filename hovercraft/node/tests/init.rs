@@ -18,16 +18,17 @@ fn the_printed_commands_start_an_encrypted_cluster() {
         let commands = steps[step]["commands"].as_array().unwrap().iter();
         Vec::from_iter(commands.map(|command| command.as_str().unwrap()))
     };
-    let (start, try_it) = (commands(0), commands(1));
+    let [start, bootstrap, try_it] = [0, 1, 2].map(commands);
     let shell = |line: &str| {
         let mut shell = site.command("sh", "-c");
         shell.arg(format!("{}; exec {}", start[0], line.trim_end_matches('&')));
         shell
     };
     let _nodes = Vec::from_iter(start[1..].iter().map(|line| Process::spawn(&mut shell(line))));
+    run(&mut shell(bootstrap[0])).succeeds().prints("bootstrapped a new cluster");
     // A loaded machine can cause findings about the disk.
     let health = format!("{} --json", try_it[2]);
-    wait_until("a leader", || run(&mut shell(&health)).json()["leader"].is_number());
+    assert!(run(&mut shell(&health)).json()["leader"].is_number());
     wait_until("the setting", || {
         run(&mut shell(&format!("{CTL} status"))).stdout.contains("encryption required")
     });
@@ -83,7 +84,11 @@ fn likely_mistakes_with_dpdk_are_named() {
     // No kernel has this data address, which is reserved for documentation.
     let (file, admin) = (site.path("dpdk.ron"), site.admin(1));
     let member = format!(r#"(id: 1, data: "203.0.113.5:8000", admin: "{admin}")"#);
-    fs::write(&file, format!("(groups: [(service: kv, members: [{member}])])")).unwrap();
+    fs::write(
+        &file,
+        format!("(authentication: off, groups: [(durability: memory, members: [{member}])])"),
+    )
+    .unwrap();
     let mut node = site.command(env!("CARGO_BIN_EXE_hovercraft-node"), "--id 1 --config");
     run(node.arg(file)).exits(1).warns("hovercraft-node-dpdk@N");
 }

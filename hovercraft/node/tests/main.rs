@@ -6,6 +6,7 @@ mod admin_tls;
 mod aggregator;
 mod any_datagrams;
 mod backups;
+mod bootstrap;
 mod client_keys;
 mod clients;
 mod cluster;
@@ -17,6 +18,7 @@ mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;
+mod explicit;
 mod failover;
 mod first_release;
 mod guide;

@@ -99,7 +99,7 @@ impl Site {
             timing: (heartbeat: "100ms", election_min: "1500ms", election_max: "3s"), service:"#;
         cluster.edit("service:", fields);
         if durability == "memory" {
-            cluster.edit("durability: disk,\n    data_dir: \"data/{id}\",", "");
+            cluster.edit("durability: disk,\n    data_dir: \"data/{id}\",", "durability: memory,");
         }
         for id in (1..=count).chain([OBSERVER]) {
             put_program(&cluster, id, &installed_server());

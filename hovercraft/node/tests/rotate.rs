@@ -300,7 +300,7 @@ fn hc13_all_groups_of_a_file_rotate_together() {
     let cluster = &nodes(1).create();
     let member = cluster.entries(&[2]);
     let second = format!(
-        r#"groups: [(name: "b", mode: raft, idle: sleep, members: [{member}]), (name: "a", "#
+        r#"groups: [(name: "b", mode: raft, durability: memory, idle: sleep, members: [{member}]), (name: "a", "#
     );
     cluster.edit("groups: [(", &second);
     for id in [1, 2] {

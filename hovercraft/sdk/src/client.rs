@@ -12,7 +12,7 @@
 //! # let [data, admin] = [std::net::UdpSocket::bind("127.0.0.1:0")?.local_addr()?, std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?];
 //! # let directory = tempfile::tempdir()?;
 //! # let path = directory.path().join("cluster.ron");
-//! # std::fs::write(&path, format!("(groups: [(service: counter, mode: raft, idle: sleep, members: [(id: 1, data: \"{data}\", admin: \"{admin}\")])])"))?;
+//! # std::fs::write(&path, format!("(authentication: off, groups: [(service: counter, durability: memory, mode: raft, idle: sleep, members: [(id: 1, data: \"{data}\", admin: \"{admin}\")])])"))?;
 //! # let args = ["--config".into(), path.clone()];
 //! # std::thread::spawn(|| hovercraft_sdk::node::Node::new("counter", Counter::default).args(args).run());
 //! use std::time::Duration;

@@ -364,3 +364,26 @@ fn a_node_with_memory_tells_whether_its_cluster_has_and_names_the_asker() {
     assert_eq!(answer(&said, life(0, 99)), Answer { memory: true, configuration: false });
     assert_eq!(answer(&said, life(5, 10)), Answer { memory: false, configuration: false });
 }
+
+#[test]
+fn b6_a_node_without_permission_neither_bootstraps_nor_agrees() {
+    let mut node = Node::new();
+    node.birth.permit(false);
+    node.agree_to(T * 10, &everybody());
+    assert!(!node.is_member());
+    node.birth.on_question(OTHERS[0].id, 5);
+    let Some(Output::Report { lives, .. }) = node.birth.poll_output() else { panic!() };
+    assert_eq!(*lives, [ME, life(1, 0), life(2, 0)]);
+
+    node.birth.permit(true);
+    node.agree_to(T * 11, &everybody());
+    assert!(node.is_member());
+}
+
+#[test]
+fn b6_a_node_without_permission_joins() {
+    let mut node = Node::new();
+    node.birth.permit(false);
+    node.hear(OTHERS[0], node.nonce, true, &[OTHERS[0]], Some(&configuration(4, &everybody())));
+    assert!(node.is_member());
+}

@@ -9,7 +9,8 @@
 //!
 //! A *renumbered* cluster skips the indexes that earlier clusters may have used after the backup. Its first index follows
 //! from the founders' incarnations, on which the bootstrap agrees. Its initial state has another hash, so no cluster has
-//! founders that disagree about renumbering.
+//! founders that disagree about renumbering. An empty cluster can be renumbered too, so that it repeats no index of a
+//! cluster that has lost its data.
 
 use r2p2::service::events::Event;
 use r2p2::service::{Context, Service, Snapshot};
@@ -27,7 +28,7 @@ use crate::wire::{BodyHashKey, ClusterKeys, GroupConfig};
 /// A cluster's initial state, and its position in the previous cluster's log.
 #[derive(Clone, Debug)]
 pub struct Beginning {
-    /// Hash of the whole snapshot. It is never zero, which means an empty initial state.
+    /// Hash of the whole snapshot, or zero for an empty initial state.
     pub(crate) hash: u64,
     pub(crate) head: SnapshotHead,
     pub(crate) state: ApplicationPart,
@@ -91,6 +92,21 @@ impl Beginning {
         Self::new(service, hash, SnapshotHead { cluster_id: 0, point, stamp_us: 0, panicked: None })
     }
 
+    /// An empty initial state at index 1, which is of use only [renumbered](Self::renumbered). `service` is a new state
+    /// machine. It gets version 1 here, because version 0 does not record which indexes were skipped.
+    #[must_use]
+    pub fn empty<S: Service + Send + 'static>(mut service: S, data: GroupConfig) -> Self {
+        let context = Context { index: 1, log_time_us: 0 };
+        service.handle_event(&context, Event::Configure { version: 1, settings: None });
+        Self { hash: 0, ..Self::imported(service, 0, data) }
+    }
+
+    /// Whether this hash of an initial state is that of an empty one, renumbered or not.
+    #[must_use]
+    pub fn is_empty_origin(hash: u64) -> bool {
+        hash == 0 || hash == !0
+    }
+
     /// Lets the log continue after the index that `renumber` derives from the snapshot's index and the founders. All
     /// founders need the same function. If one of them has none, the log continues after the snapshot's index.
     #[must_use]
@@ -107,7 +123,7 @@ impl Beginning {
     /// Makes this the initial state of the cluster with this ID and hash. Returns whether that is possible.
     pub(crate) fn adapt_to(&mut self, cluster_id: u64, hash: u64, voters: &[Member]) -> bool {
         let Some(renumber) = self.renumber.filter(|_| hash == self.proposed_hash()) else {
-            return hash == self.hash;
+            return hash == self.hash && hash != 0;
         };
         // A node that joins after a change of voters does not know the founders, and fetches a snapshot.
         if cluster_id_of(voters, hash) != cluster_id {

@@ -45,22 +45,22 @@ fn numbers_rise_across_restores_and_a_watch_cannot_continue_a_discarded_history(
     }
 }
 
-/// The procedure in key-value-store.md.
 #[test]
-fn a_backup_of_the_empty_store_makes_each_empty_restart_reject_old_numbers() {
-    let site = nodes(1).start();
-    drop(connect(&site));
-    save(&site);
+fn numbers_rise_across_empty_restarts_and_old_ones_are_rejected() {
+    let site = nodes(3).start();
     let numbers = |connection: &mut Connection| {
         let lease = connection.lease(kv::Command::LeaseGrant { ttl_ms: 900_000 }).unwrap().id;
-        (lease, (0..20).map(|_| put(connection, "key", b"", lease)).max().unwrap())
+        let holder = Lease::grant(connection, HOUR).unwrap();
+        let token = Lock::new(connection, &holder, b"lock").unwrap().acquire(connection, PATIENCE);
+        [lease, token.unwrap().unwrap(), put(connection, "key", b"", lease)]
     };
     let mut before = numbers(&mut connect(&site));
     for _ in 0..2 {
-        restart(&site, "--restore backup");
+        restart(&site, "");
         let mut connection = connect(&site);
-        let (after, (lease, revision)) = (numbers(&mut connection), before);
-        assert!(after.0 > revision, "{before:?} {after:?}");
+        let after = numbers(&mut connection);
+        assert!([before, after].concat().is_sorted_by(|a, b| a < b), "{before:?} {after:?}");
+        let [lease, _, revision] = before;
         let renewed = connection.lease(kv::Command::LeaseKeepAlive { lease });
         assert!(
             matches!(renewed, Err(Error::Failed(kv::CommandFailure::LeaseNotFound))),
@@ -73,7 +73,7 @@ fn a_backup_of_the_empty_store_makes_each_empty_restart_reject_old_numbers() {
 }
 
 #[test]
-fn a_client_of_an_earlier_cluster_leaves_reused_lease_ids_alone() {
+fn a_client_of_an_earlier_cluster_leaves_the_new_leases_alone() {
     // The short expiry makes renewals frequent.
     let site = nodes(1).config(r#"limits: (session_expiry: "10s")"#).start();
     let (mut old, mut idle) = (connect(&site), connect(&site));
@@ -92,7 +92,8 @@ fn a_client_of_an_earlier_cluster_leaves_reused_lease_ids_alone() {
     let granted = [(); 9].map(|()| grant());
     assert_matches!(revoked.revoke(&mut old), Err(Error::LeaseLost { .. }));
     granted.iter().for_each(|&lease| _ = put(&mut new, "key", b"", lease));
-    assert_matches!(Watch::key(&mut new, b"key", revision), Err(Error::FutureRevision { .. }));
+    let future = revision.map(|revision| 2 * revision);
+    assert_matches!(Watch::key(&mut new, b"key", future), Err(Error::FutureRevision { .. }));
     for connection in [&mut old, &mut idle] {
         Lease::grant(connection, HOUR).unwrap().revoke(connection).unwrap();
     }

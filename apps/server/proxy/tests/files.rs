@@ -132,7 +132,7 @@ fn only_an_operator_restarts_changes_or_exports_the_server() {
     let nodes = &serving(MEMCACHED).steady().create();
     let keys =
         ["read", "write", "operate"].map(|it| format!("(name: {it:?}, may: {it}, file: {it:?})"));
-    nodes.edit("groups:", &format!("clients: (keys: [{}]), groups:", keys.join(", ")));
+    nodes.edit("authentication: off", &format!("clients: (keys: [{}])", keys.join(", ")));
     on_host(
         nodes,
         "umask 077; for key in read write operate; do echo $key | sha256sum | cut -c-64 >$key; done",

@@ -314,7 +314,7 @@ fn an_upload_resumes_after_a_snapshot_and_wrong_bytes_are_discarded() {
 fn only_an_operator_uploads_or_starts_an_image() {
     let nodes = &serving(SECTION).steady().create();
     let keys = ["write", "operate"].map(|it| format!("(name: {it:?}, may: {it}, file: {it:?})"));
-    nodes.edit("groups:", &format!("clients: (keys: [{}]), groups:", keys.join(", ")));
+    nodes.edit("authentication: off", &format!("clients: (keys: [{}])", keys.join(", ")));
     on_host(
         nodes,
         "umask 077; for key in write operate; do echo $key | sha256sum | cut -c-64 >$key; done",

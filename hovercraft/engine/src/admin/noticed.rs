@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
+use hovercraft::snapshot::Beginning;
 use hovercraft_health::of_replica;
 use hovercraft_integrity::schedule::Schedule;
 use raft_core::ids::NodeId;
@@ -141,7 +142,14 @@ impl Notices {
 fn bootstrap_on_disk(handle: &Handle, view: &View) -> Option<Bootstrap> {
     handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
     let age = crate::plan::settings::age_of(view.status.incarnation)?;
-    Some(Bootstrap::new(view.status.cluster_id, view.origin == 0, age.as_secs()))
+    unrequested_bootstrap(handle, view, age.as_secs())
+}
+
+/// A bootstrap that a mere restart can have caused. On disk, an empty one needs `hovercraft-ctl bootstrap`.
+fn unrequested_bootstrap(handle: &Handle, view: &View, seconds_ago: u64) -> Option<Bootstrap> {
+    let is_empty = Beginning::is_empty_origin(view.origin);
+    let was_requested = is_empty && handle.boards().disk.is_some();
+    (!was_requested).then(|| Bootstrap::new(view.status.cluster_id, is_empty, seconds_ago))
 }
 
 /// The state of the background thread.
@@ -195,8 +203,8 @@ impl Monitor {
     fn record_bootstrap(&mut self, births: u64) {
         let Ok(view) = self.handle.view() else { return };
         self.births = births;
-        let born = Bootstrap::new(view.status.cluster_id, view.origin == 0, 0);
-        self.note().born = Some((Instant::now(), born));
+        let bootstrap = unrequested_bootstrap(&self.handle, &view, 0);
+        self.note().born = bootstrap.map(|bootstrap| (Instant::now(), bootstrap));
     }
 
     fn compare_if_due(&mut self) {

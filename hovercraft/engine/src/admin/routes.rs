@@ -63,7 +63,8 @@ const QUERIES: [&str; 24] = [
 ];
 
 /// Paths of commands, apart from those below `/members/` and `/restore/`.
-const COMMANDS: [&str; 17] = [
+const COMMANDS: [&str; 18] = [
+    "/bootstrap",
     "/transfer",
     "/reload",
     "/snapshot",
@@ -169,6 +170,7 @@ impl Respond for Routes {
             "/observers" => json(&self.shipping.observers.record()),
             "/observers/merge" => self.merge_observers(request).unwrap_or_else(|refused| refused),
             "/observers/remove" => self.remove_observer(request).unwrap_or_else(|refused| refused),
+            "/bootstrap" => self.bootstrap(request).unwrap_or_else(|refused| refused),
             "/upgrade" => self.upgrade(request).unwrap_or_else(|refused| refused),
             "/clients" => self.clients(),
             "/clients/keys" => self.client_keys().unwrap_or_else(|refused| refused),
@@ -287,6 +289,14 @@ impl Routes {
             state_hash: state.state_hash,
             scan,
         }))
+    }
+
+    fn bootstrap(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        if !self.handle.permit_bootstrap().map_err(unavailable)? {
+            return Err(Answer::text(Status::Conflict, "this node already has a cluster"));
+        }
+        Ok(Answer::text(Status::Ok, "this node bootstraps a cluster once all members agree"))
     }
 
     fn transfer(&self, request: &Request<'_>) -> Result<Answer, Answer> {

@@ -4,6 +4,7 @@
 //! diagnose why it cannot join. Nothing here parses a command line or prints.
 
 pub mod auth;
+pub mod bootstrap;
 pub mod compare;
 pub mod health;
 pub mod limits;

@@ -278,6 +278,15 @@ impl Handle {
         self.ask_network(NetworkQuestion::Upgrade)
     }
 
+    /// Lets a node without state take part in a bootstrap. Returns false if the node knows of a cluster.
+    ///
+    /// # Errors
+    ///
+    /// [`AskError`].
+    pub fn permit_bootstrap(&self) -> Result<bool, AskError> {
+        self.ask_network(NetworkQuestion::Bootstrap)
+    }
+
     /// Starts a graceful shutdown, in which the node keeps asking its leader for permission. Returns the progress.
     ///
     /// # Errors

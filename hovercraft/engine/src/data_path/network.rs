@@ -357,6 +357,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::HandOver(node, to) => {
             let _ = to.try_send(replica.hand_leadership_over(now, node));
         }
+        NetworkQuestion::Bootstrap(to) => _ = to.try_send(replica.permit_bootstrap()),
         NetworkQuestion::Upgrade(to) => {
             let _ = to.try_send(replica.take_newer_rules(now));
         }

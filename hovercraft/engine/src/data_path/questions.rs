@@ -49,6 +49,8 @@ pub(crate) enum NetworkQuestion {
     Audit(LogIndex, Sender<AuditPage>),
     /// Transfer leadership. Replies whether the transfer started.
     HandOver(Option<NodeId>, Sender<bool>),
+    /// Take part in a bootstrap. Replies false if the node knows of a cluster.
+    Bootstrap(Sender<bool>),
     /// Activate this release's protocol rules. Replies whether that changed anything.
     Upgrade(Sender<Result<bool, NotNewer>>),
     /// Change the client access list, for a client key or the cluster key. Replies whether the change is in force.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use hovercraft::replica::{Progress, Role};
+use hovercraft::snapshot::Beginning;
 use hovercraft_health::shutdown::THREADS_MAX;
 use raft_core::ids::NodeId;
 use tracing::{error, info, warn};
@@ -270,7 +271,10 @@ impl Watch {
                 let _ = handle.mark_conflict(&view);
                 handle.follow_replay_floor(&view);
                 let was_member = self.last.as_ref().is_some_and(|it| it.counters.births > 0);
-                if view.counters.births > 0 && !was_member && view.origin != 0 {
+                if view.counters.births > 0
+                    && !was_member
+                    && !Beginning::is_empty_origin(view.origin)
+                {
                     crate::storage::restore::check_renumbered(handle.plan(), view.status.commit);
                 }
                 self.last = Some(view);
@@ -375,12 +379,8 @@ fn log_bootstrap(view: &View, last: Option<&View>, told: &mut LoggedBootstrap) {
     let cluster = format!("{:016x}", view.status.cluster_id);
     let origin = format!("{:016x}", view.origin);
     if view.counters.births > last.map_or(0, |last| last.counters.births) {
-        if view.origin == 0 {
-            warn!(
-                cluster,
-                "BOOTSTRAPPED AN EMPTY CLUSTER: the initial members have found each other. If this cluster existed \
-                 before, a majority of its nodes lost their state, and its data is lost"
-            );
+        if Beginning::is_empty_origin(view.origin) {
+            info!(cluster, "bootstrapped an empty cluster");
         } else {
             warn!(
                 cluster,
@@ -418,8 +418,8 @@ fn log_bootstrap(view: &View, last: Option<&View>, told: &mut LoggedBootstrap) {
             node = id.number(),
             its_origin = format_args!("{other:016x}"),
             own_origin = origin,
-            "cannot bootstrap a cluster with that node: its initial state differs from this node's (all zeros means \
-             empty). Start all initial members with --restore and a copy of the same file, or all without --restore"
+            "cannot bootstrap a cluster with that node: its initial state differs from this node's (all 0 or all f \
+             means empty). Start all initial members with --restore and a copy of the same file, or all without --restore"
         );
     }
 }

@@ -11,6 +11,7 @@ use hovercraft::spans::{Spans, SpansReader};
 use hovercraft::trace::{Trace, TraceReader};
 use r2p2::service::Service;
 use rtrb::RingBuffer;
+use tracing::info;
 
 use crate::access::Signing;
 use crate::control_plane::divergence::Divergences;
@@ -196,6 +197,16 @@ fn beginning<S: Service + Send + 'static>(
         if disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(&origin))? {
             restore::compare(&file, &origin, plan, inherited)?;
             beginning = Some(origin);
+        }
+    } else if disk.as_ref().is_none_or(|disk| !disk.has_cluster()) {
+        beginning = restore::empty_origin(plan, &**make);
+        if disk.is_some() {
+            // HC11c: an empty directory may be the mount point of a volume that has the data.
+            replica.forbid_bootstrap();
+            info!(
+                "this node has no state, so it waits to join a cluster. If it had data, check that its volume is \
+                 mounted. To begin a new cluster, start all members and run `hovercraft-ctl bootstrap`"
+            );
         }
     }
     if !plan.access.is_open() {

@@ -53,6 +53,7 @@ pub(crate) fn plan(
     group: Option<&str>,
     args: Options,
 ) -> Result<(Plan, Options), Box<dyn Error>> {
+    cluster.check_explicit()?;
     let address = args.address;
     let group = match (group, cluster.groups.as_slice()) {
         (Some(name), _) => cluster.group_named(name),

@@ -33,7 +33,7 @@ use crate::service::steps::Steps;
 use crate::service::trial::Trials;
 use crate::shipping::frames::Record;
 use crate::storage::date::Date;
-use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, retry_pause};
+use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, refuse_volatile, retry_pause};
 use crate::storage::replay_time::LastSnapshot;
 
 /// The ID in the directory's identity. It has no meaning, because no configuration names the incarnation.
@@ -82,12 +82,8 @@ impl Directory {
         retain_log: Option<Duration>,
     ) -> Result<Self, String> {
         let (group, refused) = (&plan.group, |why: &str| format!("{}: {why}", path.display()));
-        if group.node.storage.require_data_dir && !path.exists() {
-            return Err(refused(
-                "the directory does not exist, and `require_data_dir` is set. Mount its volume, or create it",
-            ));
-        }
         let folder = Folder::take(path).map_err(|error| failure(path, &error))?;
+        refuse_volatile(&folder, path, group).map_err(|error| refused(&error.to_string()))?;
         let is_own = |name: &str| {
             Name::parse(name).is_some()
                 || migration::is_old_file(name)

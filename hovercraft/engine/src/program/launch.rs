@@ -56,6 +56,7 @@ pub(super) fn plan(
     cluster: Cluster,
     options: Options,
 ) -> Result<(&Known, Plan), Box<dyn Error>> {
+    cluster.check_explicit()?;
     let without_keys = if options.restore.is_some() {
         WithoutClientKeys::Fail
     } else {

@@ -172,6 +172,7 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
 /// Runs all of a node's configuration checks, and prints the effective configuration.
 fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
+    cluster.check_explicit()?;
     let mut warnings = plan::check(&cluster)?;
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;

@@ -5,7 +5,7 @@
 
 use hovercraft_config::Group;
 
-/// Whether a restore continues at a higher index. The store's revisions, lease IDs and fencing tokens are log indexes.
+/// Whether a new cluster starts at a high index. The store's revisions, lease IDs and fencing tokens are log indexes.
 pub(crate) fn is_renumbered(group: &Group) -> bool {
     group.service == "kv"
 }

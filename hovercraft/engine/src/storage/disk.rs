@@ -23,7 +23,7 @@ use hovercraft::disk::{Found, FoundError};
 use hovercraft::replica::Replica;
 use hovercraft::snapshot::Beginning;
 use hovercraft::wire::{ClusterKeys, KeyCheck};
-use hovercraft_config::Mode;
+use hovercraft_config::{Group, Mode};
 use hovercraft_storage::{Folder, Identity, Name, Opened, Owner, StorageError};
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
@@ -46,8 +46,8 @@ mod threads;
 pub(crate) use meter::Meter;
 pub(crate) use port::DiskPort;
 
-const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new \
-    node, or one whose data is lost, create the directory";
+const ON_TMPFS: &str = "this file system is in memory (tmpfs or ramfs), so a restart of the host would lose the log. \
+    Mount the directory's volume, or choose a directory on a disk. For a test, add `allow_tmpfs: true` to the group";
 
 const BOOTSTRAPPED_WITHOUT_KEY: &str = "it was written without a cluster key. If its cluster has no cluster key yet, \
     put the line `none` above the key in the key file (docs/operations/encryption.md). If the other nodes already \
@@ -92,6 +92,19 @@ pub fn refuse_unconverted(path: &Path) -> Result<(), StorageError> {
     )))
 }
 
+/// Fails for a new directory on a file system in memory, unless the group allows that.
+pub(crate) fn refuse_volatile(
+    folder: &Folder,
+    path: &Path,
+    group: &Group,
+) -> Result<(), StorageError> {
+    let is_new = !path.join(Name::Identity.to_string()).exists();
+    if is_new && folder.is_volatile() && !group.node.storage.allow_tmpfs {
+        return Err(StorageError::Unusable(ON_TMPFS.to_owned()));
+    }
+    Ok(())
+}
+
 /// A node's data directory, locked and scanned.
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -114,10 +127,6 @@ impl Disk {
             service: group.service.clone(),
         };
         let new = Identity::new(owner, plan.replica.incarnation, group.node.storage.snapshot_after);
-        if group.node.storage.require_data_dir && !path.exists() {
-            let cause = StorageError::Unusable(NOT_MOUNTED.to_owned());
-            return Err(StartError::Storage { path, cause });
-        }
         if path.join(super::marks::HISTORY_CONFLICT).exists() {
             let cause = StorageError::Unusable(format!(
                 "a leader's log has contradicted entries that this node has committed. {}",
@@ -126,6 +135,8 @@ impl Disk {
             return Err(StartError::Storage { path, cause });
         }
         let folder = refuse_unconverted(&path).and_then(|()| take(|| Folder::take(&path)));
+        let folder =
+            folder.and_then(|folder| refuse_volatile(&folder, &path, group).map(|()| folder));
         match folder.and_then(|folder| hovercraft_storage::open(folder, &new)) {
             Ok(opened) => {
                 plan.replica.incarnation = opened.survey.identity.incarnation;
@@ -133,6 +144,11 @@ impl Disk {
             }
             Err(cause) => Err(StartError::Storage { path, cause }),
         }
+    }
+
+    /// Whether the directory belongs to a cluster.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.opened.survey.membership.is_some()
     }
 
     /// Whether a cluster can still bootstrap here from this snapshot. Fails if the directory holds a
@@ -173,7 +189,7 @@ impl Disk {
         }
         replica.keep_on_disk(survey.standing.starts);
         let running = opened.start(plan.group.node.storage.snapshot_after).map_err(failed)?;
-        if folder.is_volatile() {
+        if folder.is_volatile() && !plan.group.node.storage.allow_tmpfs {
             warn!(folder = %path.display(), "this file system is in memory: a power failure loses the log despite `durability: disk`");
         }
         if survey.fills_last_file() {

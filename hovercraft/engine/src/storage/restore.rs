@@ -1,4 +1,4 @@
-//! `--restore`: loads the file that a new cluster bootstraps from, and compares it with cluster.ron.
+//! The state that a new cluster bootstraps from. For `--restore`, this loads the file and compares it with cluster.ron.
 
 use std::io::{BufRead as _, Seek as _};
 use std::path::Path;
@@ -94,6 +94,22 @@ pub(crate) fn check_renumbered(plan: &Plan, last: LogIndex) {
              will be used again"
         );
     }
+}
+
+/// The initial state of a key-value store without `--restore`. Its indexes follow the clock, so that no revision or
+/// fencing token of a store that has lost its data is used again. Other services start at index 1.
+pub(crate) fn empty_origin<S: Service + Send + 'static>(
+    plan: &Plan,
+    make: impl FnOnce() -> S,
+) -> Option<Beginning> {
+    let group = &plan.group;
+    if !is_renumbered(group) || group.mode == Mode::Unreplicated || group.settings.is_some() {
+        return None;
+    }
+    let service = make();
+    // Only a state machine has locks and revisions.
+    service.machine_info().filter(|machine| machine.support().versions.contains(&1))?;
+    Some(Beginning::empty(service, plan.replica.group.clone()).renumbered(first_index))
 }
 
 /// Loads the snapshot file that a new cluster bootstraps from.

@@ -64,9 +64,8 @@ fn bootstrap(facts: &Facts) -> Option<String> {
     let (id, ago) = (&last.cluster_id, span(last.seconds_ago));
     Some(if last.empty {
         format!(
-            "cluster {id} was bootstrapped EMPTY {ago} ago. If it existed before, all its members have lost their \
-             data. Mount their volumes and restart them, or restore an earlier backup with --restore \
-             (docs/operations/recovery.md)"
+            "cluster {id} started empty {ago} ago. With `durability: memory`, that follows each stop of all nodes. \
+             If it had data, restore a backup (docs/operations/recovery.md)"
         )
     } else {
         format!(

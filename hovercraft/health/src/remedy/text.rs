@@ -184,7 +184,8 @@ impl Remedy {
 fn standard(check: Check) -> &'static str {
     match check {
         Check::Born => {
-            "To bootstrap the cluster, start all members of the file. All need the same mode, and the same --restore \
+            "If the nodes had data on disk, mount their volumes and restart them. For a new cluster, start all members \
+             of the file, and on disk run `hovercraft-ctl bootstrap`. All need the same mode, and the same --restore \
              file or none. Their logs name any node that differs"
         }
         Check::Member => {

@@ -12,6 +12,7 @@
 //! Every wait is bounded. `--timeout` before the command limits each request to a member. After a command that waits
 //! for the cluster, `--timeout` limits the whole command. Later releases keep all JSON fields, and may add new ones.
 
+mod bootstrap;
 mod clients;
 mod compare;
 mod drain;
@@ -61,7 +62,7 @@ const NO_LEADER: u8 = 4;
 const LATE: u8 = 5;
 
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Setup", &["init", "switch"]),
+    ("Setup", &["init", "bootstrap", "switch"]),
     ("Monitoring", &["status", "health", "top", "trace", "compare", "report"]),
     ("Maintenance", &["members", "observers", "transfer", "drain", "upgrade"]),
     ("Configuration", &["config", "limits", "settings", "clients", "keys", "reload"]),
@@ -116,6 +117,8 @@ struct Args {
 enum Command {
     /// Write cluster.ron and the keys of a new cluster, with authentication, encryption and a log on disk
     Init(init::InitArgs),
+    /// Begin a new, empty cluster on disk, once all its nodes run. It changes nothing if a member has a cluster
+    Bootstrap(Timeouts),
     /// Show each member's role, term, commit index, applied index, lag, unordered requests and queue depth
     Status {
         /// Print a JSON array with each member's status, or null for a member that does not respond
@@ -332,6 +335,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
     let now = || survey(cli.group, cli.timeout).group(cli.group);
     match command {
         Command::Status { json, watch } => status::run(cli, *json, *watch),
+        Command::Bootstrap(timeouts) => bootstrap::run(cli, *timeouts),
         Command::Health { json } => health::run(cli, *json),
         Command::Compare(args) => compare::run(cli, args),
         Command::Members(command) => members::run(cli, command),

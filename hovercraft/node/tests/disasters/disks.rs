@@ -224,17 +224,6 @@ fn two_volumes_that_were_not_mounted_in_turn_are_a_lost_majority() {
 }
 
 #[test]
-fn a_required_directory_is_not_created() {
-    let mut site = Site::new(1, true, "require_data_dir: true");
-    site.start(1);
-    assert_eq!(site.exit_code(1), Some(1));
-    assert!(site.log(1).contains("is its volume mounted?") && !site.directory(1).exists());
-    fs::create_dir_all(site.directory(1)).unwrap();
-    site.restart(1);
-    site.assert_whole();
-}
-
-#[test]
 fn missing_newest_files_are_named() {
     let mut site = Site::serving(true, &[]);
     // Each sync takes a block, and a file has 32. Without node 2, each write waits for its own sync on node 3.
@@ -268,11 +257,11 @@ fn missing_newest_files_are_named() {
 #[test]
 fn a_cluster_gets_a_key_through_a_backup() {
     let mut site = Site::new(1, true, "");
-    site.edit(r#"(key_file: "cluster.key", groups"#, "(groups");
+    site.edit(r#"key_file: "cluster.key", "#, "");
     site.start(1);
     site.write(3);
     site.run(Step::SaveForNewCluster, 0, &[]);
-    site.edit("(groups", r#"(key_file: "cluster.key", groups"#);
+    site.edit("groups", r#"key_file: "cluster.key", groups"#);
     site.restart(1);
     assert_eq!(site.exit_code(1), Some(1));
     assert!(site.log(1).contains("its cluster has no cluster key"));

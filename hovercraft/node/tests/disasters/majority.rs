@@ -68,8 +68,6 @@ fn voters_with_directories_are_started_again() {
     site.advises(0, "leader", "start its nodes");
     site.start_all();
     site.assert_whole();
-    let notes = site.ctl("health --json").json()["notes"].to_string();
-    assert!(notes.contains("was bootstrapped EMPTY"), "the note outlasts a restart: {notes}");
 }
 
 #[test]

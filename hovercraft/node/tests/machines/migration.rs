@@ -298,6 +298,7 @@ fn hc26d_an_embedded_node_writes_a_snapshot_at_the_replay_floor() {
     let site = survivors().nodes(1).on_disk().create();
     let plan = hovercraft_node::Plan::new(site.config(), None, Some(1)).unwrap();
     let _node = hovercraft_node::Node::start(plan, Runtime::<Balance<true>>::default).unwrap();
+    site.bootstrap();
     undo_a_change(&site);
     let undone_at = site.wait_for_metric(1, "service_configure_undone_index", |it| it > 0.0);
     site.wait_for_metric(1, "disk_snapshot_index", |it| it >= undone_at);

@@ -59,6 +59,7 @@ impl Site {
 fn a_host_joins_under_load_and_no_other_file_changes() {
     let site = Site::new();
     let mut nodes = Vec::from(ALL.map(|id| site.start(id)));
+    site.ctl("bootstrap").succeeds();
     site.all_vote(&ALL);
     let first_file = fs::read(site.base.path("site/cluster.ron")).unwrap();
     let (mut client, mut written) = (site.client(), 0);
@@ -103,6 +104,7 @@ fn a_host_joins_under_load_and_no_other_file_changes() {
 fn a_node_that_cannot_join_is_refused_with_a_remedy() {
     let site = Site::new();
     let _nodes = ALL.map(|id| site.start(id));
+    site.ctl("bootstrap").succeeds();
     site.all_vote(&ALL);
     let [first, second] = [4, 5].map(|host| site.base.data(host).ip().to_string());
     let add = |host: &str| site.ctl(&format!("members add {host}"));

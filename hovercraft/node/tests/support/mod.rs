@@ -161,8 +161,8 @@ pub(crate) fn list_clients(cluster: &TestCluster, keys: &[(&str, &str)], address
     let entry = |(name, may): &(_, _)| format!("(name: {name:?}, may: {may}, file: {name:?}),");
     let keys: String = keys.iter().map(entry).collect();
     let clients = format!("(clients: (keys: [{keys}], addresses: [{addresses}]),");
-    fs::write(cluster.path("cluster.ron"), cluster.config().to_ron().replacen("(\n", &clients, 1))
-        .unwrap();
+    let open = cluster.config().to_ron().replace("authentication: off,", "");
+    fs::write(cluster.path("cluster.ron"), open.replacen("(\n", &clients, 1)).unwrap();
 }
 
 /// The configuration of a client with this key file.

@@ -23,6 +23,7 @@ fn start(cluster: &TestCluster, id: u8) -> NodeHandle {
 
 fn start_all(cluster: &TestCluster) -> Vec<NodeHandle> {
     let nodes = Vec::from_iter((1..=3).map(|id| start(cluster, id)));
+    cluster.bootstrap();
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE).unwrap());
     nodes
 }
@@ -164,6 +165,7 @@ fn a_panic_of_the_service_is_reported_and_leaves_the_admin_port_open() {
     }
     let cluster = cluster().nodes(1).create();
     let node = Node::new("feed", || Panics).embedded(&cluster.config()).id(1).start().unwrap();
+    cluster.bootstrap();
     node.wait_ready(PATIENCE).unwrap();
     let mut client = cluster.client();
     client.submit(Kind::Write, b"", 0).unwrap();
@@ -189,6 +191,7 @@ fn a_waker_may_own_the_handle() {
     let (mut ready, mut stopped) = (pin!(node.ready()), pin!(node.stopped()));
     let _ = ready.as_mut().poll(&mut task::Context::from_waker(&Arc::new(Task(node)).into()));
     let _others = [2, 3].map(|id| start(&cluster, id));
+    cluster.bootstrap();
     wait_until("it stops", || stopped.as_mut().now_or_never() == Some(Ok(())));
 }
 

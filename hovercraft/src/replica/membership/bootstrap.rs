@@ -278,6 +278,21 @@ impl Replica {
         }
     }
 
+    /// Makes this node only join a cluster, until [`Self::permit_bootstrap`] (HC11c). Call it before any other input.
+    pub fn forbid_bootstrap(&mut self) {
+        self.membership.bootstrap.permit(false);
+    }
+
+    /// Lets this node take part in a bootstrap. Returns false, and changes nothing, if it knows of a cluster.
+    pub fn permit_bootstrap(&mut self) -> bool {
+        let is_alone = self.settings.mode == Mode::Unreplicated;
+        if is_alone || self.membership.bootstrap.standing() != Standing::Asking {
+            return false;
+        }
+        self.membership.bootstrap.permit(true);
+        true
+    }
+
     /// A node that runs in another mode. The two nodes never form a cluster.
     #[must_use]
     pub fn other_mode(&self) -> Option<NodeId> {

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use hovercraft_config::{Cluster, ClusterKey, Encryption};
+use hovercraft_storage::Folder;
 use tempfile::TempDir;
 
 use super::disks::Disks;
@@ -146,8 +147,10 @@ impl Builder {
             RIGHTS.into_iter().zip(1..).for_each(|(name, byte)| write(name, byte));
             let keys = RIGHTS.map(|it| format!(r#"(name: "{it}", may: {it}, file: "{it}.key")"#));
             fields += &format!("clients: (keys: [{}]), ", keys.join(", "));
+        } else {
+            fields += "authentication: off, ";
         }
-        if let Some(encryption) = self.encryption {
+        if let Some(encryption) = self.encryption.or(self.has_key.then_some(Encryption::Off)) {
             fields += &format!("encryption: {encryption:?}, ").to_lowercase();
         }
         fields
@@ -238,7 +241,12 @@ impl Builder {
         } = self;
         let [x, y] = if network.is_some() { [SUBNET[1], SUBNET[2]] } else { reserve_network() };
         let subnet = if network.is_some() { SUBNET } else { [127, x, y] };
-        for (name, default) in [("idle:", "idle: sleep"), ("timing:", TIMING)] {
+        let is_on_tmpfs =
+            must("open the directory", Folder::look_at(directory.path())).is_volatile();
+        let tmpfs = is_on_tmpfs.then_some(("allow_tmpfs:", "allow_tmpfs: true"));
+        let defaults =
+            [("durability:", "durability: memory"), ("idle:", "idle: sleep"), ("timing:", TIMING)];
+        for (name, default) in defaults.into_iter().chain(tmpfs) {
             if !fields.iter().any(|field| field.contains(name)) {
                 fields.push(default.to_owned());
             }
@@ -260,6 +268,7 @@ impl Builder {
             arguments: Mutex::default(),
             keys: Mutex::default(),
             config: Mutex::new(must("use the configuration", Cluster::load(&file))),
+            was_bootstrapped: false.into(),
             subnet,
             created: Instant::now(),
             disks,

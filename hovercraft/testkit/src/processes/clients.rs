@@ -17,7 +17,7 @@ use crate::os::{must, wait_for, wait_until};
 use crate::{PATIENCE, TestCluster};
 
 /// A paused node accepts connections and never responds.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings of a test's clients, whose timeouts outlast a stall of the machine. Without a key, they may send clear
 /// text under `encryption: preferred`.

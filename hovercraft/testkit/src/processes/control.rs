@@ -1,14 +1,21 @@
 //! Starts and ends the processes of a cluster, and runs `hovercraft-ctl`.
 
 use core::fmt::Display;
+use core::sync::atomic::Ordering::Relaxed;
 use std::ffi::OsStr;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Instant;
 
+use hovercraft_config::Durability;
+use hovercraft_engine::admin_client::auth::command;
+use hovercraft_engine::admin_client::bootstrap::bootstrap;
+use hovercraft_engine::admin_client::transport::AdminError;
+
+use super::clients::STATUS_TIMEOUT;
 use super::{CONFIG, Network, OBSERVER, Processes, Program, lock};
-use crate::TestCluster;
-use crate::os::{Output, Process, Signal, built, run, wait_for, wait_until};
+use crate::os::{Output, Process, Signal, built, must, run, wait_for, wait_until};
+use crate::{PATIENCE, TestCluster};
 
 impl Processes {
     fn command_on(&self, host: u8, program: impl AsRef<OsStr>) -> Command {
@@ -39,6 +46,31 @@ impl Processes {
         command
     }
 
+    /// Permits the bootstrap of a cluster on disk, when all its members run for the first time. After that, a test that
+    /// deletes the data sees what an operator would.
+    pub(super) fn permit_first_bootstrap(&self) {
+        let config = lock(&self.config).clone();
+        let group = &config.groups[0];
+        let is_running =
+            |node| lock(&self.nodes).get_mut(&node).is_some_and(|it| !it.process.has_exited());
+        let all_run = || group.members.iter().all(|member| is_running(member.id.number()));
+        if group.durability != Durability::Disk || self.was_bootstrapped.load(Relaxed) || !all_run()
+        {
+            return;
+        }
+        let keys = config.load_keys().ok().flatten().map(|(file, _)| file.keys());
+        for member in &group.members {
+            let has_responded =
+                || match command(member.admin, STATUS_TIMEOUT, keys.as_ref(), "/bootstrap") {
+                    Err(AdminError::Silent(_) | AdminError::Refused { status: 503, .. }) => false,
+                    // A refusal shows in the test's next wait.
+                    _ => true,
+                };
+            wait_until("the nodes' admin ports", || !all_run() || has_responded());
+        }
+        self.was_bootstrapped.store(all_run(), Relaxed);
+    }
+
     pub(super) fn spawn_node(&self, node: u8, more: &str) -> Process {
         Process::logged(&mut self.node_command(node, more), self.log_file(node))
     }
@@ -49,6 +81,16 @@ impl TestCluster<Processes> {
     /// Starts all members of cluster.ron. None may be running.
     pub fn start_all(&self) {
         self.start_all_with("");
+    }
+
+    /// Does what `hovercraft-ctl bootstrap` does: begins a cluster unless a member has one, and waits for a leader. A
+    /// cluster on disk does not need this when all its members run for the first time.
+    #[track_caller]
+    pub fn bootstrap(&self) {
+        let keys =
+            must("read the cluster key", self.config().load_keys()).map(|(file, _)| file.keys());
+        let end = Instant::now() + PATIENCE;
+        must("bootstrap the cluster", bootstrap(&self.group(), keys.as_ref(), STATUS_TIMEOUT, end));
     }
 
     /// Like [`start_all`](Self::start_all), with more arguments.

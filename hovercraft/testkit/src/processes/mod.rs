@@ -18,6 +18,7 @@ mod janitor;
 mod network;
 mod program;
 
+use core::sync::atomic::AtomicBool;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -62,6 +63,7 @@ pub struct Processes {
     config: Mutex<Cluster>,
     /// The contents of the key file that were seen, the newest first. A node may still have an earlier one.
     keys: Mutex<Vec<ClusterKeys>>,
+    was_bootstrapped: AtomicBool,
     subnet: [u8; 3],
     created: Instant,
     disks: Option<Disks>,
@@ -124,6 +126,7 @@ impl Processes {
     fn adopt(&self, node: u8, process: Process) {
         let previous = lock(&self.nodes).insert(node, Node { process, is_paused: false });
         drop(previous);
+        self.permit_first_bootstrap();
     }
 }
 

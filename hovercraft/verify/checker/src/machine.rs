@@ -31,8 +31,8 @@ pub(crate) fn possible_upgrades(audits: &Audits, options: &Options) -> Vec<u64> 
     [0].into_iter().chain(configurations.map(|it| it.index.saturating_add(1))).collect()
 }
 
-/// Returns the index after which the audits begin. If they show that a restore has renumbered the store's log, the
-/// reference service learns of it.
+/// Returns the index after which the audits begin. If they show that the store's log was renumbered, the reference
+/// service learns of it.
 pub(crate) fn renumber(audits: &Audits, service: &mut dyn Service, options: &Options) -> u64 {
     let is_first_entry = |it: &&AuditRecord| {
         it.kind == AuditKind::Internal
@@ -41,10 +41,15 @@ pub(crate) fn renumber(audits: &Audits, service: &mut dyn Service, options: &Opt
             && it.index - 1 > options.begin
     };
     match audits.iter().next().filter(is_first_entry) {
-        Some(first) if options.known == KnownService::Kv && options.begin > 0 => {
+        Some(first) if options.known == KnownService::Kv => {
+            if options.begin == 0 {
+                // A renumbered store that starts empty has version 1 at index 1.
+                let configure = Event::Configure { version: 1, settings: None };
+                service.handle_event(&Context { index: 1, log_time_us: 0 }, configure);
+            }
             service.handle_event(
                 &Context { index: first.index - 1, ..context(first) },
-                Event::Renumbered { backup: options.begin },
+                Event::Renumbered { backup: options.begin.max(1) },
             );
             first.index - 1
         }

@@ -58,7 +58,7 @@ fn encrypt(cluster: &TestCluster, restart_client: impl Fn()) {
     await_observer(cluster);
 
     shell(cluster, "umask 077; openssl rand -hex 32 > app.key");
-    cluster.edit("groups:", &format!("clients: ({KEYS}{ADDRESSES}), groups:"));
+    cluster.edit("authentication: off", &format!("clients: ({KEYS}{ADDRESSES})"));
     cluster.ctl("clients apply").succeeds();
     let clear_text = || total(cluster, r#"clear_text_packets_total from="client""#);
     wait_until("the client's clear text", || clear_text() > 0.0);

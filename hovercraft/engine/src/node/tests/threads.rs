@@ -96,7 +96,10 @@ fn start(mode: &str, threads: &str) -> (hovercraft_config::Cluster, Vec<Node>, C
         )
         .unwrap()
     };
-    let nodes = (1..=nodes).map(&mut start).collect();
+    let nodes: Vec<Node> = (1..=nodes).map(&mut start).collect();
+    for node in &nodes {
+        node.handle().permit_bootstrap().unwrap();
+    }
     (cluster, nodes, counts)
 }
 

@@ -47,16 +47,20 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
     }
     let requests = ["put greeting hello", "get greeting"].into_iter().filter(|_| service == "kv");
     let health = format!("{} health", program("hovercraft-ctl"));
-    let forms = "The cluster forms a moment after its last node has started.";
+    let place = if setup == Setup::Local { "" } else { " on one of the hosts" };
+    let text = format!(
+        "Begin the cluster{place}. Run this only once, and never as part of a node's start:"
+    );
+    steps.push(step(text, [format!("{} bootstrap", program("hovercraft-ctl"))]));
     if args.dpdk {
-        steps.push(step(format!("{forms} Check it on one of the hosts:"), [health]));
+        steps.push(step("Check it there:", [health]));
         let requests = requests.map(|request| format!("kvctl --config {CONFIG} {request}"));
         let load =
             (service == "kv").then(|| format!("lancet --config {CONFIG} --open 4 --duration 5s"));
         steps.push(step(dpdk_clients(hosts, service), requests.chain(load)));
     } else {
         let requests = requests.map(|request| format!("{} {request}", program("kvctl")));
-        steps.push(step(format!("{forms} Try it:"), requests.chain([health])));
+        steps.push(step("Try it:", requests.chain([health])));
     }
     if service == SERVER {
         steps.extend(start_server(&args.server, setup));
@@ -248,8 +252,8 @@ pub(super) fn join(
         what += " After `keys rotate`, take the cluster key from the file that this command has written.";
     }
     what += &format!(
-        " If it has a {CLUSTER_FILE} from earlier, delete that and move its data directory aside. A node must never \
-         start with an old file, and the commands replace none."
+        " If it has a {CLUSTER_FILE} from earlier, delete that and move its data directory aside, because the \
+         commands replace no file."
     );
     let guard = format!("sudo test ! -e {CLUSTER_FILE} && ");
     let install = |path: &PathBuf| {
