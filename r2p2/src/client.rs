@@ -67,6 +67,7 @@ mod upload;
 pub use config::{
     ClientConfig, ClientCounters, ConfigError, EVERY_SERVER, Event, Mode, OPEN_MAX, SubmitError,
 };
+pub use contacts::{ClusterAt, TwoClusters};
 pub use numbers::PLAIN_IDS;
 pub use read_index::ReadIndexCounters;
 pub use transmit::Transmit;

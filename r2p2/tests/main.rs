@@ -13,5 +13,6 @@ mod repeated_reads;
 mod round_trips;
 mod server_scripts;
 mod shared_link;
+mod split;
 mod support;
 mod upload;

@@ -110,6 +110,7 @@ impl<Q: Queue> Client<Q> {
             endpoint.enable_loss_detection();
         }
         endpoint.set_reachability_checks(true);
+        endpoint.enable_split_detection();
         if builder.ordered {
             endpoint.set_ordered();
         }

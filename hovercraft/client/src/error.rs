@@ -6,7 +6,7 @@ use std::io;
 
 use dataplane::error::BackendError;
 use hovercraft_config::advice;
-use r2p2::client::ConfigError;
+use r2p2::client::{ConfigError, TwoClusters};
 use r2p2::refusal::Reason;
 use thiserror::Error;
 
@@ -69,6 +69,12 @@ pub enum ConnectError {
         /// The addresses that replies come from.
         members: Vec<SocketAddr>,
     },
+    /// The members in cluster.ron belong to two clusters, each of which has a leader.
+    #[error(
+        "two clusters answer, so this client uses neither: {0}. Run `hovercraft-ctl health`. Stop the nodes of the \
+         wrong cluster, or remove their addresses from cluster.ron"
+    )]
+    TwoClusters(TwoClusters),
 }
 
 /// The operation of the errors about ordered sessions.
@@ -170,7 +176,7 @@ pub enum CallError {
     /// confirmed the refusal.
     #[error(
         "not sent or not admitted: the cluster is overloaded, or did not open a session in time. A wrong client \
-         key or a reached limits.sessions_max also prevents a session"
+         key, a reached limits.sessions_max, or members that belong to two clusters also prevent a session"
     )]
     NotSent,
     /// The client did not accept the request.

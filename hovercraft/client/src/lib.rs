@@ -97,6 +97,6 @@ pub use dataplane::timestamps::{TimestampCounts, Timestamps};
 pub use error::{CallError, ConnectError, SessionEnd, SubmitError, UnknownGroup, reason_text};
 pub use hovercraft_streams::{Cursor, Event, InvalidCursor, Listen, Notification, Start};
 pub use listener::{AsyncListener, ListenError, Listener, Reader, Sources};
-pub use r2p2::client::ReadIndexCounters;
+pub use r2p2::client::{ClusterAt, ReadIndexCounters, TwoClusters};
 pub use r2p2::refusal::Reason;
 pub use r2p2::service::Outcome;

@@ -54,3 +54,21 @@ fn two_clusters_with_keys_at_one_group_are_served_apart() {
 fn two_clusters_without_keys_at_one_group_are_served_apart() {
     served_apart(false);
 }
+
+#[test]
+fn a_client_whose_file_names_members_of_two_clusters_uses_neither() {
+    let first = &nodes(1).without_key().start();
+    let second = &nodes(3).without_key().start();
+    put(&mut first.client(), b"key", b"first");
+    put(&mut second.client(), b"key", b"second");
+    let mut config = second.config();
+    config.groups[0].multicast = None;
+    config.groups[0].members.truncate(2);
+    config.groups[0].members[0].data = first.data(1);
+    // The client cannot hear a node that stalls, or that knows no leader.
+    let error = wait_for("a refusal", || patient(&config).connect().err());
+    assert!(matches!(error, ConnectError::TwoClusters(_)), "{error}");
+    assert!(error.to_string().contains(&first.data(1).to_string()), "{error}");
+    first.kill_all();
+    assert_value(&mut patient(&config).connect().unwrap(), b"key", b"second");
+}

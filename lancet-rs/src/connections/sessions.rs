@@ -106,6 +106,9 @@ impl Connections {
         while let client = &self.clients[place]
             && client.session() == 0
         {
+            if let Some(found) = client.two_clusters() {
+                return Err(ConnectError::TwoClusters(found));
+            }
             if client.now() >= until || stop.asked().is_some() {
                 // The cluster opens sessions, so only its limit explains a lasting refusal.
                 return Err(match client.counters().backed_off {

@@ -65,6 +65,9 @@ impl Client {
         let bypasses_route = self.read_index.is_some() && packet.as_ref().is_ok_and(is_read_index);
         let taken = match packet {
             Ok(packet) if self.stale.are_used() && self.take_stale(from, &packet) => return,
+            Ok(packet) if self.answers_split_query(&packet) => {
+                return self.on_split_answer(from, &packet);
+            }
             Ok(packet) if self.answers_check(&packet) => {
                 match self.on_check_answer(from, &packet) {
                     Ok(()) => return,
@@ -151,6 +154,9 @@ impl Client {
                 opening.passed_over = true;
             }
             self.contacts.hurry(self.now, self.config.retry_after);
+            return Err(DropReason::Stranger);
+        }
+        if self.holds_session() {
             return Err(DropReason::Stranger);
         }
         if self.contacts.known.is_none_or(|(known, _)| known != cluster) {

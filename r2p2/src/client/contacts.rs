@@ -22,6 +22,7 @@
 //!
 //! [`ClientConfig::members_every`]: super::ClientConfig::members_every
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -36,8 +37,11 @@ use super::config::{ClientConfig, Mode};
 use super::link::Link;
 
 mod reachability;
+mod split;
 
 use reachability::Reachability;
+use split::SplitDetection;
+pub use split::{ClusterAt, TwoClusters};
 
 /// The known members, and the state of the membership query.
 #[derive(Clone, Debug)]
@@ -63,6 +67,7 @@ pub(super) struct Contacts {
     /// Queries report a bypass of the middleboxes, until one is answered.
     pub(super) reports_bypass: bool,
     pub(super) reachability: Reachability,
+    split: Option<Box<SplitDetection>>,
 }
 
 impl Contacts {
@@ -85,6 +90,7 @@ impl Contacts {
             left_server_at: None,
             reports_bypass: false,
             reachability: Reachability::default(),
+            split: None,
         }
     }
 
@@ -171,6 +177,7 @@ impl Client {
             return Err(DropReason::NotOpen); // D1
         }
         let list = MemberList::parse(packet.payload)?;
+        self.compare_with_known_cluster(from, &list);
         let ours = self.is_our_list(from, &list);
         let all_silent = self.contacts.in_vain >= self.everybody().count();
         let (same, news) = match self.contacts.known {

@@ -118,6 +118,10 @@ impl Client {
             if let Some(to) = self.send_unwanted_close() {
                 return Some((to, Tail::Empty));
             }
+            // A plain unicast query would tell a node that multicast has failed.
+            if let Some(to) = self.send_split_query() {
+                return Some((to, Tail::Report));
+            }
             if let Some(to) = self.send_opening() {
                 return Some((to, Tail::Opening));
             }

@@ -1,6 +1,7 @@
 //! Requests that are valid in only one cluster.
 
 use dataplane::backend::Queue;
+use r2p2::client::TwoClusters;
 
 use super::Client;
 use crate::{Answer, CallError, Kind, SubmitError};
@@ -46,5 +47,12 @@ impl<Q: Queue> Client<Q> {
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {
         self.endpoint.cluster_id()
+    }
+
+    /// The evidence, while the members in cluster.ron belong to two clusters. The client then uses neither: its session
+    /// ends, and calls end as [`CallError::NotSent`] until only one cluster answers.
+    #[must_use]
+    pub fn two_clusters(&self) -> Option<TwoClusters> {
+        self.endpoint.two_clusters()
     }
 }

@@ -119,7 +119,10 @@ impl<Q: Queue> Client<Q> {
         self.endpoint.start_session(self.queue.now());
         let until = self.queue.now() + timeout;
         self.turn();
-        while self.session == 0 {
+        while self.session == 0 || self.two_clusters().is_some() {
+            if let Some(found) = self.two_clusters() {
+                return Err(ConnectError::TwoClusters(found));
+            }
             if self.needs_upgrade() {
                 return Err(ConnectError::not_upgraded(first_member(group)));
             }
