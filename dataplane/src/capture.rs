@@ -28,9 +28,10 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::SystemTime;
@@ -163,7 +164,7 @@ impl Capture {
         let since_1970 =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let epoch = since_1970.saturating_sub(clock.now());
-        let file = File::create(&config.file).map_err(refuse("create it"))?;
+        let file = create_private(&config.file).map_err(refuse("create it"))?;
         let file = CaptureFile::new(file, &config, epoch).map_err(refuse("write to it"))?;
         let shared = Arc::new(Shared::default());
         let (taps, sources) = (0..taps).map(|_| tap(&config, &shared)).unzip();
@@ -233,6 +234,15 @@ impl Shared {
             .map(|total| total.load(Ordering::Relaxed));
         CaptureTotals { written, dropped, past_limit }
     }
+}
+
+/// Frames can hold clients' data, so only the owner may read the file, also if it exists already.
+fn create_private(path: &Path) -> io::Result<File> {
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    if file.metadata()?.is_file() {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(file)
 }
 
 fn tap(config: &CaptureConfig, shared: &Arc<Shared>) -> (Tap, Source) {

@@ -183,6 +183,17 @@ fn what_was_pushed_before_the_stop_is_written() {
 }
 
 #[test]
+fn only_the_owner_can_read_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let old = directory.path().join("old");
+    File::create(&old).unwrap().set_permissions(Permissions::from_mode(0o644)).unwrap();
+    for file in [old, directory.path().join("new")] {
+        drop(Capture::start(CaptureConfig::new(&file, "x"), Clock::start(), 1).unwrap());
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
 fn a_file_that_cannot_be_made_is_named_with_what_to_do() {
     let config = CaptureConfig::new("/nowhere/at/all.pcapng", "x");
     let error = Capture::start(config, Clock::start(), 1).unwrap_err().to_string();
