@@ -89,7 +89,7 @@ spec:
             - >-
               until [ -e "${RESTORE:-/}" ]; do echo "waiting for $RESTORE"; sleep 2; done;
               exec hovercraft-node --udp -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
-              ${RESTORE:+--restore "$RESTORE"}
+              ${RESTORE:+--restore "$RESTORE" --restore-clients "$RESTORE_CLIENTS"}
           # This ConfigMap exists only while a backup is restored. It sets RESTORE.
           envFrom:
             - configMapRef: { name: hovercraft-restore, optional: true }

@@ -60,7 +60,7 @@ eventually kvctl --config open.ron put place original
 succeeds hovercraft-ctl snapshot save saved.snap
 crash 0 1 2
 cp current.ron cluster.ron
-start_pods "RESTORE=$work/state.snap"
+start_pods "RESTORE=$work/state.snap" RESTORE_CLIENTS=app,operator
 eventually grep -q 'waiting for' 2.log
 mv saved.snap state.snap
 has_the_value

@@ -38,10 +38,8 @@ pub(crate) fn connect(device: &str, opening: Opening<'_>) -> Result<Connections,
             source: hovercraft_client::ConnectError::NoRoute { to, cause },
         }
     };
-    let key = cluster
-        .load_keys()
-        .map_err(|error| failed(&error))?
-        .map(|(file, _)| file.keys().first_mac());
+    let key =
+        cluster.load_keys().map_err(|error| failed(&error))?.map(|file| file.keys().first_mac());
     let socket = builder.socket().map_err(|error| failed(&error))?;
     let (own, group) = (socket.own(), &cluster.groups[plan.group]);
     let members =

@@ -327,7 +327,7 @@ fn certificates_are_read_in_the_forms_that_people_save() {
         r"openssl ecparam -name P-256; cat ca.crt; openssl ec -in server.key; cat server.crt",
     ] {
         let proxy = setup.start(
-            &format!("f() {{ {form}; }}; f server.crt >c; f server.key >k"),
+            &format!("umask 077; f() {{ {form}; }}; f server.crt >c; f server.key >k"),
             "--tls-listen 127.0.0.1:0 --tls-cert-file c --tls-key-file k --tls-auth-clients no",
         );
         assert!(is_served(setup.client(&proxy.next_address(), "ca", None)), "{form}");

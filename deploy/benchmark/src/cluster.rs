@@ -47,7 +47,7 @@ fn configuration(Options { hosts, admin, .. }: &Options) -> String {
         r#"// Written by deploy/benchmark.sh: one node on each of {count} machines, with the data address on DPDK and the admin address on the kernel.
 (
   name: "benchmark",
-  // openssl rand -hex 32 > cluster.key, and copy it next to this file on every machine.
+  // Run `(umask 077; openssl rand -hex 32 > cluster.key)`, and copy it next to this file on every machine.
   key_file: "cluster.key",
   groups: [(
     mode: hovercraft,

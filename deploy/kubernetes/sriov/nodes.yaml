@@ -23,7 +23,7 @@ spec:
               until [ -e "${RESTORE:-/}" ]; do echo "waiting for $RESTORE"; sleep 2; done;
               exec hovercraft-node --dpdk --lcores "0@$1,1@$2" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
               -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
-              ${RESTORE:+--restore "$RESTORE"}
+              ${RESTORE:+--restore "$RESTORE" --restore-clients "$RESTORE_CLIENTS"}
           # With whole cores and requests equal to limits, the kubelet's static CPU policy gives this pod exclusive
           # cores.
           resources:

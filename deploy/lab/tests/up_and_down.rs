@@ -50,7 +50,7 @@ fn a_lab_on_loopback_leaves_nothing_behind() {
     assert_eq!(started.len(), 3);
     assert!(started.iter().all(Identity::is_alive));
     assert_eq!(View::of(&idle.plan.name).unwrap().state, view.state);
-    assert_eq!(view.cluster.load_keys().unwrap().unwrap().1, None);
+    assert!(view.cluster.load_keys().unwrap().is_some());
     let members = &view.group().members;
     assert!(members[2].data.to_string().ends_with(".3:8000"), "{members:?}");
     lab.down().unwrap();

@@ -124,7 +124,8 @@ impl ClientBuilder {
     }
 
     /// Selects the client key, by its name in `clients.keys` or by the path of its file. The default is
-    /// `HOVERCRAFT_KEY`, or else the readable key with the highest right. An empty text selects the latter.
+    /// `HOVERCRAFT_KEY`, or else the weakest readable key that may write, or else one that may read. An empty text
+    /// ignores the variable. For a call that needs `operate`, name such a key.
     /// `none` selects no key, which allows clear text under `encryption: preferred`.
     pub fn key(mut self, name_or_path: impl Into<String>) -> Self {
         self.cluster.own_key = Some(name_or_path.into());

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bounds::Check;
 use crate::cluster::{Cluster, Mode};
-use crate::error::{ConfigError, Problem, Warning};
+use crate::error::{ConfigError, Problem};
 use crate::key::KeyFile;
 use crate::keywords::Keywords;
 use crate::settings::Name;
@@ -24,6 +24,9 @@ pub const KEY_VARIABLE: &str = "HOVERCRAFT_KEY";
 
 /// The name that selects no key, unless a key has that name.
 const NO_KEY: &str = "none";
+
+/// The rights of a default key, in the order of preference. A revocation of an application's key must lock it out.
+const DEFAULT_RIGHTS: [Right; 3] = [Right::Write, Right::Operate, Right::Read];
 
 const RIGHTS: Keywords<Right> = Keywords {
     keywords: &[("read", Right::Read), ("write", Right::Write), ("operate", Right::Operate)],
@@ -159,49 +162,46 @@ fn network(text: &str) -> Option<(Ipv4Addr, u8)> {
 }
 
 impl Cluster {
-    /// Loads the access list from this file and its key files. Returns a warning for each key file that other users can
-    /// read.
+    /// Loads the access list from this file and its key files.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] naming a key.
-    pub fn load_access(&self) -> Result<(AccessList, Vec<Warning>), ConfigError> {
-        let Some(clients) = &self.clients else { return Ok(Default::default()) };
+    pub fn load_access(&self) -> Result<AccessList, ConfigError> {
+        let Some(clients) = &self.clients else { return Ok(AccessList::default()) };
         // An operator may have no cluster key.
-        let of_nodes = self.load_keys().ok().flatten().map(|(file, _)| file);
-        let (mut keys, mut warnings) = (Vec::new(), Vec::new());
+        let of_nodes = self.load_keys().ok().flatten();
+        let mut keys = Vec::new();
         for (place, (key, &may)) in clients.written.keys.iter().zip(&clients.rights).enumerate() {
             let (field, path) = (format!("clients.keys[{place}].file"), self.beside(&key.file));
-            let (file, open) = self.read_key(&field, &path)?;
+            let file = self.read_key(&field, &path)?;
             let is_it = |nodes: &KeyFile| {
                 nodes.first == file.first || nodes.second.as_ref() == Some(&file.first)
             };
             if of_nodes.as_ref().is_some_and(is_it) {
                 let remedy = "it contains the cluster key, which would give a client full control; generate a separate key \
-                     with `openssl rand -hex 32`";
+                     with `(umask 077; openssl rand -hex 32 > FILE)`";
                 return Err(self.refused(&field, path.display().to_string(), remedy));
             }
-            warnings.extend(open.map(|mode| Warning::KeyReadable { path, mode }));
             keys.push(KeyGrant {
                 name: key.name.clone(),
                 key: file.keys().first_mac().into(),
                 may,
             });
         }
-        let list = AccessList::new(keys, clients.addresses.clone()).map_err(|error| {
+        AccessList::new(keys, clients.addresses.clone()).map_err(|error| {
             self.refused(
                 "clients.keys",
                 format!("a list whose {error}"),
-                "regenerate one of them with `openssl rand -hex 32`",
+                "regenerate one of them with `(umask 077; openssl rand -hex 32 > FILE)`",
             )
-        })?;
-        Ok((list, warnings))
+        })
     }
 
     /// Loads the key that this program authenticates with. Returns `None` if it can connect without a key.
     ///
-    /// [`Self::own_key`] has priority, then `HOVERCRAFT_KEY`. Otherwise the key is the first one with the highest right
-    /// whose file is readable on this host. The name `none` selects no key.
+    /// [`Self::own_key`] has priority, then `HOVERCRAFT_KEY`. The name `none` selects no key. Without a name, the key
+    /// is the weakest one that may write and whose file is readable on this host, or else one that may read.
     ///
     /// # Errors
     ///
@@ -224,24 +224,34 @@ impl Cluster {
                 (field, path.ok_or_else(|| self.error_of(field, unknown))?)
             }
             (None, None) => return Ok(None),
-            (None, Some(clients)) => {
-                let here = keys.map(|(key, may)| (self.beside(&key.file), may));
-                match here
-                    .filter(|(path, _)| fs::File::open(path).is_ok())
-                    .rev()
-                    .max_by_key(|(_, may)| **may)
+            (None, Some(clients)) => match self.first_readable_key(&DEFAULT_RIGHTS) {
+                Some(key) => ("clients.keys", self.beside(&key.file)),
+                None if clients.has_addresses()
+                    && (self.encryption == Encryption::Off || clients.rights.is_empty()) =>
                 {
-                    Some((path, _)) => ("clients.keys", path),
-                    None if clients.has_addresses()
-                        && (self.encryption == Encryption::Off || clients.rights.is_empty()) =>
-                    {
-                        return Ok(None);
-                    }
-                    None => return Err(self.no_readable_key(clients)),
+                    return Ok(None);
                 }
-            }
+                None => return Err(self.no_readable_key(clients)),
+            },
         };
-        Ok(Some(self.read_key(field, &path)?.0))
+        self.read_key(field, &path).map(Some)
+    }
+
+    /// Selects a readable key that may operate, for a program that needs that right. A key that is named stays.
+    pub fn prefer_operator_key(&mut self) {
+        if self.own_key_name().is_none()
+            && let Some(key) = self.first_readable_key(&[Right::Operate])
+        {
+            self.own_key = Some(key.name.clone());
+        }
+    }
+
+    /// The first key whose file is readable, with the first of these rights that such a key has.
+    fn first_readable_key(&self, rights: &[Right]) -> Option<&ClientKeySettings> {
+        let clients = self.clients.as_ref()?;
+        let keys = || clients.written.keys.iter().zip(&clients.rights);
+        let ranked = rights.iter().flat_map(|right| keys().filter(move |(_, may)| *may == right));
+        ranked.map(|(key, _)| key).find(|key| fs::File::open(self.beside(&key.file)).is_ok())
     }
 
     /// Like [`Self::load_own_key`], for a client that sends requests or receives events (HC30).
@@ -299,14 +309,14 @@ impl Cluster {
         self.file.parent().unwrap_or(Path::new("")).join(file)
     }
 
-    fn read_key(&self, field: &str, path: &Path) -> Result<(KeyFile, Option<u32>), ConfigError> {
+    fn read_key(&self, field: &str, path: &Path) -> Result<KeyFile, ConfigError> {
         let problem = |error| self.error_of(field, Problem::Key { path: path.to_owned(), error });
-        let (file, open) = KeyFile::load(path).map_err(problem)?;
+        let file = KeyFile::load(path).map_err(problem)?;
         if file.second.is_some() {
             let remedy = "it contains two keys; give a client's next key its own name and file";
             return Err(self.refused(field, path.display().to_string(), remedy));
         }
-        Ok((file.used_with(self.encryption), open))
+        Ok(file.used_with(self.encryption))
     }
 
     fn refused(&self, field: &str, found: String, remedy: &'static str) -> ConfigError {
@@ -345,6 +355,29 @@ mod tests {
         assert!(said("b.key").contains("clients.keys: a.key or b.key: is missing; a client needs"));
         // Even root cannot open this path.
         assert!(said("/dev/null/b").contains("clients.keys: /dev/null/b: cannot be read"));
+    }
+
+    #[test]
+    fn the_default_key_is_the_weakest_that_may_write() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut entries = String::new();
+        for (byte, may) in [(1, "operate"), (2, "read"), (3, "write"), (4, "write")] {
+            let file = directory.path().join(byte.to_string());
+            crate::ClusterKey::new([byte; 32]).save_new(&file).unwrap();
+            entries += &format!("(name: \"k{byte}\", may: {may}, file: {file:?}),");
+        }
+        let mut cluster = read(&format!("key_file: \"k\", clients: (keys: [{entries}])")).unwrap();
+        cluster.own_key = Some(String::new());
+        let chosen = |cluster: &Cluster| cluster.load_own_key().unwrap().unwrap().first.bytes()[0];
+        for (named, expected) in [("", 1), ("k2", 2)] {
+            let mut tool = Cluster { own_key: Some(named.to_owned()), ..cluster.clone() };
+            tool.prefer_operator_key();
+            assert_eq!(chosen(&tool), expected);
+        }
+        for expected in [3, 4, 1, 2] {
+            assert_eq!(chosen(&cluster), expected);
+            fs::remove_file(directory.path().join(expected.to_string())).unwrap();
+        }
     }
 
     #[test]

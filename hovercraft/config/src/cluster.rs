@@ -372,23 +372,20 @@ impl Cluster {
         self.key_file.as_ref().map(|key| directory.join(key))
     }
 
-    /// Reads the key file, if one is configured. Also returns a warning if other users can read it.
+    /// Reads the key file, if one is configured.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] naming the key file.
-    pub fn load_keys(&self) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
+    pub fn load_keys(&self) -> Result<Option<KeyFile>, ConfigError> {
         let Some(path) = self.key_path() else { return Ok(None) };
         match KeyFile::load(&path) {
-            Ok((keys, _)) if keys.keys().accepts_none() && self.clients.is_some() => {
+            Ok(keys) if keys.keys().accepts_none() && self.clients.is_some() => {
                 let found = format!("the line `none` in {}", path.display());
                 let remedy = "`clients` needs authenticated nodes. Add it after every node has dropped that line";
                 Err(self.error_of("key_file", Problem::NotServed { found, remedy }))
             }
-            Ok((keys, open)) => {
-                let warning = open.map(|mode| Warning::KeyReadable { path, mode });
-                Ok(Some((keys.used_with(self.encryption), warning)))
-            }
+            Ok(keys) => Ok(Some(keys.used_with(self.encryption))),
             Err(error) => Err(self.error_of("key_file", Problem::Key { path, error })),
         }
     }
@@ -398,11 +395,8 @@ impl Cluster {
     /// # Errors
     ///
     /// [`ConfigError`] naming the key file, and the invalid line or the skipped rotation step.
-    pub fn reload_keys(
-        &self,
-        now: &ClusterKeys,
-    ) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
-        let Some((keys, warning)) = self.load_keys()? else { return Ok(None) };
+    pub fn reload_keys(&self, now: &ClusterKeys) -> Result<Option<KeyFile>, ConfigError> {
+        let Some(keys) = self.load_keys()? else { return Ok(None) };
         if keys.keys().accepts_none() && !now.accepts_none() {
             let remedy = "a reload cannot turn authentication off, so remove that line. If the other nodes have no key \
                           yet, make it the first line, and restart only this node";
@@ -413,7 +407,7 @@ impl Cluster {
             (Err(error), Some(path)) => {
                 Err(self.error_of("key_file", Problem::KeyStep { path, error }))
             }
-            _ => Ok(Some((keys, warning))),
+            _ => Ok(Some(keys)),
         }
     }
 

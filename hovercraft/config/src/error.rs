@@ -192,14 +192,6 @@ pub enum Bound {
 /// A valid setting that the operator should know about.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Warning {
-    /// Other users can read the key file.
-    #[error("{}: mode {mode:03o} lets others read the cluster key; run `chmod 600` on it", path.display())]
-    KeyReadable {
-        /// The key file.
-        path: PathBuf,
-        /// Its permission bits.
-        mode: u32,
-    },
     /// A host name cannot be resolved.
     #[error(
         "{name} cannot be resolved: {cause}. The host is treated as unreachable until its name resolves"

@@ -11,18 +11,19 @@
 //!
 //! A cluster gets its first key in the same way. The old key is then the line `none`, for messages without a MAC.
 //!
-//! Any user who can read the file can impersonate a node, so loading warns about loose permissions.
+//! Any user who can read the file can impersonate a node, so a file that all users can read is refused.
 
 use core::fmt;
 use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use hovercraft_types::keys::{ClusterKeys, Encryption, KeyCheck};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use crate::secret_file::{ExposedSecret, check_secret_file};
 use crate::text;
 
 /// A cluster key. `Debug` does not show it.
@@ -45,15 +46,15 @@ pub struct KeyFile {
 }
 
 /// The remedy for a key file that is malformed. A new key would not replace one that is in use.
-const REPAIR: &str = "if the key is in use, repair the file or restore it from a copy. Otherwise generate a key with \
-                      `openssl rand -hex 32`";
+const REPAIR: &str = "if the key is in use, repair the file or restore it from a copy. Otherwise delete it, and \
+                      generate a key with `(umask 077; openssl rand -hex 32 > FILE)`";
 
 /// The remedy for a key file that cannot be read.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {
             "copy it from another node, because all nodes need the same key. For a new cluster, generate it with \
-             `openssl rand -hex 32`"
+             `(umask 077; openssl rand -hex 32 > FILE)`"
         }
         io::ErrorKind::FileTooLarge | io::ErrorKind::IsADirectory => {
             "a key file has one or two lines of 64 hex digits"
@@ -68,6 +69,9 @@ pub enum KeyError {
     /// It could not be read.
     #[error("cannot be read: {0}; {todo}", todo = remedy(.0))]
     Unreadable(#[from] io::Error),
+    /// All users can read or write it.
+    #[error(transparent)]
+    Exposed(#[from] ExposedSecret),
     /// The file contains no key.
     #[error("contains no key; {REPAIR}")]
     Empty,
@@ -157,15 +161,15 @@ impl KeyFile {
         }
     }
 
-    /// Reads the keys. Also returns the file's permission bits if they give other users access.
+    /// Reads the keys.
     ///
     /// # Errors
     ///
-    /// [`KeyError`] when the file cannot be read or holds no keys.
-    pub fn load(path: &Path) -> Result<(Self, Option<u32>), KeyError> {
+    /// [`KeyError`] when the file cannot be read, holds no keys, or is open to all users.
+    pub fn load(path: &Path) -> Result<Self, KeyError> {
         let keys = Self::from_text(&Zeroizing::new(text::read(path)?))?;
-        let mode = fs::metadata(path)?.permissions().mode() & 0o777;
-        Ok((keys, (mode & ClusterKey::OPEN != 0).then_some(mode)))
+        check_secret_file(path)?;
+        Ok(keys)
     }
 
     /// The keys in the form that the replica uses.
@@ -201,9 +205,6 @@ impl KeyFile {
 }
 
 impl ClusterKey {
-    /// Permission bits that let others read or write.
-    const OPEN: u32 = 0o077;
-
     /// Creates a key from its bytes.
     #[must_use]
     pub const fn new(bytes: [u8; 32]) -> Self {
@@ -255,6 +256,7 @@ impl fmt::Debug for ClusterKey {
 #[cfg(test)]
 mod tests {
     use core::assert_matches;
+    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 
@@ -358,9 +360,10 @@ mod tests {
         let key = ClusterKey::new([7; 32]);
         key.save_new(&path).unwrap();
         let file = KeyFile { first: key.clone(), second: None };
-        assert_eq!(KeyFile::load(&path).unwrap(), (file.clone(), None));
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        assert_eq!(KeyFile::load(&path).unwrap(), (file, Some(0o640)));
+        assert_eq!(KeyFile::load(&path).unwrap(), file);
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+        assert_matches!(KeyFile::load(&path), Err(KeyError::Exposed(_)));
         assert!(key.save_new(&path).is_err());
     }
 }

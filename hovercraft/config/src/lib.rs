@@ -45,6 +45,7 @@ mod nic;
 mod position;
 mod quantity;
 mod redis;
+mod secret_file;
 mod server;
 mod settings;
 mod storage;
@@ -75,6 +76,7 @@ pub use names::{Named, look_up, look_up_in};
 pub use nic::Nic;
 pub use position::{Position, Positions};
 pub use quantity::{Quantity, QuantityError, Size, Span};
+pub use secret_file::{ExposedSecret, check_secret_file};
 pub use server::{OutputCheck, Server};
 pub use settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,

@@ -192,15 +192,15 @@ fn the_key_stands_beside_the_file() {
     assert_eq!(
         missing,
         format!(
-            "{shown}: key_file: {}: cannot be read: No such file or directory (os error 2); copy it from another node, because all nodes need the same key. For a new cluster, generate it with `openssl rand -hex 32`",
+            "{shown}: key_file: {}: cannot be read: No such file or directory (os error 2); copy it from another node, because all nodes need the same key. For a new cluster, generate it with `(umask 077; openssl rand -hex 32 > FILE)`",
             directory.join("cluster.key").display()
         )
     );
     let key = ClusterKey::new([9; 32]);
     key.save_new(&directory.join("cluster.key")).unwrap();
     let keys = KeyFile { first: key, second: None };
-    assert_eq!(cluster.load_keys().unwrap(), Some((keys.clone(), None)));
-    assert_eq!(cluster.reload_keys(&keys.keys()).unwrap(), Some((keys, None)));
+    assert_eq!(cluster.load_keys().unwrap(), Some(keys.clone()));
+    assert_eq!(cluster.reload_keys(&keys.keys()).unwrap(), Some(keys));
     let other = ClusterKeys::new([1; 32], None);
     let step = cluster.reload_keys(&other).unwrap_err().to_string();
     let path = directory.join("cluster.key").display().to_string();

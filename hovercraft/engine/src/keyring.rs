@@ -56,7 +56,7 @@ impl KeyStore {
         cluster: &Cluster,
         data_dir: Option<&Path>,
     ) -> Result<Option<Self>, ConfigError> {
-        let Some(((listed, _), key_file)) = cluster.load_keys()?.zip(cluster.key_path()) else {
+        let Some((listed, key_file)) = cluster.load_keys()?.zip(cluster.key_path()) else {
             return Ok(None);
         };
         let (listed, stored) = (listed.keys(), data_dir.map(|directory| directory.join(FILE)));
@@ -125,7 +125,7 @@ pub(crate) fn outdated(
     cluster: &Cluster,
     keyring: &Keyring,
 ) -> Result<Option<String>, ConfigError> {
-    let Some(((listed, _), path)) = cluster.load_keys()?.zip(cluster.key_path()) else {
+    let Some((listed, path)) = cluster.load_keys()?.zip(cluster.key_path()) else {
         return Ok(None);
     };
     let (path, current) = (path.display(), KeyCheck::of(keyring.keys().first()));

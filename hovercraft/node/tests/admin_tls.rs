@@ -90,7 +90,7 @@ fn a_tool_tries_both_keys_and_a_removed_key_gets_no_tunnel() {
     let cluster = &nodes(1).encryption(Encryption::Preferred).start();
     fs::copy(cluster.path("cluster.key"), cluster.path("old.key")).unwrap();
     cluster.variant("old.ron", &[("cluster.key", "old.key")]);
-    fs::write(cluster.path("ahead.key"), "05".repeat(32) + "\n" + &"09".repeat(32)).unwrap();
+    write_key_file(cluster, "ahead.key", &("05".repeat(32) + "\n" + &"09".repeat(32)));
     cluster.variant("ahead.ron", &[("cluster.key", "ahead.key")]);
     cluster.ctl_until("--config ahead.ron reload", Output::is_success);
     for keys in [&[9, 5][..], &[5, 9]] {

@@ -261,36 +261,74 @@ fn a_restore_keeps_the_changes_before_its_backup() {
     cluster.kill_all();
     fs::remove_dir_all(cluster.path("data")).unwrap();
 
-    cluster.start_with(1, "--restore backup --restore-added-clients shop");
+    let revoked = run(&mut cluster.node_command(1, "--restore backup --restore-clients write"));
+    revoked.exits(1).warns("was revoked before the backup");
+    cluster.start_with(1, "--restore backup --restore-clients operate,shop");
     assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
     assert_keys(cluster, &["operate", "shop"]);
     assert!(!is_admitted(cluster, "write.key"));
-    cluster.wait_for_log(1, "Repeat any `hovercraft-ctl clients add`");
     cluster.ctl("clients add later").succeeds().warns("using the key");
     assert_value(&mut client(cluster, "later.key"), b"k", b"v");
     cluster.ctl("clients apply").exits(1).warns("write was revoked").warns("shop was added");
 }
 
 #[test]
-fn a_restore_admits_only_the_added_keys_that_the_operator_names() {
+fn a_restore_admits_only_the_keys_that_the_operator_names() {
     let cluster = &secure(1);
     cluster.ctl("clients add leaked").succeeds();
     cluster.ctl("clients add shop").succeeds();
     put(&mut cluster.client(), b"k", b"v");
     cluster.ctl("snapshot save backup").succeeds();
     cluster.ctl("clients revoke leaked").succeeds();
+    cluster.ctl("clients revoke write").succeeds();
     cluster.kill_all();
     fs::remove_dir_all(cluster.path("data")).unwrap();
 
     let refused = |more: &str| {
         run(&mut cluster.node_command(1, &format!("--restore backup {more}"))).exits(1)
     };
-    let said = refused("").warns("whether they were revoked later").stderr;
-    assert!(["leaked,shop", "shop,leaked"].iter().any(|names| said.contains(names)), "{said}");
-    refused("--restore-added-clients shop,shpo").warns(r#"names "shpo""#);
-    cluster.start_with(1, "--restore backup --restore-added-clients shop");
+    for more in ["", "--restore-changed-clients", "--restore-clients="] {
+        refused(more).warns("--restore-clients").warns("[leaked, operate, read, shop, write]");
+    }
+    refused("--restore-clients shop,shpo").warns(r#"names "shpo""#);
+    cluster.start_with(1, "--restore backup --restore-clients operate,read,shop");
     assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
-    assert!(!is_admitted(cluster, "leaked.key"));
+    assert_keys(cluster, &["operate", "read", "shop"]);
+    assert!(!is_admitted(cluster, "leaked.key") && !is_admitted(cluster, "write.key"));
+    cluster.ctl("clients apply").exits(1).warns("write was revoked");
+}
+
+#[test]
+fn a_client_that_names_no_key_is_locked_out_with_the_key_that_may_write() {
+    let cluster = &secure(1);
+    let builder = Client::builder(&cluster.config()).key("").connect_timeout(PATIENCE);
+    let mut client = builder.clone().request_timeout(PATIENCE).connect().unwrap();
+    put(&mut client, b"k", b"v");
+    // Without the cluster key, the tool needs the operator's.
+    cluster.variant("remote.ron", &[("cluster.key", "absent.key")]);
+    cluster.ctl("--config remote.ron clients revoke write").succeeds();
+    let write = encoded(Request::Put { key: b"k", value: b"revoked" });
+    assert!(client.call_within(Kind::Write, &write, Duration::from_millis(500)).is_err());
+    assert!(builder.connect_timeout(Duration::from_millis(500)).connect().is_err());
+    assert_value(&mut cluster.client(), b"k", b"v");
+}
+
+#[test]
+fn every_program_refuses_a_key_that_all_users_can_read() {
+    let cluster = &nodes(1).encryption(Encryption::Required).create();
+    let expose = |name| fs::set_permissions(cluster.path(name), fs::Permissions::from_mode(0o644));
+    expose("write.key").unwrap();
+    let error = Client::builder(&cluster.config()).key("").connect().unwrap_err().to_string();
+    assert!(error.contains("write.key: mode 644"), "{error}");
+    expose("cluster.key").unwrap();
+    cluster.ctl("status").exits(2).warns("cluster.key: mode 644");
+    for name in ["cluster.key", "write.key"] {
+        let said = run(&mut cluster.node_command(1, "")).exits(2).warns(name).stderr;
+        let advice = said.split('`').nth(1).unwrap();
+        run(cluster.command("sh", "-c").arg(advice)).succeeds();
+    }
+    cluster.start_all();
+    put(&mut cluster.client(), b"k", b"v");
 }
 
 #[test]
@@ -307,7 +345,10 @@ fn a_restore_with_changed_clients_inherits_only_the_revocations() {
     let shop = r#"(name: "shop", may: write, file: "shop.key"), "#;
     cluster.edit(WRITE_ENTRY, &format!("{WRITE_ENTRY}{shop}"));
 
-    cluster.start_with(1, "--restore backup --restore-changed-clients");
+    cluster.start_with(
+        1,
+        "--restore backup --restore-changed-clients --restore-clients operate,read,shop",
+    );
     assert_value(&mut client(cluster, "shop.key"), b"k", b"v");
     assert_keys(cluster, &["operate", "read", "shop"]);
     assert!(!is_admitted(cluster, "leaked.key") && !is_admitted(cluster, "write.key"));

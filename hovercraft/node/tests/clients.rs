@@ -181,7 +181,7 @@ fn hc16g_a_restore_names_each_difference_and_refuses_a_revoked_key() {
     let refused =
         |more: &str| run(&mut cluster.node_command(1, &format!("--restore {more}"))).exits(1);
     let restores = |more: &str, logged| {
-        cluster.start_with(1, &format!("--restore backup {more}"));
+        cluster.start_with(1, &format!("--restore backup --restore-clients app {more}"));
         assert_value(&mut connect(cluster, Some("app"), PATIENCE).unwrap(), b"k", b"v");
         cluster.wait_for_log(1, logged);
         cluster.kill_all();
@@ -207,7 +207,7 @@ fn hc16g_a_restore_names_each_difference_and_refuses_a_revoked_key() {
     refused("backup").warns("cannot be compared").warns("if a rotation has outdated it");
     let retired = format!("cluster.key.retired-{}", hovercraft::wire::KeyCheck::of(&[9; 32]));
     refused("backup").warns(&retired);
-    fs::write(cluster.path(&retired), "09".repeat(32)).unwrap();
+    write_key_file(cluster, &retired, &"09".repeat(32));
     restores("", r#"key "reports" is only in the backup"#);
     fs::remove_file(cluster.path(&retired)).unwrap();
     write_keys(cluster, &[7, 9]);

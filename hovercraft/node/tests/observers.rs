@@ -170,7 +170,8 @@ fn an_observer_resumes_from_its_disk_and_is_promoted_after_a_disaster() {
     cluster.kill_all();
     cluster.start(OBSERVER);
     observer.says("problem", "no source is available");
-    let saved = observer.save("promoted.snap");
+    cluster.ctl(&observer.save_command("promoted.snap")).exits(1).warns("may lack acknowledged");
+    let saved = observer.save("promoted.snap --allow-stale");
     let last = saved.json()["index"].as_u64().unwrap();
     saved.warns(&format!("up to index {last}"));
     assert!(last >= index);

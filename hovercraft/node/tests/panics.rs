@@ -98,7 +98,7 @@ fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
     run(&mut cluster.node_command(1, "--config raised.ron --restore backup"))
         .exits(1)
         .warns("may write in the backup");
-    cluster.start_all_with("--restore backup");
+    cluster.start_all_with("--restore backup --restore-clients read,write,operate");
     let mut client = cluster.client();
     assert_eq!(write(&mut client, 0).unwrap(), 1_284, "nothing that was answered is lost");
     assert_eq!(write(&mut client, 6).unwrap(), 1_290);

@@ -296,7 +296,7 @@ fn s2_s3_failed_and_new_nodes_follow_and_an_older_backup_needs_no_old_program() 
     site.switch("").exits(3).warns("add --without 3");
     site.install(&[3], new);
     // Its directory has the log up to the switch, and only a copy of the old program.
-    let mut recover = cluster.command(NODE, "recover --output recovered data/3");
+    let mut recover = cluster.command(NODE, "recover --output recovered --allow-stale data/3");
     run(recover.env("PATH", cluster.path("host3"))).succeeds();
     cluster.start(3);
     site.await_node(3);
@@ -312,7 +312,7 @@ fn s2_s3_failed_and_new_nodes_follow_and_an_older_backup_needs_no_old_program() 
     cluster.ctl("--timeout 20s settings apply").succeeds();
     cluster.ctl("--timeout 20s settings show").succeeds().prints("checked at index");
     // That command of release 0.3.0 empties the settings, so the restore must not rely on them.
-    let keys = cluster.config().load_keys().unwrap().map(|it| it.0.keys());
+    let keys = cluster.config().load_keys().unwrap().map(|file| file.keys());
     let path = "/service/apply?version=0&settings=&skip-trial";
     let empties =
         |&id: &u8| auth::command(cluster.admin(id), PATIENCE, keys.as_ref(), path).is_ok();

@@ -26,7 +26,7 @@ fn like_init(count: u8) -> Builder {
 }
 
 fn keys_in(cluster: &TestCluster, file: &str) -> ClusterKeys {
-    KeyFile::load(&cluster.path(file)).unwrap().0.keys()
+    KeyFile::load(&cluster.path(file)).unwrap().keys()
 }
 
 fn set_mode(cluster: &TestCluster, path: &str, mode: u32) {
@@ -201,7 +201,7 @@ fn hc13_a_rotation_by_hand_still_works_and_a_damaged_keyring_is_refused() {
     let current = *keys_in(cluster, "cluster.key").first();
     let write = |file, keys: &[[u8; 32]]| {
         let text = String::from_iter(keys.iter().map(|key| hex::digits(key) + "\n"));
-        fs::write(cluster.path(file), text).unwrap();
+        write_key_file(cluster, file, &text);
     };
     write("cluster.key", &[OLD, [5; 32]]);
     cluster.signal(1, Signal::HUP);
@@ -337,7 +337,10 @@ fn hc13_an_abort_without_a_journal_loses_no_key() {
     fs::write(cluster.path("keep.key"), &old).unwrap();
     fs::copy(cluster.path("data/1/cluster-keys"), cluster.path("journal")).unwrap();
     set_mode(cluster, "keep.key", 0o644);
-    cluster.ctl(&format!("{ROTATE} --abort --output keep.key")).succeeds().warns("other users");
+    let abort = format!("{ROTATE} --abort --output keep.key");
+    cluster.ctl(&abort).exits(2).warns("chmod o-rw keep.key");
+    set_mode(cluster, "keep.key", 0o640);
+    cluster.ctl(&abort).succeeds();
 
     // With a journal, the abort keeps the key that it removes.
     fs::rename(cluster.path("journal"), cluster.path("cluster.key.rotation")).unwrap();

@@ -222,6 +222,27 @@ fn the_data_is_recovered_after_the_loss_of_its_cluster_key() {
     run(&mut cluster.node_command(1, "")).warns("hovercraft-node recover --output FILE");
     run(&mut cluster.command(NODE, "recover --output backup data/1")).succeeds();
     fs::rename(cluster.path("data/1"), cluster.path("aside")).unwrap();
-    cluster.start_with(1, "--restore backup --restore-changed-clients");
+    cluster.start_with(1, "--restore backup --restore-changed-clients --restore-clients operate");
     assert_value(&mut cluster.client(), b"key", b"value");
+}
+
+#[test]
+fn a_backup_with_an_outdated_key_fails_although_a_cut_off_member_accepts_it() {
+    let cluster = &nodes(3).steady().on_disk().encryption(Encryption::Required).start();
+    cluster.ctl_until("health", Output::is_success);
+    let old = fs::read_to_string(cluster.path("cluster.key")).unwrap();
+    write_key_file(cluster, "old.key", &old);
+    cluster.variant("old.ron", &[("cluster.key", "old.key")]);
+    cluster.kill(3);
+    cluster.leader();
+    cluster.ctl("--timeout 20s keys rotate").exits(3);
+    cluster.start_with(3, "--config old.ron");
+    put(&mut cluster.client(), b"key", b"value");
+
+    let save = "--config old.ron snapshot save backup";
+    cluster.ctl_until(save, |said| said.stderr.contains("--allow-stale")).exits(1);
+    assert!(!cluster.path("backup").exists());
+    cluster.ctl("--config old.ron drain --node 1").exits(1).warns("refuses this program");
+    cluster.ctl(&format!("{save} --allow-stale")).succeeds().warns("WRITES MAY BE MISSING");
+    cluster.ctl("snapshot save backup").succeeds();
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hovercraft_config::text;
+use hovercraft_config::{check_secret_file, text};
 use rustls::RootCertStore;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -125,6 +125,7 @@ pub fn identity(chain_file: &Path, key_file: &Path) -> anyhow::Result<CertifiedK
             )
         })
     });
+    let key = key.and_then(|key| Ok(check_secret_file(key_file).map(|()| key)?));
     let key = key.with_context(|| format!("key file {}", key_file.display()))?;
     let own = key.public_key().and_then(|public| {
         chain.iter().position(|it| it.windows(public.len()).any(|part| *part == *public))

@@ -24,7 +24,6 @@ use hovercraft_config::KeyFile;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha256;
-use stdio::eprintln;
 
 /// Names the protocol and its version.
 const GREETING: &[u8; 16] = b"lancet agent 1\r\n";
@@ -61,9 +60,12 @@ struct Direction {
 /// Reads the file of `--key-file`.
 pub(super) fn load_keys(path: &Path) -> anyhow::Result<KeyFile> {
     let file = path.display();
-    let (keys, mode) = KeyFile::load(path).map_err(|error| match error {
+    let keys = KeyFile::load(path).map_err(|error| match error {
         hovercraft_config::KeyError::Unreadable(error) if error.kind() == ErrorKind::NotFound => {
-            anyhow!("--key-file {file}: no such file. Create it with `openssl rand -hex 32`, and copy it to all agents")
+            anyhow!(
+                "--key-file {file}: no such file. Create it with `(umask 077; openssl rand -hex 32 > FILE)`, and copy \
+                 it to all agents"
+            )
         }
         error => anyhow!("--key-file {file}: {error}"),
     })?;
@@ -71,9 +73,6 @@ pub(super) fn load_keys(path: &Path) -> anyhow::Result<KeyFile> {
         return Err(anyhow!(
             "--key-file {file}: it has the line `none`. Use a file with only a key"
         ));
-    }
-    if mode.is_some() {
-        eprintln!("lancet: warning: other users can read {file}. Run `chmod 600` on it");
     }
     Ok(keys)
 }

@@ -43,7 +43,7 @@ pub(crate) struct AgentArguments {
     /// The address on which coordinators connect, such as 10.0.0.7:7700.
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
-    /// The key that a coordinator must have: 64 hex digits, as from `openssl rand -hex 32`.
+    /// The key that a coordinator must have: 64 hex digits, in a file that other users cannot read.
     #[arg(long, value_name = "FILE")]
     key_file: PathBuf,
     /// Number of sending threads. Default: the coordinator's --threads, or 1 with --dpdk, --xdp and --rdma.

@@ -1,6 +1,5 @@
 //! A coordinator and its agents.
 
-use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
 
 use hovercraft_testkit::os::{Process, wait_for, wait_until};
@@ -12,7 +11,7 @@ use crate::support::site::Site;
 
 fn site() -> Site {
     let site = Site::new();
-    fs::write(site.path("key"), "a".repeat(64)).unwrap();
+    hovercraft_config::ClusterKey::new([0xaa; 32]).save_new(&site.path("key")).unwrap();
     site
 }
 
@@ -88,7 +87,7 @@ fn a2_the_errors_and_the_servers_of_agents_are_added() {
 fn a1_a_coordinator_with_another_key_causes_no_load() {
     let site = site();
     let (_agent, address) = agent(&site, "a", "");
-    fs::write(site.path("other"), "b".repeat(64)).unwrap();
+    hovercraft_config::ClusterKey::new([0xbb; 32]).save_new(&site.path("other")).unwrap();
     let text =
         site.lancet(1, &format!("--agent {address} --key-file other --rate 100 --duration 1s"));
     assert!(text.contains("another key"), "{text}");

@@ -52,7 +52,7 @@ fn a_node_with_another_secret_is_refused() {
     testing::needs!("memcached");
     let nodes = serving(MEMCACHED).create();
     let secret = nodes.path("secret");
-    fs::write(&secret, [7; 32]).unwrap();
+    hovercraft_config::ClusterKey::new([7; 32]).save_new(&secret).unwrap();
     nodes.variant("other.ron", &[("work_dir", &format!("secret_file: {secret:?}, work_dir"))]);
     (1..=2).for_each(|id| nodes.start(id));
     nodes.start_with(3, "--config other.ron");

@@ -38,7 +38,7 @@ impl Secret {
         match (secret_file, key_file) {
             (Some(path), _) => Ok(vec![Self::read(path)?]),
             (None, Some(path)) => {
-                let (keys, _) = KeyFile::load(path)
+                let keys = KeyFile::load(path)
                     .map_err(|error| format!("key_file {}: {error}", path.display()))?;
                 let are_keys = keys.keys().accepted().map(|key| key.is_some());
                 let keys = [keys.first].into_iter().chain(keys.second).zip(are_keys);
@@ -56,12 +56,17 @@ impl Secret {
         let mut bytes = Vec::new();
         let cause =
             match File::open(path).and_then(|it| it.take(SECRET_MAX).read_to_end(&mut bytes)) {
-                Ok(SECRET_MIN..) => return Ok(Self(bytes)),
+                Ok(SECRET_MIN..) => {
+                    return hovercraft_config::check_secret_file(path.as_ref())
+                        .map(|()| Self(bytes))
+                        .map_err(|error| format!("server.secret_file {path}: {error}"));
+                }
                 Ok(len) => format!("has {len} bytes, but needs {SECRET_MIN}"),
                 Err(error) => format!("cannot be read: {error}"),
             };
         Err(format!(
-            "server.secret_file {path} {cause}. Create it with `head -c 32 /dev/urandom`, and copy it to every node"
+            "server.secret_file {path} {cause}. Create it with `(umask 077; head -c 32 /dev/urandom > FILE)`, and copy \
+             it to every node"
         ))
     }
 

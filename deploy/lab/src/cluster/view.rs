@@ -63,7 +63,7 @@ impl View {
         let host = self.state.host(node);
         let keys = if self.state.nics.encryption { self.cluster.load_keys()? } else { None };
         admin::request_under(
-            keys.map(|(file, _)| file.keys().first_mac()).as_ref(),
+            keys.map(|file| file.keys().first_mac()).as_ref(),
             network,
             self.state.nics.address(self.state.network.admin(host)),
             method,

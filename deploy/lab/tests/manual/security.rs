@@ -23,7 +23,6 @@ fn replace_a_client_key(machines: &Machines, page: &Page) {
     machines.assert_greeting();
 
     machines.follow(1, page.commands("Rotating or revoking a client key", 0));
-    machines.ctl("snapshot show after-revocation.snapshot");
     let impatient = substitute(write, "kvctl", "kvctl --timeout 500ms");
     machines.attempt(1, &impatient).exits(3);
     machines.follow(1, &substitute(write, "shop.key", "shop-2.key"));

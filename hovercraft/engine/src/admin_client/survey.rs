@@ -159,6 +159,18 @@ impl Survey {
         errors.find(|error| !self.is_answered() && error.is_denial())
     }
 
+    /// Describes the first node that refuses this program's key or its clear text, if no leader has responded. That
+    /// node is running, so the cluster may have a leader.
+    pub fn refusal(&self) -> Option<String> {
+        self.answers.iter().filter(|_| self.leader().is_none()).find_map(|(at, said)| {
+            let error = said.as_ref().err().filter(|error| error.is_denial())?;
+            Some(format!(
+                "no leader answers, and the member at {at} refuses this program ({error}). The key file or cluster.ron \
+                 on this machine may be outdated"
+            ))
+        })
+    }
+
     /// The current group: the members of the best response, plus responding nodes that are only in the file. Without a
     /// response it is the group in the file.
     pub fn group(&self, group: &Group) -> Group {

@@ -77,11 +77,7 @@ impl Handle {
             warn!("{warning}"); // K4
         } else {
             let now = &keyring.keys().clone();
-            let (file, warning) = cluster.reload_keys(now)?.ok_or(ReloadError::NoKey)?;
-            if let Some(warning) = warning {
-                warn!("{warning}");
-            }
-            let keys = file.keys();
+            let keys = cluster.reload_keys(now)?.ok_or(ReloadError::NoKey)?.keys();
             self.check_hash_key(now, &keys)?;
             self.check_peers(now, &keys)?;
             store.take(&mut keyring, &keys).map_err(|error| {

@@ -142,12 +142,6 @@ impl SecretFile {
             && self.found.as_ref().is_none_or(is_replaceable)
     }
 
-    /// Whether other users had access to the file, which [`Self::replace`] removes.
-    #[must_use]
-    pub fn was_open(&self) -> bool {
-        self.found.as_ref().is_some_and(|found| found.mode() & OTHERS != 0)
-    }
-
     /// Writes the file atomically and durably. It keeps its owner, its group and their permissions. A new file has the
     /// mode 0600.
     ///

@@ -201,7 +201,7 @@ fn reload_keys(observer: &Observer) -> Result<(), String> {
     if let Some(why) = keyring::outdated(&plan.cluster, &keyring).map_err(|it| it.to_string())? {
         return Err(why);
     }
-    let (file, _) = plan.cluster.load_keys().map_err(|error| error.to_string())?.ok_or(no_file)?;
+    let file = plan.cluster.load_keys().map_err(|error| error.to_string())?.ok_or(no_file)?;
     observer.query(|to| Query::Keys(file.keys(), to))?;
     plan.credentials.set_keys(file.keys());
     store

@@ -85,8 +85,8 @@ pub struct Plan {
     pub(crate) restore_open: bool,
     /// Whether it may admit clients that the backup did not.
     pub(crate) restore_changed_clients: bool,
-    /// The names of the backup's added keys that it admits.
-    pub(crate) restore_added_clients: Vec<String>,
+    /// The names of the client keys that it admits.
+    pub(crate) restore_clients: Vec<String>,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
     /// The properties of its service.
@@ -204,17 +204,16 @@ impl Plan {
     ) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
-        let mut warnings = check_without_clients(&cluster)?;
-        let ((access, of_clients), missing_key) = match (cluster.load_access(), without_keys) {
+        let warnings = check_without_clients(&cluster)?;
+        let (access, missing_key) = match (cluster.load_access(), without_keys) {
             (Err(error), WithoutClientKeys::CheckData)
                 if missing_key::may_be_harmless(&error, &cluster, (&group, member)) =>
             {
                 (Default::default(), Some(Arc::new(AssertUnwindSafe(error))))
             }
-            (Err(_), WithoutClientKeys::Use(list)) => ((list, Vec::new()), None),
+            (Err(_), WithoutClientKeys::Use(list)) => (list, None),
             (loaded, _) => (loaded?, None),
         };
-        warnings.extend(of_clients);
         let data_dir = match keys_in {
             KeysIn::Member => cluster.data_dir(&group, member.id),
             KeysIn::Other(directory) => directory.map(Path::to_owned),
@@ -239,7 +238,7 @@ impl Plan {
             restore: None,
             restore_open: false,
             restore_changed_clients: false,
-            restore_added_clients: Vec::new(),
+            restore_clients: Vec::new(),
             execution: Arc::default(),
             profile: Profile::default(),
             owns_process: false,
@@ -343,7 +342,9 @@ impl Plan {
 
 /// Checks the limits of the lower layers that apply to every member. Returns warnings for the operator.
 pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
-    Ok([check_without_clients(cluster)?, cluster.load_access()?.1].concat())
+    let warnings = check_without_clients(cluster)?;
+    cluster.load_access()?;
+    Ok(warnings)
 }
 
 fn check_without_clients(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
@@ -354,9 +355,8 @@ fn check_without_clients(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     for group in &cluster.groups {
         raft(cluster, group)?;
     }
-    let mut warnings = cluster.warnings.clone();
-    warnings.extend(cluster.load_keys()?.and_then(|(_, warning)| warning));
-    Ok(warnings)
+    cluster.load_keys()?;
+    Ok(cluster.warnings.clone())
 }
 
 fn raft(cluster: &Cluster, group: &Group) -> Result<RaftConfig, PlanError> {

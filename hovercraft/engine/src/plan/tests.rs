@@ -73,15 +73,13 @@ fn what_the_layers_below_refuse_is_refused_here() {
 }
 
 #[test]
-fn a_key_is_read_and_its_mode_warned_of() {
+fn a_key_is_read() {
     let scratch = Scratch::new();
     scratch.file("cluster.key", &"07".repeat(32));
     let keyed = text(3, "").replacen('(', "(key_file: \"cluster.key\", ", 1);
     let cluster = Cluster::load(&scratch.file("cluster.ron", &keyed)).unwrap();
     let plan = Plan::new(cluster, None, Some(3)).unwrap();
     assert_eq!(plan.replica.keys, Some(ClusterKeys::new([7; 32], None)));
-    let warned = plan.warnings.iter().any(|w| matches!(w, Warning::KeyReadable { .. }));
-    assert!(warned, "{:?}", plan.warnings);
 }
 
 #[test]

@@ -34,10 +34,10 @@ pub struct NodeArgs {
     /// Restore a backup although cluster.ron has client keys, addresses or permissions that the backup lacks
     #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
     pub(crate) restore_changed_clients: bool,
-    /// Admit these keys of the backup, which came from `hovercraft-ctl clients add`. Omit those that were revoked later
+    /// Admit only these client keys, of cluster.ron or of the backup. Omit those that were revoked after the backup
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "restore")]
     #[arg(help_heading = "Restoring a backup")]
-    pub(crate) restore_added_clients: Vec<String>,
+    pub(crate) restore_clients: Vec<String>,
     /// Run an observer instead of a member, with this admin address. An observer follows the log over TCP, and does not
     /// vote
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["id", "restore"])]

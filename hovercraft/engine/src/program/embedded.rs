@@ -104,7 +104,7 @@ pub fn run(
 /// The text of an error, with the SDK's methods in place of the command-line options.
 fn text(error: &dyn Error) -> String {
     let options = [
-        "restore-added-clients",
+        "restore-clients",
         "restore-changed-clients",
         "restore-open",
         "restore",

@@ -27,7 +27,7 @@ pub struct Options {
     pub restore: Option<PathBuf>,
     pub restore_open: bool,
     pub restore_changed_clients: bool,
-    pub restore_added_clients: Vec<String>,
+    pub restore_clients: Vec<String>,
     pub back_end: BackEnd,
     pub port: String,
     /// The capture file, and its maximum size in bytes.
@@ -42,7 +42,7 @@ impl Default for Options {
             restore: None,
             restore_open: false,
             restore_changed_clients: false,
-            restore_added_clients: Vec::new(),
+            restore_clients: Vec::new(),
             back_end: BackEnd::Udp,
             port: dataplane::nic::AUTO.to_owned(),
             pcap: None,
@@ -69,7 +69,11 @@ pub(super) fn plan(
     plan.credentials.load_certificate()?;
     let plan = Plan {
         restore_changed_clients: options.restore_changed_clients,
-        restore_added_clients: options.restore_added_clients,
+        restore_clients: options
+            .restore_clients
+            .into_iter()
+            .filter(|name| !name.is_empty())
+            .collect(),
         ..plan.restoring(options.restore).restoring_open(options.restore_open)
     };
     let known = services.find(&plan.cluster, &plan.group)?;

@@ -128,7 +128,7 @@ fn observe(
 
 /// `recover`: writes a backup, and reports what it may lack.
 fn recover(services: &Services, args: recover::Args) -> ExitCode {
-    let run = || -> Result<Written, (u8, String)> {
+    let run = || -> Result<(Written, bool), (u8, String)> {
         logs::init("warn", false).map_err(|error| (WRONG, error.to_string()))?;
         let output = Output::hold(&args.output)?;
         let recovery = Recovery::new(args).map_err(|why| (FAILED, why))?;
@@ -141,7 +141,8 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
         let make: Make<_> = Arc::new(move || make(&group, &data_dirs, Arc::clone(&steps) as _));
         let mut target = recovery.target().map_err(|why| (FAILED, why))?;
         let taken = recovery.execute(&plan, &make, &mut target).map_err(|why| (FAILED, why))?;
-        let caveats = recovery.caveats(&taken, &target).join("\n");
+        let caveats = recovery.caveats(&taken, &target);
+        let is_stale = caveats.may_lack_writes && !recovery.allows_stale();
         // This tells the trials how to create their instance.
         drop(known.factory_with(&plan, DataDirs::Recovered(recovery.paths())));
         let written = output.write(
@@ -149,11 +150,15 @@ fn recover(services: &Services, args: recover::Args) -> ExitCode {
             recovery.has_skips(),
             &plan.with_profile(known.profile).trials(),
         )?;
-        Ok(Written { text: format!("{}{caveats}\n", written.text), ..written })
+        Ok((Written { text: format!("{}{}\n", written.text, caveats.text), ..written }, is_stale))
     };
     match run() {
-        Ok(Written { text, unrestorable }) => {
+        Ok((Written { text, unrestorable }, is_stale)) => {
             stdio::print!("{text}");
+            if is_stale && unrestorable.is_none() {
+                eprintln!("{}", crate::storage::recovery::SAVED_STALE);
+                return ExitCode::from(FAILED);
+            }
             let Some(file) = unrestorable else { return ExitCode::SUCCESS };
             eprintln!(
                 "THE BACKUP DOES NOT RESTORE, so it was saved as {}. Keep the data directories. Correct the service, \
@@ -230,7 +235,7 @@ fn plan<'a>(
         restore: args.restore.clone(),
         restore_open: args.restore_open,
         restore_changed_clients: args.restore_changed_clients,
-        restore_added_clients: args.restore_added_clients.clone(),
+        restore_clients: args.restore_clients.clone(),
         back_end,
         port: args.port.clone(),
         pcap: args.pcap.clone().map(|file| (file, args.pcap_max.0)),

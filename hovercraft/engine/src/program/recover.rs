@@ -25,7 +25,7 @@ use crate::service::execution::{self, AnyService, Execution, Watched};
 use crate::service::machine::ServiceView;
 use crate::service::{Make, steps};
 use crate::storage::disk::{OBSERVER_MODE, refuse_unconverted};
-use crate::storage::recovery::completeness;
+use crate::storage::recovery::{Caveat, completeness};
 use crate::storage::replay::{Replay, new_halves, read_verdicts};
 use crate::storage::replay_check::Recorded;
 
@@ -36,8 +36,8 @@ This command executes the most advanced log to its end, and reports whether ackn
 not modify the directories. Nodes that start with `--restore FILE` on empty directories form a new cluster, which cannot \
 affect the old one.
 
-Exit codes: 0 the backup was written; 1 the recovery failed, or the backup does not restore; 2 invalid \
-command line or configuration.";
+Exit codes: 0 the backup was written; 1 the recovery failed, the backup does not restore, or it may lack \
+acknowledged writes; 2 invalid command line or configuration.";
 
 /// Write a backup from the data directories of stopped nodes
 #[derive(Clone, Debug, Parser)]
@@ -59,6 +59,9 @@ pub(crate) struct Args {
     /// Do not execute the request at this index. Can be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     skip: Vec<u64>,
+    /// Exit with 0 even if acknowledged writes may be missing. --until implies this
+    #[arg(long)]
+    allow_stale: bool,
     /// All surviving data directories, or copies of them
     #[arg(value_name = "DIRECTORY", required = true)]
     directories: Vec<PathBuf>,
@@ -382,8 +385,13 @@ impl Recovery {
         })
     }
 
+    /// Whether the operator accepts a backup that lacks the latest writes.
+    pub(crate) fn allows_stale(&self) -> bool {
+        self.args.allow_stale || self.args.until.is_some() || self.args.up_to.is_some()
+    }
+
     /// The backup's limitations, one per line.
-    pub(crate) fn caveats(&self, taken: &Taken, target: &Target) -> Vec<String> {
+    pub(crate) fn caveats(&self, taken: &Taken, target: &Target) -> Caveat {
         let (end, own_last) = (taken.head().point.index, self.chosen().opened.survey.last().index);
         let last = LogIndex::from_wire(target.end);
         let whole = self.survivors.iter().filter(|one| one.opened.survey.damage.is_none());
@@ -426,13 +434,14 @@ impl Recovery {
                 end.to_wire()
             ));
         }
+        let Caveat { text, may_lack_writes } = completeness(taken.head(), &whole);
         lines.push(if end < last {
             format!("LEFT OUT the entries {} to {}", end.next().to_wire(), last.to_wire())
         } else if self.has_skips() {
-            format!("apart from that, {}", completeness(taken.head(), &whole))
+            format!("apart from that, {text}")
         } else {
-            completeness(taken.head(), &whole)
+            text
         });
-        lines
+        Caveat { text: lines.join("\n"), may_lack_writes: may_lack_writes || end < last }
     }
 }

@@ -13,8 +13,21 @@ use raft_core::ids::{Member, NodeSet};
 
 use crate::admin_client::names;
 
+/// What a command says about the writes in a backup.
+#[derive(Clone, Debug)]
+pub struct Caveat {
+    /// The text for the operator.
+    pub text: String,
+    /// Whether an acknowledged write may be missing. The command then fails, unless it has `--allow-stale`.
+    pub may_lack_writes: bool,
+}
+
+/// The message of a command that fails because of [`Caveat::may_lack_writes`].
+pub const SAVED_STALE: &str = "the backup was saved, but may lack acknowledged writes. If no better source is left, use it. \
+                               --allow-stale makes this a success";
+
 /// Describes whether acknowledged writes can be missing from the end of the most advanced log among `survivors`.
-pub fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String {
+pub fn completeness(head: &SnapshotHead, survivors: &[Member]) -> Caveat {
     let configuration = &head.point.configuration;
     let voters = configuration.voters.iter().chain(&configuration.outgoing);
     let lost = voters.filter(|voter| !survivors.contains(voter));
@@ -24,18 +37,19 @@ pub fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String {
         2 * voters.iter().filter(|voter| !survivors.contains(voter)).count() > voters.len()
     };
     if !is_lost(&configuration.voters) && !is_lost(&configuration.outgoing) {
-        return "no acknowledged write is missing: every majority includes one of the survivors"
-            .to_owned();
+        let text = "no acknowledged write is missing: every majority includes one of the survivors";
+        return Caveat { text: text.to_owned(), may_lack_writes: false };
     }
     let lost: Vec<u8> = lost.iter().map(|id| id.number()).collect();
     let verbs =
         if lost.len() == 1 { "forms a majority and was" } else { "form a majority and were" };
-    format!(
+    let text = format!(
         "WRITES MAY BE MISSING: {} {verbs} not read. Writes that only that majority acknowledged are not in \
          this backup, which ends at index {}",
         names(&lost),
         head.point.index.to_wire()
-    )
+    );
+    Caveat { text, may_lack_writes: true }
 }
 
 #[cfg(test)]
@@ -55,7 +69,7 @@ mod tests {
         let mut head = snapshot_head(1, 10, false);
         head.point.configuration.voters = members(&[3, 4, 5]);
         head.point.configuration.outgoing = members(&[1, 2, 3]);
-        let is_complete = |ids| completeness(&head, &members(ids)).starts_with("no acknowledged");
+        let is_complete = |ids| !completeness(&head, &members(ids)).may_lack_writes;
         assert!(is_complete(&[2, 3, 4]));
         assert!(!is_complete(&[3, 4, 5]), "nodes 1 and 2 are an old majority");
         assert!(!is_complete(&[1, 2, 3]), "nodes 4 and 5 are a new majority");

@@ -65,8 +65,11 @@ pub(crate) fn compare(
     }
     if let Err(why) = inherited {
         clients::refuse(&why, plan).map_err(|why| refusal(file, why))?;
-    } else if origin.restricts_clients() {
-        clients::check(origin, plan).map_err(|why| refusal(file, why))?;
+    } else {
+        if origin.restricts_clients() {
+            clients::check(origin, plan).map_err(|why| refusal(file, why))?;
+        }
+        clients::check_choice(origin, plan).map_err(|why| refusal(file, why))?;
     }
     for (name, old, new) in
         changes(&origin.head().point.configuration.data.limits, &plan.group.limits)

@@ -83,7 +83,7 @@ pub(super) fn notes(cli: &Context<'_>, seen: &Survey) -> Vec<String> {
 
 /// Whether the file has clients, and `health` would have a note about them.
 pub(super) fn differs_from_file(cli: &Context<'_>) -> bool {
-    let has_clients = cli.cluster.load_access().is_ok_and(|(list, _)| !list.is_open());
+    let has_clients = cli.cluster.load_access().is_ok_and(|list| !list.is_open());
     has_clients && !notes(cli, &survey(cli.group, cli.timeout)).is_empty()
 }
 
@@ -92,7 +92,7 @@ fn compare(cli: &Context<'_>, seen: &Survey) -> Option<Vec<String>> {
     let (at, file) = (seen.leader()?.0, cli.cluster.file.display());
     let (mut in_force, record) = (in_force(cli, at).ok()?, record(cli, at).unwrap_or_default());
     let cluster = Cluster::load(&cli.cluster.file).ok()?;
-    let mut listed = grants(&cluster.load_access().ok()?.0);
+    let mut listed = grants(&cluster.load_access().ok()?);
     let is_revoked =
         |one: &mut Grant| record.revoked.iter().any(|it| one.key.as_ref() == Some(&it.key));
     let revoked = listed.extract_if(.., is_revoked);
@@ -119,7 +119,7 @@ fn record(cli: &Context<'_>, at: SocketAddr) -> Result<KeyRecord, AdminError> {
 
 fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
     let loaded = Cluster::load(&cli.cluster.file).and_then(|cluster| cluster.load_access());
-    loaded.map(|(list, _)| list).map_err(|error| (WRONG, error.to_string()))
+    loaded.map_err(|error| (WRONG, error.to_string()))
 }
 
 fn in_force(cli: &Context<'_>, at: SocketAddr) -> Result<Vec<Grant>, AdminError> {
@@ -231,7 +231,7 @@ fn sealing(keys: &ClusterKeys) -> ClusterKeys {
 
 fn is_client_key(cli: &Context<'_>) -> bool {
     let loaded = Cluster::load(&cli.cluster.file).and_then(|cluster| cluster.load_keys());
-    cli.keys != loaded.ok().flatten().map(|(file, _)| file.keys())
+    cli.keys != loaded.ok().flatten().map(|file| file.keys())
 }
 
 /// Whether this list denies commands to a client key.

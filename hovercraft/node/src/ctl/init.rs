@@ -272,7 +272,7 @@ mod tests {
         let third = group.members[2];
         assert_eq!(cluster.data_dir(group, third.id).unwrap(), Path::new("/var/lib/hovercraft/3"));
         assert_eq!(third.admin.to_string(), "[fd00::3]:8000");
-        assert_eq!(cluster.load_access().unwrap().0.keys().len(), 2);
+        assert_eq!(cluster.load_access().unwrap().keys().len(), 2);
         for name in KEY_FILES {
             let mode = fs::metadata(temporary.path().join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");

@@ -46,7 +46,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
-use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Span, cluster_file};
+use hovercraft_config::{Cluster, Group, KEY_VARIABLE, KeyError, Problem, Span, cluster_file};
 use hovercraft_engine::admin_client::ask_all;
 pub use hovercraft_engine::admin_client::auth::{get, look_under, post};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
@@ -290,10 +290,11 @@ fn program(args: Args) -> ExitCode {
         return ExitCode::from(server::export::from_backup(backup, export, args.json));
     }
     let file = cluster_file(args.config.as_deref());
-    let cluster = match file.and_then(|file| Cluster::load(&file)) {
+    let mut cluster = match file.and_then(|file| Cluster::load(&file)) {
         Ok(cluster) => cluster,
         Err(error) => return wrong(&error.to_string()),
     };
+    cluster.prefer_operator_key();
     #[cfg(feature = "tools")]
     if let Command::Switch(command) = &args.command {
         // A switch serves all groups.
@@ -322,7 +323,7 @@ fn program(args: Args) -> ExitCode {
     keys.iter().for_each(look_under);
     let Args { timeout, json, .. } = args;
     // A revoked key must not look like a cluster that is down.
-    let of_client = keys != cluster.load_keys().ok().flatten().map(|(file, _)| file.keys());
+    let of_client = keys != cluster.load_keys().ok().flatten().map(|file| file.keys());
     if of_client && let Some(why) = survey(group, timeout).denial() {
         eprintln!("{why}");
         return ExitCode::from(REFUSED);
@@ -375,21 +376,18 @@ fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
     {
         return Ok(Some(file.keys()));
     }
-    let file = match cluster.load_keys() {
-        Ok(loaded) => Ok(loaded.map(|(file, _)| file)),
-        // The file was read, and contradicts cluster.ron.
-        Err(error) if matches!(*error.problem, hovercraft_config::Problem::NotServed { .. }) => {
-            Err(error)
-        }
-        Err(error) => cluster.load_own_key().and_then(|own| own.ok_or(error).map(Some)),
-    };
+    let file = cluster.load_keys().or_else(|error| match *error.problem {
+        // The file was read, and contradicts cluster.ron or is open to all users.
+        Problem::NotServed { .. } | Problem::Key { error: KeyError::Exposed(_), .. } => Err(error),
+        _ => cluster.load_own_key().and_then(|own| own.ok_or(error).map(Some)),
+    });
     Ok(file.map_err(|error| error.to_string())?.map(|file| file.keys()))
 }
 
 /// The exit code and the message when no leader has responded.
 fn no_leader(seen: &Survey) -> (u8, String) {
-    if let Some(why) = seen.denial() {
-        return (REFUSED, why.to_string());
+    if let Some(why) = seen.denial().map(AdminError::to_string).or_else(|| seen.refusal()) {
+        return (REFUSED, why);
     }
     let Some((id, admin)) = seen.unreachable_leader() else {
         return (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned());

@@ -93,7 +93,7 @@ pub(super) fn run(
 fn named_key_file(cluster: &Cluster, timeout: Duration) -> Option<PathBuf> {
     cluster.key_path()?;
     let path = PathBuf::from(std::env::var_os(KEY_VARIABLE)?);
-    let keys = KeyFile::load(&path).ok()?.0.keys();
+    let keys = KeyFile::load(&path).ok()?.keys();
     let members = Vec::from_iter(cluster.groups.iter().flat_map(|group| &group.members));
     let answers = ask_each(&members, |member| Ok(report(member.admin, timeout, &keys).is_ok()));
     answers.into_iter().flatten().any(|is_accepted| is_accepted).then_some(path)
@@ -101,7 +101,7 @@ fn named_key_file(cluster: &Cluster, timeout: Duration) -> Option<PathBuf> {
 
 /// The keys of a file that has two, as that of an unfinished rotation does. A client's file has only one.
 pub(super) fn two_keys(cluster: &Cluster, path: &Path) -> Option<ClusterKeys> {
-    let keys = KeyFile::load(path).ok()?.0.keys();
+    let keys = KeyFile::load(path).ok()?.keys();
     Some(ClusterKeys::listed(Some(*keys.first()), Some(Some(*keys.second()?)), cluster.encryption))
 }
 

@@ -23,11 +23,12 @@ use hovercraft_engine::storage::backup::trailer::TrialResult;
 use hovercraft_engine::storage::backup::{
     Failure, kept_report, kept_text, read, read_tried, report, text, unreadable,
 };
+use hovercraft_engine::storage::recovery::{Caveat, SAVED_STALE};
 use stdio::{eprint, eprintln};
 
 use self::agreement::{Agreement, compare_after, replacements};
 use self::sources::{Alarms, Source, Sources};
-use super::{AdminError, Context, REFUSED, Timeouts, WRONG, say};
+use super::{AdminError, Context, REFUSED, Timeouts, WRONG, fail, say};
 
 /// Subcommands of `snapshot`.
 #[derive(Clone, Debug, Subcommand)]
@@ -51,14 +52,15 @@ pub(super) enum SnapshotCommand {
         /// must reach its commit index
         #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
         observer: Option<SocketAddr>,
-        /// Save the observer's state even if it is behind the members, or belongs to an earlier cluster
-        #[arg(long, requires = "observer", conflicts_with = "node")]
+        /// Accept a backup that may lack acknowledged writes, as after the loss of a majority, or from an observer that
+        /// is behind. Otherwise the exit code is 1
+        #[arg(long)]
         allow_stale: bool,
         /// Save the state of --node even if it differs from the majority's. It may be wrong
         #[arg(long, requires = "node")]
         allow_diverged: bool,
         /// If no other node can provide a backup, use one whose service has panicked. The request that panicked may be
-        /// partly applied in it
+        /// partly applied in it. This implies --allow-stale
         #[arg(long)]
         after_panic: bool,
         /// Do not check that the backup restores. The trial needs memory for a second copy of the state on the node
@@ -99,16 +101,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 const TIMED_OUT: &str = "the download timed out. Raise the `--timeout` of `snapshot save`";
 const INCOMPLETE: &str = "the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log";
 
-/// The observer to save from.
-#[derive(Clone, Copy)]
-struct Observer {
-    admin: SocketAddr,
-    allows_stale: bool,
-}
-
 /// How to fetch a snapshot.
 #[derive(Clone, Copy)]
 struct Options {
+    allow_stale: bool,
     allow_diverged: bool,
     after_panic: bool,
     skip_trial: bool,
@@ -122,8 +118,7 @@ struct Done {
     summary: Summary,
     saved_at: SavedAt,
     kept: Option<Kept>,
-    /// A warning about writes that may be missing.
-    caveat: Option<String>,
+    caveat: Option<Caveat>,
     /// `None` for `show`.
     trial: Option<TrialResult>,
     /// `None` for `show`.
@@ -144,6 +139,12 @@ impl Done {
             agreement: None,
             saved_as: None,
         }
+    }
+
+    /// The caveat, if it makes the command fail.
+    fn staleness(&self, options: Options) -> Option<&str> {
+        let caveat = self.caveat.as_ref().filter(|caveat| caveat.may_lack_writes)?;
+        (!options.allow_stale).then_some(&caveat.text)
     }
 
     fn is_unrestorable(&self) -> bool {
@@ -170,18 +171,22 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
             // Standard output carries only the backup.
             stdio::fail_in_json(*json && !is_stdout);
             let end = Instant::now() + patience.or(DEFAULT_TIMEOUT);
-            // An observer whose service has panicked is always behind.
-            let allows_stale = *allow_stale || *after_panic;
-            let observer = observer.map(|admin| Observer { admin, allows_stale });
             let options = Options {
+                // A service that has panicked is always behind.
+                allow_stale: *allow_stale || *after_panic,
                 allow_diverged: *allow_diverged,
                 after_panic: *after_panic,
                 skip_trial: *skip_trial,
                 skip_compare: *skip_compare,
                 end,
             };
-            let saved = save(cli, file, (*node, observer), options);
-            tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
+            let saved = save(cli, file, (*node, *observer), options);
+            let is_stale = saved.as_ref().is_ok_and(|done| done.staleness(options).is_some());
+            let print = |text: &str| if is_stdout { eprint!("{text}") } else { _ = say(text) };
+            match tell(saved, *json, print) {
+                0 if is_stale => fail((REFUSED, SAVED_STALE.to_owned())),
+                code => code,
+            }
         }
         SnapshotCommand::Restore(args) => restore::run(cli, args),
         SnapshotCommand::Show { file, json } => show(file, *json),
@@ -201,7 +206,7 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
     tell(done.map(|(saved_at, summary)| Done::new(summary, saved_at)), json, |text| _ = say(text))
 }
 
-/// Saves a backup from any member. Returns its summary, and a warning about writes that may be missing.
+/// Saves a backup with all acknowledged writes from any member. Returns its summary, and a note about its source.
 #[cfg(feature = "tools")]
 pub(super) fn save_any(
     cli: &Context<'_>,
@@ -209,6 +214,7 @@ pub(super) fn save_any(
 ) -> Result<(Summary, Option<String>), Failure> {
     let end = Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout);
     let options = Options {
+        allow_stale: false,
         allow_diverged: false,
         after_panic: false,
         skip_trial: true,
@@ -216,7 +222,11 @@ pub(super) fn save_any(
         end,
     };
     let done = save(cli, file, (None, None), options)?;
-    Ok((done.summary, done.caveat))
+    if let Some(why) = done.staleness(options) {
+        let advice = "To accept that, run `snapshot save FILE --allow-stale`, and give --from FILE";
+        return Err((REFUSED, format!("{why}. {advice}")));
+    }
+    Ok((done.summary, done.caveat.map(|caveat| caveat.text)))
 }
 
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
@@ -231,7 +241,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     if let Some(kept) = &kept {
         eprintln!("{}", kept_text(kept, &summary.head));
     }
-    caveat.iter().for_each(|caveat| eprintln!("{caveat}"));
+    caveat.iter().for_each(|caveat| eprintln!("{}", caveat.text));
     if is_unrestorable {
         let place =
             saved_as.as_ref().map(|file| format!(", so it was saved as {}", file.display()));
@@ -244,7 +254,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
         let mut report = report(node, &summary);
         report["saved_at"] = saved_at.json();
         if let Some(caveat) = caveat {
-            report["caveat"] = caveat.into();
+            report["caveat"] = caveat.text.into();
         }
         if let Some(kept) = &kept {
             report["kept"] = kept_report(kept);
@@ -271,7 +281,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
 fn save(
     cli: &Context<'_>,
     file: &Path,
-    (node, observer): (Option<u8>, Option<Observer>),
+    (node, observer): (Option<u8>, Option<SocketAddr>),
     options: Options,
 ) -> Result<Done, Failure> {
     let is_stdout = file == Path::new("-");
@@ -282,6 +292,10 @@ fn save(
     let hold = || if is_stdout { Destination::unlinked() } else { Destination::hold(file) };
     let deliver = |mut place: Destination, mut done: Done| -> Result<Done, Failure> {
         if is_stdout {
+            // The reader of a pipe may not see the exit code.
+            if let Some(why) = done.staleness(options) {
+                return Err(not_saved(why));
+            }
             return place.copy_to_stdout().map(|()| done).map_err(|why| (REFUSED, why));
         }
         done.saved_as = done.is_unrestorable().then(|| place.mark_unrestorable().to_owned());
@@ -295,6 +309,10 @@ fn save(
     }
     let alarms = if options.allow_diverged { Alarms::Ignored } else { Alarms::OfMembers };
     let sources = Sources::find(cli, node, alarms)?;
+    // The cluster probably serves, so a stale state must not take the place of a backup.
+    if let Some(why) = sources.refusal.as_ref().filter(|_| !options.allow_stale) {
+        return Err(not_saved(why));
+    }
     let began = Instant::now();
     let (source, mut done) = fetch_applied(cli, &sources, &mut place, options)?;
     match sources
@@ -346,15 +364,20 @@ fn save(
     Ok(done)
 }
 
+fn not_saved(why: &str) -> Failure {
+    (REFUSED, format!("nothing was saved: {why}. To accept a stale backup, add --allow-stale"))
+}
+
 /// Fetches the state of an observer.
 fn fetch_observed(
     cli: &Context<'_>,
-    Observer { admin: observer, allows_stale }: Observer,
+    observer: SocketAddr,
     place: &mut Destination,
     options: Options,
 ) -> Result<Done, Failure> {
     let refuse = |why| (REFUSED, format!("nothing was saved: observer {observer}: {why}"));
-    let warning = observer::check(cli, observer, allows_stale, options.end).map_err(refuse)?;
+    let warning =
+        observer::check(cli, observer, options.allow_stale, options.end).map_err(refuse)?;
     let path = if options.after_panic { "/snapshot?after-panic" } else { "/snapshot" };
     let began = Instant::now();
     let done = fetch(cli, observer, path, place, options).map_err(|trouble| match trouble {
@@ -369,13 +392,14 @@ fn fetch_observed(
         Ok(comparison) => Agreement::of_observer(&comparison).map_err(refuse)?,
         Err(why) => Agreement::Unchecked(why),
     };
-    let caveat = format!(
+    let may_lack_writes = warning.is_some();
+    let text = format!(
         "saved from the observer {observer}, up to index {}. Writes that the cluster committed after that index are \
          not in this backup{}",
         done.summary.head.point.index.to_wire(),
         warning.map(|why| format!(". The observer may be stale: {why}")).unwrap_or_default()
     );
-    Ok(Done { caveat: Some(caveat), agreement: Some(agreement), ..done })
+    Ok(Done { caveat: Some(Caveat { text, may_lack_writes }), agreement: Some(agreement), ..done })
 }
 
 /// Fetches the applied state from the first source that provides it.

@@ -107,7 +107,7 @@ impl Groups {
     /// Loads the groups in the file that have a switch with this number.
     pub(super) fn load(file: &Path, number: u8, clock: Clock) -> Result<Self, GroupsError> {
         let cluster = Cluster::load(file)?;
-        let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
+        let keys = cluster.load_keys()?.map(|file| file.keys());
         let groups = Self {
             cluster,
             number,
@@ -193,7 +193,7 @@ impl Groups {
             return warn!("cannot reload the keys: cluster.ron has no key_file");
         };
         let keys = match self.cluster.reload_keys(now) {
-            Ok(Some((file, _))) => file.keys(),
+            Ok(Some(file)) => file.keys(),
             Ok(None) => return,
             Err(error) => return warn!("{error}; the switch keeps its current keys"),
         };

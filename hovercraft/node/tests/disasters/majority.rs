@@ -34,6 +34,9 @@ fn the_most_advanced_survivor_is_saved(on_disk: bool) {
         site.report(1).zip(site.report(leader)).filter(|(_, it)| it.role != "leader")
     });
     site.advises(0, "quorum", "`hovercraft-ctl snapshot save FILE`");
+    site.ctl("snapshot save nightly").exits(1).warns("was saved, but may lack");
+    site.ctl("snapshot show nightly").succeeds();
+    assert_eq!(site.ctl("snapshot save -").exits(1).warns("--allow-stale").stdout, "");
     site.run(Step::SaveSurvivors, 0, &[])
         .says("WRITES MAY BE MISSING: nodes")
         .says("form a majority");
@@ -46,6 +49,9 @@ fn stopped_directories_are_recovered_to_the_end_of_their_log() {
     let (mut site, leader) = with_two_survivors(true);
     site.run(Step::RecoverSurvivors, 0, &[("DIRS", "data/1 data/2 data/3 data/4")])
         .says("no acknowledged write is missing");
+    let recover = |more| run(&mut site.command(NODE, &format!("recover --output x data/1 {more}")));
+    recover("data/2 data/3 data/4").succeeds();
+    recover("").exits(1).warns("was saved, but may lack");
     let recovered =
         site.run(Step::RecoverSurvivors, 0, &[("DIRS", &format!("data/1 data/{leader}"))]);
     recovered.says(&format!("executed the log of data/{leader}")).says("WRITES MAY BE MISSING");

@@ -249,7 +249,8 @@ fn a_backup_does_not_come_from_a_node_that_has_just_diverged() {
     [2, 3].into_iter().for_each(|id| site.kill(id));
     site.advises(0, "states", "--allow-diverged");
     site.ctl("snapshot save last").exits(1).warns("--allow-diverged");
-    site.ctl("snapshot save last --node 1 --allow-diverged").succeeds().warns("may be wrong");
+    let save = "snapshot save last --node 1 --allow-diverged --allow-stale";
+    site.ctl(save).succeeds().warns("may be wrong");
 }
 
 fn an_outvoted_node_is_silent_until_it_is_renewed(on_disk: bool) {

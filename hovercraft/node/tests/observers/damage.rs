@@ -44,7 +44,7 @@ fn a_flipped_bit_or_a_missing_file_is_reported_and_the_readable_part_can_be_save
     let error = refusal(&cluster);
     assert!(error.contains("is corrupt") && error.contains("recover --output"), "{error}");
     cluster.ctl(VERIFY).exits(1);
-    let recover = "recover --config cluster.ron --output backup stored/observer";
+    let recover = "recover --config cluster.ron --output backup --allow-stale stored/observer";
     let recovered = run(&mut cluster.command(NODE, recover)).succeeds().warns("READ ONLY IN PART");
     recovered.says(&format!("ends at index {}", indexes[1]));
     run(cluster.command(CTL, "snapshot show").arg(&files_in(&stored, "snapshot")[0])).succeeds();
@@ -61,7 +61,7 @@ fn a_state_that_a_key_protects_is_not_served_without_a_key_file() {
     let error = refusal(&cluster);
     assert!(error.contains("stored/observer: it was written under a cluster key"), "{error}");
     cluster.edit("groups", r#"key_file: "other.key", groups"#);
-    fs::write(cluster.path("other.key"), format!("none\n{}\n", "08".repeat(32))).unwrap();
+    write_key_file(&cluster, "other.key", &format!("none\n{}\n", "08".repeat(32)));
     let error = refusal(&cluster);
     assert!(error.contains("which this node does not have"), "{error}");
     cluster.edit("other.key", "cluster.key");

@@ -193,7 +193,7 @@ fn an_observer_that_is_rolled_back_leaves_the_record() {
         .map(|it| hex::digits(it.as_bytes()));
     let (path, keys) =
         (format!("/log?group={group}&observer={address}"), cluster.config().load_keys().unwrap());
-    auth::command(cluster.admin(1), PATIENCE, keys.map(|it| it.0.keys()).as_ref(), &path).unwrap();
+    auth::command(cluster.admin(1), PATIENCE, keys.map(|it| it.keys()).as_ref(), &path).unwrap();
     lists(cluster, "", &[]);
     cluster.ctl("status").prints("an observer of an earlier release: sends under key");
 }

@@ -62,7 +62,7 @@ fn restore(cluster: &TestCluster) -> Client {
     for member in &cluster.group().members {
         fs::remove_dir_all(cluster.path(format!("data/{}", member.id.number()))).unwrap();
     }
-    cluster.start_all_with("--restore backup");
+    cluster.start_all_with("--restore backup --restore-clients read,write,operate");
     cluster.leader();
     cluster.client()
 }
@@ -115,10 +115,10 @@ fn a_delete_is_undone_after_snapshots_and_a_restart() {
 
     // An observer's machine has no client keys.
     cluster.variant("observer.ron", &[("write.key", "absent.key")]);
-    recover(cluster, &format!("--config observer.ron --skip {deleted}"))
+    recover(cluster, &format!("--config observer.ron --allow-stale --skip {deleted}"))
         .succeeds()
         .says("A RESTORE DISCARDS the writes after index");
-    assert!(recovered_index(cluster, &format!("--skip {deleted}")) >= last);
+    assert!(recovered_index(cluster, &format!("--allow-stale --skip {deleted}")) >= last);
     let mut client = restore(cluster);
     assert_value(&mut client, b"key", b"precious");
     assert_value(&mut client, b"later", b"kept");
@@ -200,7 +200,7 @@ fn the_retained_log_replaces_a_damaged_log_or_snapshot() {
         place.into_iter().for_each(|place| flip_bit(&file, place));
     }
 
-    assert!(recovered_index(cluster, "") < damaged);
+    assert!(recovered_index(cluster, "--allow-stale") < damaged);
     assert_eq!(recovered_index(cluster, &format!("--until {last} --skip {damaged}")), last);
     let chosen = recovered_index(cluster, &format!("--until {time}"));
     assert!((written..last).contains(&chosen), "{written} {chosen} {last}");

@@ -42,6 +42,6 @@ fn a_backup_shows_when_it_was_saved_and_a_copy_does_not_claim_a_date() {
     run(&mut cluster.command(NODE, "recover --output recovered data/1")).succeeds();
     assert!(cluster.ctl("snapshot show recovered --json").json()["saved_at"].is_string());
     fs::remove_dir_all(cluster.path("data")).unwrap();
-    cluster.start_with(1, "--restore old");
+    cluster.start_with(1, "--restore old --restore-clients operate");
     assert!(cluster.wait_for_log(1, "will bootstrap from this snapshot").contains(date));
 }

@@ -199,7 +199,7 @@ fn an_untried_file_that_stops_the_service_leaves_the_saved_state() {
     cluster.kill_all();
     fs::remove_dir_all(cluster.path("data/1")).unwrap();
     let saved = said.lines().find_map(|line| line.strip_prefix("saved it as ")).unwrap();
-    cluster.start_all_with(&format!("--restore {saved}"));
+    cluster.start_all_with(&format!("--restore {saved} --restore-clients operate"));
     assert_value(&mut cluster.client(), b"key", b"saved");
 }
 

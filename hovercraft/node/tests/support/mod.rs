@@ -140,7 +140,14 @@ pub(crate) fn interrupt_ctl(cluster: &TestCluster, line: &str) -> Option<i32> {
 /// Writes cluster.key. Each key repeats one byte. A new cluster has the key 9.
 pub(crate) fn write_keys(cluster: &TestCluster, keys: &[u8]) {
     let text: String = keys.iter().map(|key| format!("{key:02x}").repeat(32) + "\n").collect();
-    fs::write(cluster.path("cluster.key"), text).unwrap();
+    write_key_file(cluster, "cluster.key", &text);
+}
+
+/// Writes a file that only its owner can read.
+pub(crate) fn write_key_file(cluster: &TestCluster, name: &str, text: &str) {
+    fs::write(cluster.path(name), text).unwrap();
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+    fs::set_permissions(cluster.path(name), mode).unwrap();
 }
 
 /// Writes other.ron, which has another cluster key and these further changes.

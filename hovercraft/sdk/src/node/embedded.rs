@@ -96,12 +96,10 @@ impl Embedded {
         self
     }
 
-    /// Admits these keys of the backup, which came from `hovercraft-ctl clients add`. Omit those that were revoked later.
-    pub fn restore_added_clients(
-        mut self,
-        names: impl IntoIterator<Item = impl Into<String>>,
-    ) -> Self {
-        self.options.restore_added_clients = names.into_iter().map(Into::into).collect();
+    /// Admits only these client keys, of the cluster or of the backup. Omit those that were revoked after the backup.
+    /// A restore with client keys needs this.
+    pub fn restore_clients(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options.restore_clients = names.into_iter().map(Into::into).collect();
         self
     }
 

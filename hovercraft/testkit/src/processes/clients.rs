@@ -20,8 +20,10 @@ use crate::{PATIENCE, TestCluster};
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings of a test's clients, whose timeouts outlast a stall of the machine. Without a key, they may send clear
-/// text under `encryption: preferred`.
+/// text under `encryption: preferred`. Their default key is one that may operate.
 pub fn patient(config: &Cluster) -> ClientBuilder {
+    let config = &mut config.clone();
+    config.prefer_operator_key();
     let mut builder = Client::builder(config);
     if config.encryption == Encryption::Preferred && matches!(config.load_own_key(), Ok(None)) {
         builder = builder.key("none");
@@ -32,7 +34,7 @@ pub fn patient(config: &Cluster) -> ClientBuilder {
 impl Processes {
     pub(super) fn get(&self, node: u8, path: &str, timeout: Duration) -> Result<String, String> {
         // A node with an access list wants a key even for queries. A test may change the key file at any time.
-        let current = lock(&self.config).load_keys().ok().flatten().map(|(file, _)| file.keys());
+        let current = lock(&self.config).load_keys().ok().flatten().map(|file| file.keys());
         let mut known = lock(&self.keys);
         if let Some(keys) = current {
             // The keys of another setting would keep TLS on after a test has turned it off.

@@ -251,7 +251,7 @@ impl Site {
         self.await_kept_index();
         self.shell("rm -f observer.backup");
         self.ctl(&format!(
-            "snapshot save observer.backup --observer {}",
+            "snapshot save observer.backup --allow-stale --observer {}",
             self.cluster.admin(OBSERVER)
         ))
         .succeeds();
@@ -271,7 +271,7 @@ impl Site {
 
         for backup in ["stored/backup", "observer.backup"] {
             self.ids().into_iter().for_each(|id| self.shell(&format!("rm -r stored/{id}")));
-            self.start_cluster(release, &format!("--restore {backup}"));
+            self.start_cluster(release, &format!("--restore {backup} --restore-clients app"));
             self.use_clients(release);
             self.check();
             self.crash_all();

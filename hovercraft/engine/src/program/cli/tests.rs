@@ -17,7 +17,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         restore: None,
         restore_open: false,
         restore_changed_clients: false,
-        restore_added_clients: Vec::new(),
+        restore_clients: Vec::new(),
         observe: None,
         advertise: None,
         from: Vec::new(),

@@ -1,13 +1,15 @@
-//! The access list of a restored cluster (design HC16g). It is that of the node's files, after the revocations that the
-//! backup records. A key that was added may have been revoked since, so only the operator can admit it again.
+//! The access list of a restored cluster (design HC16g). Any key may have been revoked after the backup, so the list
+//! has only those that the operator names. They come from the node's files, or from the additions that the backup
+//! records.
 
 use core::time::Duration;
+use std::io::ErrorKind;
 
-use hovercraft::access::{AccessList, AddressGrant, ClientKey, KeyGrant, Right};
+use hovercraft::access::{AccessList, AddressGrant, ClientKey, KeyGrant, ListChange, Right};
 use hovercraft::snapshot::Beginning;
 use hovercraft::wire::KeyCheck;
-use hovercraft_config::KeyFile;
-use tracing::warn;
+use hovercraft_config::{KeyError, KeyFile};
+use tracing::{info, warn};
 
 use crate::admin_client::ask_each;
 use crate::admin_client::auth::get_under;
@@ -18,7 +20,7 @@ use crate::plan::Plan;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OVERRIDE: &str = "--restore-changed-clients";
-const ADMIT: &str = "--restore-added-clients";
+const ADMIT: &str = "--restore-clients";
 
 /// A key of the backup.
 struct SavedKey {
@@ -103,18 +105,32 @@ fn cluster_key(origin: &Beginning) -> KeyCheck {
 }
 
 /// Decrypts the backup's list with the node's keys, or with a retired one. The new cluster never accepts the latter.
-fn saved_list(origin: &Beginning, plan: &Plan) -> Option<AccessList> {
-    origin.access(&plan.credentials.keys()?).or_else(|| {
-        let path = retired_path(&plan.cluster.key_path()?, cluster_key(origin));
-        origin.access(&KeyFile::load(&path).ok()?.0.keys())
-    })
+fn saved_list(origin: &Beginning, plan: &Plan) -> Result<Option<AccessList>, String> {
+    let list = plan.credentials.keys().and_then(|keys| origin.access(&keys));
+    let Some(key_file) = plan.cluster.key_path().filter(|_| list.is_none()) else {
+        return Ok(list);
+    };
+    let path = retired_path(&key_file, cluster_key(origin));
+    match KeyFile::load(&path) {
+        Ok(file) => Ok(origin.access(&file.keys())),
+        Err(KeyError::Unreadable(error)) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("{}: {error}", path.display())),
+    }
 }
 
-/// Applies the backup's revocations and the chosen additions to the plan's list. The error is the reason to refuse a
+fn key_names(list: &AccessList) -> Vec<&str> {
+    list.keys().iter().map(|grant| grant.name.as_str()).collect()
+}
+
+/// Applies the backup's revocations and the operator's choice to the plan's list. The error is the reason to refuse a
 /// bootstrap.
 pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String> {
     let sealed = origin.sealed_access().unwrap_or_default();
+    let chosen = &plan.restore_clients;
     if plan.access.is_open() {
+        if !chosen.is_empty() {
+            return Err(format!("{ADMIT} names keys, but cluster.ron has no `clients`. Add them"));
+        }
         if !AccessList::sealed_revocations(sealed).revocations().is_empty() {
             tracing::warn!(
                 "the new cluster admits every client, and forgets which keys were revoked. Create new keys before you \
@@ -123,16 +139,57 @@ pub(crate) fn inherit(origin: &Beginning, plan: &mut Plan) -> Result<(), String>
         }
         return Ok(());
     }
-    let saved = saved_list(origin, plan);
+    let saved = saved_list(origin, plan)?;
     let saved = saved.unwrap_or_else(|| AccessList::sealed_revocations(sealed));
-    let list = saved.replayed_on(&plan.access, &plan.restore_added_clients).map_err(|why| {
+    let offered = saved.replayed_on(&plan.access, chosen).map_err(|why| {
         format!("the keys of cluster.ron and those that were added do not fit into one list: {why}")
     })?;
-    if list.is_open() {
+    if let Some(name) = chosen.iter().find(|name| !key_names(&offered).contains(&name.as_str())) {
+        let why = if saved.revocations().iter().any(|revoked| revoked.name == *name) {
+            "that key was revoked before the backup"
+        } else if added_names(origin).contains(name) {
+            "this node lacks the backup's cluster key, or cluster.ron has that key under another name"
+        } else {
+            "no key has that name"
+        };
+        return Err(format!("{ADMIT} names {name:?}, but {why}. Omit the name"));
+    }
+    if offered.is_open() {
         return Err("all client keys in cluster.ron were revoked. List a new one".to_owned());
     }
-    plan.access = list;
+    // The record keeps `hovercraft-ctl clients apply` from admitting them again.
+    let is_omitted = |grant: &&KeyGrant| !chosen.is_empty() && !chosen.contains(&grant.name);
+    let revoke = |list: AccessList, grant: &KeyGrant| {
+        list.changed(&ListChange::Revoke(grant.key.id().to_string()))
+    };
+    let list = offered.keys().iter().filter(is_omitted).try_fold(offered.clone(), revoke);
+    plan.access = list.map_err(|why| why.to_string())?;
     Ok(())
+}
+
+/// The keys that `hovercraft-ctl clients add` gave the backup's cluster.
+fn added_names(origin: &Beginning) -> Vec<String> {
+    let (keys, _) = origin.sealed_access().and_then(AccessList::outline).unwrap_or_default();
+    keys.into_iter().filter(|key| key.is_added).map(|key| key.name).collect()
+}
+
+/// Refuses a restore that would admit a key which the operator has not named. An imported file has no earlier cluster.
+pub(super) fn check_choice(origin: &Beginning, plan: &Plan) -> Result<(), String> {
+    let is_imported = origin.head().cluster_id == 0;
+    if is_imported || plan.access.keys().is_empty() || !plan.restore_clients.is_empty() {
+        return Ok(());
+    }
+    let added = added_names(origin);
+    let mut names = key_names(&plan.access);
+    names.extend(added.iter().map(String::as_str));
+    names.sort_unstable();
+    names.dedup();
+    let why = format!(
+        "a backup cannot show which client keys were revoked after it. On all nodes, add {ADMIT} NAME,… with those \
+         of [{}] that are still valid",
+        names.join(", ")
+    );
+    refuse(&why, plan)
 }
 
 /// Checks the restore of a backup that restricts clients, and logs what it changes. The error is the reason to refuse.
@@ -145,8 +202,8 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     let outline = origin.sealed_access().and_then(AccessList::outline);
     let (sealed, addresses) =
         outline.ok_or("the backup's client access list is malformed. Use another file")?;
-    let list = saved_list(origin, plan);
-    let added = Vec::from_iter(sealed.iter().filter(|it| it.is_added).map(|it| it.name.clone()));
+    let list = saved_list(origin, plan)?;
+    let added = added_names(origin);
     let saved: Vec<_> = match &list {
         Some(list) => list.keys().iter().map(SavedKey::from).collect(),
         None => sealed
@@ -182,8 +239,8 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
     };
     let left_out = saved.iter().filter(|old| added.contains(&old.name) && !is_kept(old));
     let left_out = Vec::from_iter(left_out.map(|old| old.name.as_str()));
-    if let Some(why) = check_additions(plan, &added, &left_out) {
-        return refuse(&why, plan);
+    if plan.restore_clients.is_empty() && !plan.access.keys().is_empty() {
+        return Ok(()); // `check_choice` refuses it.
     }
     if !texts.is_empty() {
         warn!("the restore changes the client access list: {texts}");
@@ -195,39 +252,8 @@ pub(super) fn check(origin: &Beginning, plan: &Plan) -> Result<(), String> {
             left_out.join(", ")
         );
     }
-    let names = Vec::from_iter(plan.access.keys().iter().map(|it| it.name.as_str()));
-    warn!(
-        "the restore admits the client keys [{}]. Repeat any `hovercraft-ctl clients add` or `clients revoke` that \
-         came after the backup",
-        names.join(", ")
-    );
+    info!("the restore admits the client keys [{}]", key_names(&plan.access).join(", "));
     Ok(())
-}
-
-/// The reason to refuse, if the operator has not chosen among the backup's added keys, or names one that is not admitted.
-fn check_additions(plan: &Plan, added: &[String], left_out: &[&str]) -> Option<String> {
-    if plan.access.is_open() {
-        return None;
-    }
-    let chosen = &plan.restore_added_clients;
-    if let Some(name) = chosen.iter().find(|name| !added.contains(name)) {
-        let added = added.join(", ");
-        return Some(format!("{ADMIT} names {name:?}, but the backup's added keys are [{added}]"));
-    }
-    if let Some(name) = chosen.iter().find(|name| left_out.contains(&name.as_str())) {
-        return Some(format!(
-            "{ADMIT} names {name:?}, but this node lacks the backup's cluster key, or cluster.ron has another key with \
-             that name or ID. Omit the name"
-        ));
-    }
-    (chosen.is_empty() && !left_out.is_empty() && !plan.restore_changed_clients).then(|| {
-        format!(
-            "the backup has keys from `hovercraft-ctl clients add`, and cannot show whether they were revoked later. \
-             If none was, add {ADMIT} {} on all nodes. Otherwise omit the revoked names. If all were revoked, add \
-             {OVERRIDE} instead",
-            left_out.join(",")
-        )
-    })
 }
 
 /// Fails with this reason, unless the node only joins a running cluster.

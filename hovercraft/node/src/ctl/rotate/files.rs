@@ -18,7 +18,6 @@ use hovercraft_config::{Cluster, KeyFile};
 use hovercraft_engine::keyring::file::{self, SecretFile};
 use hovercraft_engine::keyring::retired_path;
 use hovercraft_health::rotation::{Action, Change, Goal, Keyring};
-use stdio::eprintln;
 
 use super::{Failure, REFUSED, WRONG};
 
@@ -71,7 +70,7 @@ impl Files {
         let source = if path.exists() { path.to_owned() } else { configured.clone() };
         let listed = KeyFile::load(&source)
             .map_err(|error| (WRONG, format!("{}: {error}", source.display())))?;
-        let listed = Some(listed.0.keys()).filter(|it| !it.accepts_none()).ok_or_else(no_key)?;
+        let listed = Some(listed.keys()).filter(|it| !it.accepts_none()).ok_or_else(no_key)?;
         let journal = key_file.path().with_added_extension("rotation");
         let found = file::read(&journal, cluster.encryption).map_err(failure(&journal))?;
         let (old, new) = match found.as_ref().map(keys_of) {
@@ -189,14 +188,6 @@ impl Files {
     fn write_key_file(&mut self, keys: &ClusterKeys) -> Result<(), Failure> {
         self.key_file.replace(&file::lines(keys)).map_err(failure(self.key_file.path()))?;
         self.key_file.path().clone_into(&mut self.source);
-        if self.key_file.was_open() {
-            eprintln!(
-                "warning: other users had access to {}, and no longer have it. Check that its owner or group \
-                 includes each program that needs it",
-                self.source.display()
-            );
-            self.key_file = SecretFile::at(&self.source).map_err(failure(&self.source))?;
-        }
         Ok(())
     }
 }

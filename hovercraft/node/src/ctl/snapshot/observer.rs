@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_engine::admin_client::get_json;
-use hovercraft_engine::admin_client::survey::{Survey, survey};
+use hovercraft_engine::admin_client::survey::survey;
 use serde::Deserialize;
 
 use crate::ctl::Context;
@@ -28,8 +28,8 @@ struct Status {
     has_replayed_change: bool,
 }
 
-/// Waits until the observer has all that the leader has committed. Returns a warning if the state may be saved although
-/// it is not known to be current.
+/// Waits until the observer has all that the leader has committed. Returns the reason if the state may be saved
+/// although it is not known to be current.
 pub(super) fn check(
     cli: &Context<'_>,
     observer: SocketAddr,
@@ -55,7 +55,7 @@ pub(super) fn check(
         seen.leader().and_then(|(at, _)| get_json::<NodeStatus>(at, "/status", cli.timeout).ok());
     let Some(leader) = leader else {
         // A member that refuses is running, so the cluster may have moved on without the observer.
-        if let Some(refusal) = refusal(&seen) {
+        if let Some(refusal) = seen.refusal() {
             let advice = "Give this machine and the observer the cluster's current key file and cluster.ron, and \
                           restart the observer. Or add --allow-stale to save this state";
             return if allows_stale {
@@ -84,14 +84,6 @@ pub(super) fn check(
         }
     }
     Ok(None)
-}
-
-/// Describes the first member that refuses this program's key or its clear text.
-fn refusal(seen: &Survey) -> Option<String> {
-    seen.answers.iter().find_map(|(at, answer)| {
-        let error = answer.as_ref().err().filter(|error| error.is_denial())?;
-        Some(format!("the age of its state is unknown, because the member at {at} refuses this program ({error})"))
-    })
 }
 
 impl Status {

@@ -325,6 +325,7 @@ impl<'a> Run<'a> {
         let mut place = self.hold_saved_file(began).map_err(Setback::End)?;
         eprintln!("saving the present state. Writes wait until the restore is done");
         let options = Options {
+            allow_stale: false,
             allow_diverged: false,
             after_panic: false,
             skip_trial: self.args.skip_trial,

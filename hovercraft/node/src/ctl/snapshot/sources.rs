@@ -2,19 +2,24 @@
 
 use core::cmp::Reverse;
 use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
 
 use hovercraft::snapshot::SnapshotHead;
 use hovercraft_engine::admin_client::compare::{Comparison, Verdict, voters};
 use hovercraft_engine::admin_client::responses::{Divergence, LogEnd, Noticed};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use hovercraft_engine::admin_client::{ask_each, get_json, names};
-use hovercraft_engine::storage::recovery::completeness;
+use hovercraft_engine::storage::recovery::{Caveat, completeness};
 use hovercraft_health::diagnosis::LAG_MAX;
 use raft_core::ids::{Incarnation, Member, NodeId};
 
 use super::Failure;
 use crate::ctl::{Context, NO_LEADER, REFUSED};
 use crate::report::{Members, NodeStatus};
+
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// A node that responds and belongs to a cluster.
 pub(super) struct Source {
@@ -29,8 +34,10 @@ pub(super) struct Source {
 pub(super) struct Sources {
     pub(super) ordered: Vec<Source>,
     wanted: Wanted,
-    /// The operator named the node, so missing writes cause a warning instead of an error.
+    /// The operator named the node, so its state is saved even if it lacks writes.
     is_named: bool,
+    /// Set if no leader answers and a member refuses this program. That member may lead.
+    pub(super) refusal: Option<String>,
     /// The number of members that respond.
     responding: usize,
 }
@@ -45,8 +52,8 @@ pub(super) enum Alarms<'a> {
 }
 
 enum Wanted {
-    /// A leader had committed this index when the command began.
-    Committed(u64),
+    /// A leader had committed this index when the command began. `None` if it did not report the index.
+    Committed(Option<u64>),
     /// There is no leader. The backup needs all that these survivors hold, up to the end of the most advanced log.
     WholeLog(Vec<Member>, LogEnd),
     /// There is no leader, and the logs cannot be ranked, because a node does not report the term of its last entry.
@@ -70,6 +77,15 @@ impl Source {
     fn end(&self, by_term: bool) -> LogEnd {
         let end = self.noticed.log_end.filter(|_| by_term);
         end.unwrap_or(LogEnd::new(0, self.status.as_ref().map_or(0, |status| status.last)))
+    }
+
+    /// Waits for up to one request timeout, because a follower learns of a commit only with the next append.
+    fn await_applied(&self, cli: &Context<'_>, index: u64) {
+        let end = Instant::now() + cli.timeout;
+        let ask = || get_json::<NodeStatus>(self.admin, "/status", cli.timeout);
+        while ask().is_ok_and(|status| status.applied < index) && Instant::now() < end {
+            thread::sleep(PAUSE);
+        }
     }
 
     fn member(&self) -> Option<Member> {
@@ -110,8 +126,8 @@ impl Sources {
         };
         ordered.retain(|one| node.is_none_or(|node| one.id == node));
         if ordered.is_empty() {
-            if let Some(why) = seen.denial() {
-                return Err((REFUSED, why.to_string()));
+            if let Some(why) = seen.denial().map(ToString::to_string).or_else(|| seen.refusal()) {
+                return Err((REFUSED, why));
             }
             let why = match node {
                 Some(node) => {
@@ -162,7 +178,10 @@ impl Sources {
                 found.sides()
             );
         }
-        Ok(Self { ordered, wanted, is_named: node.is_some(), responding })
+        if let (Some(_), Wanted::Committed(Some(commit))) = (node, &wanted) {
+            ordered[0].await_applied(cli, *commit);
+        }
+        Ok(Self { ordered, wanted, is_named: node.is_some(), refusal: seen.refusal(), responding })
     }
 
     /// An error if the members' states cannot be compared.
@@ -170,7 +189,7 @@ impl Sources {
         match self.wanted {
             Wanted::Committed(_) if self.responding > 1 => Ok(()),
             Wanted::Committed(_) => Err("only one member responds".to_owned()),
-            _ => Err("there is no leader".to_owned()),
+            _ => Err("no leader answers".to_owned()),
         }
     }
 
@@ -181,39 +200,48 @@ impl Sources {
             && source.noticed.log_end.is_some_and(|end| end.index > head.point.index.to_wire())
     }
 
-    /// Returns a warning about this snapshot, or an error if another member should be tried instead.
-    pub(super) fn judge(&self, head: &SnapshotHead) -> Result<Option<String>, String> {
+    /// Returns a caveat about this snapshot, or an error if another member should be tried instead.
+    pub(super) fn judge(&self, head: &SnapshotHead) -> Result<Option<Caveat>, String> {
         let index = head.point.index.to_wire();
         let end = LogEnd::new(head.point.term.to_wire(), index);
-        match &self.wanted {
-            _ if head.panicked.is_some() => Ok(None),
-            Wanted::Committed(commit) if index >= *commit => Ok(None),
-            Wanted::Committed(commit) => {
+        let text = match &self.wanted {
+            _ if head.panicked.is_some() => return Ok(None),
+            _ if let Some(refusal) = &self.refusal => format!("WRITES MAY BE MISSING: {refusal}"),
+            Wanted::Committed(Some(commit)) if index >= *commit => return Ok(None),
+            Wanted::Committed(Some(commit)) => {
                 let why = format!(
                     "its state ends at index {index}, and the cluster has committed {commit}"
                 );
-                if self.is_named {
-                    Ok(Some(format!("WRITES ARE MISSING: {why}")))
-                } else {
-                    Err(why)
+                if !self.is_named {
+                    return Err(why);
                 }
+                format!("WRITES ARE MISSING: {why}")
             }
-            Wanted::LongestLog => Ok(Some(format!(
-                "WRITES MAY BE MISSING: there is no leader, this backup ends at index {index}, and a survivor does \
+            Wanted::Committed(None) => format!(
+                "WRITES MAY BE MISSING: this backup ends at index {index}, and the leader did not report its commit \
+                 index. Run the command again"
+            ),
+            Wanted::LongestLog => format!(
+                "WRITES MAY BE MISSING: no leader answers, this backup ends at index {index}, and a survivor does \
                  not report how advanced its log is. With data directories, `hovercraft-node recover` saves \
                  everything"
-            ))),
-            Wanted::WholeLog(_, last) if end < *last => Ok(Some(format!(
-                "WRITES MAY BE MISSING: there is no leader, and this backup ends at index {index} of term {}, but a \
+            ),
+            Wanted::WholeLog(_, last) if end < *last => format!(
+                "WRITES MAY BE MISSING: no leader answers, and this backup ends at index {index} of term {}, but a \
                  survivor's log ends at index {} of term {}. With data directories, `hovercraft-node recover` saves \
                  the rest",
                 end.term, last.index, last.term
-            ))),
-            Wanted::WholeLog(survivors, _) => Ok(Some(format!(
-                "there is no leader, so this backup includes the whole of the most advanced log; {}",
-                completeness(head, survivors)
-            ))),
-        }
+            ),
+            Wanted::WholeLog(survivors, _) => {
+                let caveat = completeness(head, survivors);
+                let text = format!(
+                    "no leader answers, so this backup includes the whole of the most advanced log; {}",
+                    caveat.text
+                );
+                return Ok(Some(Caveat { text, ..caveat }));
+            }
+        };
+        Ok(Some(Caveat { text, may_lack_writes: true }))
     }
 }
 
@@ -225,7 +253,7 @@ fn order_behind_leader(
     keep_all: bool,
 ) -> Wanted {
     let own = sources.iter().find(|one| one.incarnation == leader.incarnation);
-    let commit = own.and_then(|own| own.status.as_ref()).map_or(0, |status| status.commit);
+    let commit = own.and_then(|own| own.status.as_ref()).map(|status| status.commit);
     let listed = |one: &Source| {
         leader
             .lives(one.id)
@@ -287,8 +315,8 @@ mod tests {
         let mut ordered = vec![survivor(1, term, 50), survivor(2, term + 1, 20)];
         let wanted = order_by_log(&mut ordered, None).unwrap();
         assert_eq!(ordered[0].id, 2);
-        let sources = Sources { ordered, wanted, is_named: false, responding: 2 };
+        let sources = Sources { ordered, wanted, is_named: false, refusal: None, responding: 2 };
         let caveat = sources.judge(&head).unwrap().unwrap();
-        assert!(caveat.starts_with("WRITES MAY BE MISSING") && caveat.contains("index 20"));
+        assert!(caveat.may_lack_writes && caveat.text.contains("index 20"));
     }
 }
