@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ use hovercraft_engine::storage::backup::{Failure, read, unreadable};
 use hovercraft_health::restore::{Refusal, Restore, Restored, Status, Step};
 use raft_core::ids::LogIndex;
 use serde_json::json;
-use stdio::{eprint, eprintln};
+use stdio::eprintln;
 
 use super::{DEFAULT_TIMEOUT, Options, Trouble, fetch};
 use crate::ctl::{AdminError, Context, LATE, REFUSED, Timeouts, fail, no_leader, say};
@@ -280,7 +280,7 @@ impl<'a> Run<'a> {
             self.cli.cluster.name, status.cluster_id, status.applied
         );
         if !args.yes {
-            ask()?;
+            crate::ctl::confirmation::ask("nothing was restored")?;
         }
         self.end = Instant::now() + args.patience.or(DEFAULT_TIMEOUT);
         self.restore.on_confirmed();
@@ -419,18 +419,4 @@ impl<'a> Run<'a> {
         }
         if stopped.is_empty() { 0 } else { REFUSED }
     }
-}
-
-/// Asks the operator at the terminal.
-fn ask() -> Result<(), Failure> {
-    let refuse = |why| Err((REFUSED, format!("nothing was restored: {why}")));
-    if !io::stdin().is_terminal() {
-        return refuse("it needs a confirmation. Run the command in a terminal, or add --yes");
-    }
-    eprint!("Type yes to continue: ");
-    let mut answer = String::new();
-    if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
-        return refuse("the answer was not yes");
-    }
-    Ok(())
 }
