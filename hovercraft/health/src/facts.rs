@@ -69,7 +69,8 @@ pub struct ClusterFile {
     pub is_on_disk: bool,
     pub sessions_max: u32,
     /// The settings of the service.
-    pub settings: String,
+    /// It is `None` if a file with a part of them is unreadable.
+    pub settings: Option<String>,
     pub election_max: Duration,
 }
 

@@ -306,6 +306,9 @@ pub struct MachineReport {
     /// The version and the settings in force.
     pub version: u16,
     pub settings: String,
+    /// Whether `settings` is a placeholder, because the request was not an operator's.
+    #[serde(default)]
+    pub settings_hidden: bool,
     /// Whether the last change of either has panicked on this node.
     #[serde(default)]
     pub configure_panicked: bool,

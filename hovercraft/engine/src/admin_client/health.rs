@@ -56,7 +56,7 @@ fn file_of(group: &Group) -> ClusterFile {
     file.members = group.members.iter().map(address).collect();
     file.is_on_disk = group.durability == Durability::Disk;
     file.sessions_max = group.limits.sessions_max;
-    file.settings = group.settings.clone().unwrap_or_default();
+    file.settings = group.load_settings().ok().map(Option::unwrap_or_default);
     file.election_max = group.timing.election_max;
     file
 }

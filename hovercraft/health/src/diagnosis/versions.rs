@@ -136,7 +136,8 @@ fn machine_notes(analysis: &Analysis<'_>, in_force: &MachineReport) -> Vec<Strin
     // The settings of `redis` name its server, and cluster.ron does not have them.
     let is_redis =
         facts.members.iter().flat_map(|it| &it.noticed).any(|it| it.redis_program.is_some());
-    if version > 0 && !is_redis && facts.file.settings != in_force.settings {
+    let of_file = facts.file.settings.as_ref().filter(|_| !in_force.settings_hidden);
+    if version > 0 && !is_redis && of_file.is_some_and(|text| *text != in_force.settings) {
         notes.push(
             "the service's settings in force differ from those in cluster.ron. `hovercraft-ctl settings show` prints \
              both"
