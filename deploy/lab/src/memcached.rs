@@ -53,7 +53,9 @@ static MEMCACHED: Protocol = Protocol {
 /// The line of cluster.ron that describes the server, if this value of `--service` has one.
 pub(crate) fn section(service: &str) -> Option<String> {
     let check = ["later", "before"][SERVICES.iter().position(|&name| name == service)?];
-    Some(format!("server: (command: {COMMAND:?}, ports: [{PORT}], check: {check}),"))
+    Some(format!(
+        "server: (command: {COMMAND:?}, ports: [{PORT}], needs_image: false, check: {check}),"
+    ))
 }
 
 /// Starts a proxy, which also starts the cluster's server.

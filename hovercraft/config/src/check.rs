@@ -133,6 +133,7 @@ impl Check<'_> {
         let switches = self.switches(base, used, &settings.switches, taken)?;
         self.label(&format!("{base}.service"), &settings.service.0)?;
         let text = self.service_settings(base, settings.settings.as_deref())?;
+        self.nothing_hidden(base, &settings)?;
         let server = self.server(base, &settings)?;
         let redis_program = self.redis_program(base, &settings)?;
         let replier = self.choice(&format!("{base}.replier"), &settings.replier, &REPLIERS)?;

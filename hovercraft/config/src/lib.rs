@@ -46,6 +46,7 @@ mod position;
 mod quantity;
 mod redis;
 mod secret_file;
+mod secrets;
 mod server;
 mod settings;
 mod storage;
@@ -77,6 +78,7 @@ pub use nic::Nic;
 pub use position::{Position, Positions};
 pub use quantity::{Quantity, QuantityError, Size, Span};
 pub use secret_file::{ExposedSecret, check_secret_file};
+pub use secrets::{HIDDEN, hide_arguments, hide_secrets};
 pub use server::{OutputCheck, Server};
 pub use settings::{
     LimitSettings, MiddleboxSettings, Name, ResourceSettings, TimingSettings, TraceSettings,

@@ -3,6 +3,8 @@
 //! Invariants:
 //! 1. The fields that must be equal on all nodes are the group's `settings`, so the log carries them.
 //! 2. Equal fields give the same text in every release.
+//! 3. A text from the log keeps its meaning when a default of cluster.ron changes. It always states `check`, and
+//!    omits `needs_image` only if that is false.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -39,6 +41,10 @@ pub struct Server {
     pub data: Option<String>,
     /// Its environment variables.
     pub environment: BTreeMap<String, String>,
+    /// A file with further variables, as cluster.ron names it. See [`crate::Group::load_settings`].
+    pub environment_file: Option<String>,
+    /// That file's path, which is relative to the directory of cluster.ron.
+    pub environment_path: Option<PathBuf>,
     /// The CPU time after which the cluster aborts an entry, and restarts the program.
     pub abort_after: Option<Duration>,
     /// When the nodes' output is compared.
@@ -64,20 +70,20 @@ pub struct Server {
 #[non_exhaustive]
 pub enum OutputCheck {
     /// Clients get one node's output at once. The nodes compare hashes afterwards.
-    #[default]
     Later,
     /// Clients get only output on which a majority agrees.
+    #[default]
     Before,
 }
 
-/// The fields that release 0.2.0 lacks are printed only if they are set, because it refuses unknown ones.
+/// Optional fields are printed only if they are set, because an earlier release refuses those that it lacks.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields, rename = "Server")]
 pub(crate) struct ServerFile {
-    command: Vec<String>,
+    pub(crate) command: Vec<String>,
     ports: Vec<u64>,
     data: Option<String>,
-    environment: BTreeMap<String, String>,
+    pub(crate) environment: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     abort_after: Option<Span>,
     check: Name,
@@ -85,17 +91,20 @@ pub(crate) struct ServerFile {
     memory_max: Option<Size>,
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_max: Option<Size>,
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
-    needs_image: bool,
+    /// Without it, cluster.ron means true, and the log means false (invariant 3).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    needs_image: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     scratch: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    environment_file: Option<String>,
     work_dir: Option<String>,
     secret_file: Option<String>,
 }
 
 impl Default for ServerFile {
     fn default() -> Self {
-        Self::from(&Server::default())
+        Self { needs_image: None, ..Self::from(&Server::default()) }
     }
 }
 
@@ -110,8 +119,9 @@ impl From<&Server> for ServerFile {
             check: CHECKS.name(server.check),
             memory_max: server.memory_max.map(Size),
             disk_max: server.disk_max.map(Size),
-            needs_image: server.needs_image,
+            needs_image: Some(server.needs_image),
             scratch: server.scratch.clone(),
+            environment_file: server.environment_file.clone(),
             work_dir: server.work_dir.clone(),
             secret_file: server.secret_file.clone(),
         }
@@ -119,7 +129,7 @@ impl From<&Server> for ServerFile {
 }
 
 impl Server {
-    /// The text that the log carries. It omits `work_dir` and `secret_file`.
+    /// The text that the log carries. It omits `environment_file`, `work_dir` and `secret_file`.
     #[must_use]
     pub fn to_settings(&self) -> String {
         let quoted = |text: &String| format!("\"{}\"", text.escape_default());
@@ -151,7 +161,9 @@ impl Server {
     ///
     /// A message for the operator.
     pub fn from_settings(text: &str) -> Result<Self, String> {
-        let file = ron_options().from_str(text).map_err(|error| error.code.to_string())?;
+        let mut file: ServerFile =
+            ron_options().from_str(text).map_err(|error| error.code.to_string())?;
+        file.needs_image.get_or_insert(false);
         let check = Check { file: Path::new(""), positions: &Positions::of(text) };
         let server = check.server_fields("server", &file);
         server.map_err(|error| format!("{}: {}", error.field, error.problem))
@@ -277,7 +289,10 @@ impl Check<'_> {
             let remedies = ["no server starts with less. Write a unit, as in \"4GiB\"", ""];
             size.map(|it| self.bytes(&field(name), it, LIMIT_MIN..=u64::MAX, remedies)).transpose()
         };
+        let directory = self.file.parent().unwrap_or(Path::new(""));
         Ok(Server {
+            environment_file: file.environment_file.clone(),
+            environment_path: file.environment_file.as_ref().map(|name| directory.join(name)),
             memory_max: limit("memory_max", file.memory_max)?,
             disk_max: limit("disk_max", file.disk_max)?,
             command: file.command.clone(),
@@ -286,7 +301,7 @@ impl Check<'_> {
             environment: file.environment.clone(),
             abort_after: self.abort_after(&field("abort_after"), file.abort_after)?,
             check: self.choice(&field("check"), &file.check, &CHECKS)?,
-            needs_image: file.needs_image,
+            needs_image: file.needs_image.unwrap_or(true),
             scratch: self.scratch(&field("scratch"), file)?,
             work_dir: file.work_dir.clone(),
             secret_file: file.secret_file.clone(),

@@ -47,7 +47,7 @@ fn a_package_runs_from_its_image() {
     attempt(&["--data", "data", "--scratch", "/srv"], ". ./start")
         .succeeds()
         .prints("VERSION")
-        .prints(r#"needs_image: true, scratch: ["/srv"])"#);
+        .prints(r#"], scratch: ["/srv"])"#);
     attempt(&[], "echo >/usr/file").exits(1).prints("Read-only file system");
     attempt(&[], "bash").exits(1).prints("bash: not found");
 }

@@ -16,6 +16,7 @@ const FAILED: u8 = 1;
 const WRONG: u8 = 2;
 
 fn main() -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     stdio::run(Arguments::try_parse(), WRONG, |arguments| {
         let ended = read(&arguments)
             .map_err(|error| {

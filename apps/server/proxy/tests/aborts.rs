@@ -98,11 +98,11 @@ fn hc29_only_a_forced_abort_goes_ahead_without_a_nodes_promise() {
     // That node stays in this entry, so the leader cannot know how fast it ends the next one.
     assert_eq!(ask(&client, "echo earlier\n", 1), "earlier");
     client.write_all(SPIN).unwrap();
-    let refusal = shell.nodes.ctl_until("server abort", |it| {
+    let refusal = shell.nodes.ctl_until("server abort --yes", |it| {
         it.is_success() || it.stderr.contains(&format!("node {behind} has not ruled out"))
     });
     assert_eq!(refusal.code, Some(1));
-    shell.nodes.ctl_until("server abort --force", is_aborted);
+    shell.nodes.ctl_until("server abort --yes --force", is_aborted);
     drop(server);
     assert_restarted(&shell, &client);
 }
@@ -124,7 +124,7 @@ fn hc29_the_command_aborts_an_entry_after_all_nodes_were_restarted_in_it() {
         assert!(status.applied < status.commit && status.counters.application["executed"] > 0);
     }
     shell.power_cycle();
-    shell.nodes.ctl_until("server abort", is_aborted);
+    shell.nodes.ctl_until("server abort --yes", is_aborted);
     assert_restarted(&shell, &client);
 }
 

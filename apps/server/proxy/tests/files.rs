@@ -29,7 +29,7 @@ fn many_files_move_in_with_their_times_and_links_and_are_replayed() {
     let show = "ls | wc -l; stat -c '%h %Y' b; cat b";
     assert_eq!(shell.run(show), "702 2 1000 one");
     on_host(&shell.nodes, "rm -r files");
-    server(&shell.nodes, "restart --signal INT").succeeds();
+    server(&shell.nodes, "restart --yes --signal INT").succeeds();
     shell.power_cycle();
     assert_eq!(shell.run(show), "702 2 1000 one");
 }
@@ -64,9 +64,9 @@ fn a_restart_is_tried_on_the_data_that_the_old_server_leaves() {
     let at_start = "grep -q good conf && mkdir lock";
     let shell = with_data([at_start, "rmdir lock"], "", "echo good >conf; touch -d @1000 conf");
     let nodes = &shell.nodes;
-    server(nodes, "restart --grace 0").exits(1).warns("File exists");
+    server(nodes, "restart --yes --grace 0").exits(1).warns("File exists");
     shell.run("echo bad >conf");
-    server(nodes, "restart --signal INT")
+    server(nodes, "restart --yes --signal INT")
         .exits(1)
         .warns("cannot run the server")
         .warns("server put");
@@ -75,7 +75,7 @@ fn a_restart_is_tried_on_the_data_that_the_old_server_leaves() {
     on_host(nodes, "echo very good >files/conf; echo edit >files/other");
     server(nodes, "put files/conf conf").succeeds();
     let edits = format!("node 1, node 2, node 3: {}. Use", nodes.path("files/other").display());
-    server(nodes, "restart --signal INT").succeeds().warns(&edits);
+    server(nodes, "restart --yes --signal INT").succeeds().warns(&edits);
     assert_eq!(shell.run("cat conf; ls"), "very good conf lock");
 
     // Without an access list, a trial needs no permit.
@@ -116,7 +116,9 @@ fn a_failed_shutdown_is_reported_and_an_export_has_room_for_its_shutdown() {
     let nodes = &shell.nodes;
     shell.run("touch broken");
     server(nodes, "export out --signal INT").exits(1).warns("status 1, so its shutdown has failed");
-    server(nodes, "restart --signal INT").succeeds().warns("the old server exited with status 1");
+    server(nodes, "restart --yes --signal INT")
+        .succeeds()
+        .warns("the old server exited with status 1");
 
     shell.run("rm broken");
     nodes.edit("ports:", r#"disk_max: "16MiB", ports:"#);
@@ -147,7 +149,7 @@ fn only_an_operator_restarts_changes_or_exports_the_server() {
             nodes.command(built("hovercraft-ctl"), &format!("--timeout 30s server {line}"));
         run(command.env("HOVERCRAFT_KEY", key))
     };
-    let lines = ["signal WINCH", "put cluster.ron file", "export out", "restart"];
+    let lines = ["signal WINCH", "put cluster.ron file", "export out", "restart --yes"];
     for key in ["read", "write"] {
         lines.into_iter().for_each(|line| drop(under(key, line).exits(1).warns("operate")));
     }

@@ -33,7 +33,7 @@ impl Shell {
 
     pub(crate) fn builder([at_start, at_exit]: [&str; 2]) -> Builder {
         serving(&format!(
-            r#"command: ["{{directory}}/shell", {at_start:?}, {at_exit:?}], ports: [7000], environment: {{"H": "{{directory}}/host"}}"#
+            r#"command: ["{{directory}}/shell", {at_start:?}, {at_exit:?}], ports: [7000], check: later, environment: {{"H": "{{directory}}/host"}}"#
         ))
     }
 

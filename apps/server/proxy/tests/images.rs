@@ -15,7 +15,7 @@ use crate::support::*;
 
 /// The hosts have neither this program nor these directories.
 const SECTION: &str = r#"command: ["/only-in-image/shell"], ports: [7000], data: "/only-in-image/data",
-    needs_image: true, scratch: ["/var/log/shell"]"#;
+    scratch: ["/var/log/shell"]"#;
 
 /// Fills `tree` with shell.c, some tools and their libraries.
 const INSTALL: &str = concat!(
@@ -27,7 +27,7 @@ const INSTALL: &str = concat!(
 );
 
 /// Makes the image `NAME.image`, whose file /srv/version contains its name.
-fn make_image(nodes: &TestCluster, name: &str) -> Image {
+pub(crate) fn make_image(nodes: &TestCluster, name: &str) -> Image {
     if !nodes.path("tree").exists() {
         on_host(nodes, INSTALL);
     }
@@ -36,8 +36,8 @@ fn make_image(nodes: &TestCluster, name: &str) -> Image {
 }
 
 /// Starts a cluster, and a server on the image `one` whose `data` has the linked files `a` and `b`.
-fn started(fields: &str) -> (TestCluster, Process, SocketAddr) {
-    let nodes = serving(SECTION).config(fields).steady().start();
+pub(crate) fn started(fields: &str) -> (TestCluster, Process, SocketAddr) {
+    let nodes = serving_an_image(SECTION).config(fields).steady().start();
     make_image(&nodes, "one");
     on_host(&nodes, "mkdir files; echo first >files/a; ln files/a files/b");
     nodes.leader();
@@ -48,7 +48,7 @@ fn started(fields: &str) -> (TestCluster, Process, SocketAddr) {
 }
 
 /// Returns the commands' output as one line.
-fn shell(address: SocketAddr, commands: &str) -> String {
+pub(crate) fn shell(address: SocketAddr, commands: &str) -> String {
     ask(&connect(address), &format!("echo $( {{ {commands}; }} 2>&1)\n"), 1)
 }
 
@@ -107,7 +107,7 @@ fn only_data_and_the_scratch_directories_are_writable() {
     assert_eq!(server(&nodes, "status --json").json()[0]["outside_data"].to_string(), "[]");
     server(&nodes, "export out --signal INT").succeeds();
     assert_eq!(on_host(&nodes, "cat out/b"), "first\nsecond");
-    server(&nodes, "restart --signal INT").succeeds().without_warning();
+    server(&nodes, "restart --yes --signal INT").succeeds().without_warning();
     let left = format!("for f in {scratch} a; do test -e $f && echo $f; done; cat /srv/version");
     assert_eq!(shell(address, &left), "a one");
 }
@@ -124,22 +124,22 @@ fn scratch_files_that_data_links_to_are_lost_only_with_permission() {
         r#"["/dev/shm/near","/run/far","/tmp/via","/var/tmp/on","/var/tmp/table"]"#
     );
     server(&nodes, "export out").exits(1).warns("/var/tmp/table");
-    server(&nodes, "restart --signal INT").exits(1).warns("/var/tmp/table");
+    server(&nodes, "restart --yes --signal INT").exits(1).warns("/var/tmp/table");
     let each = |flag| {
         ["/dev/shm", "/run", "/tmp/via", "/var/tmp"]
             .map(|path| format!("--{flag} {path}"))
             .join(" ")
     };
     server(&nodes, &format!("export out {}", each("omit"))).succeeds();
-    server(&nodes, &format!("restart --signal INT {}", each("discard"))).succeeds();
+    server(&nodes, &format!("restart --yes --signal INT {}", each("discard"))).succeeds();
 
     // The file appears in the grace period, because the server ignores SIGTERM.
-    let line = "--timeout 30s server restart --grace 1h";
+    let line = "--timeout 30s server restart --yes --grace 1h";
     let mut restart = nodes.spawn("restart", &mut nodes.command(built("hovercraft-ctl"), line));
     let (client, mut control) = (connect(address), control(&nodes));
     wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
     assert_eq!(ask(&client, "echo late >space/late; echo done\n", 1), "done");
-    server(&nodes, "signal INT").succeeds();
+    server(&nodes, "signal INT --yes").succeeds();
     assert_eq!(restart.exit_code(), Some(1));
     assert!(nodes.log("restart").contains("the restart was cancelled"));
     assert_eq!(shell(address, "cat space/late"), "late");
@@ -147,7 +147,7 @@ fn scratch_files_that_data_links_to_are_lost_only_with_permission() {
 
 #[test]
 fn a_start_refuses_links_whose_targets_the_server_would_lack() {
-    let nodes = &serving(SECTION).steady().start();
+    let nodes = &serving_an_image(SECTION).steady().start();
     make_image(nodes, "one");
     on_host(
         nodes,
@@ -200,7 +200,8 @@ fn a_restart_names_a_new_image_and_a_bad_one_changes_nothing() {
     on_host(&nodes, "rm tree/only-in-image/shell; cp two.image corrupt.image");
     on_host(&nodes, "printf damage | dd of=corrupt.image bs=1 seek=999 conv=notrunc");
     make_image(&nodes, "empty");
-    let restart = |name| server(&nodes, &format!("restart --signal INT --image {name}.image"));
+    let restart =
+        |name| server(&nodes, &format!("restart --yes --signal INT --image {name}.image"));
     restart("corrupt").exits(1).warns("its checksum is wrong");
     restart("empty").exits(1).warns("was not restarted").warns("status 127");
     server(&nodes, "start --image two.image").exits(1).warns("has started already");
@@ -222,7 +223,7 @@ fn a_pending_restart_keeps_its_image_in_a_snapshot() {
     let (nodes, _proxy, address) = started("");
     let two = make_image(&nodes, "two");
     // The server ignores SIGTERM.
-    let line = "--timeout 30s server restart --image two.image --grace 1h";
+    let line = "--timeout 30s server restart --yes --image two.image --grace 1h";
     let command = nodes.spawn("restart", &mut nodes.command(built("hovercraft-ctl"), line));
     let mut control = control(&nodes);
     wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
@@ -233,7 +234,7 @@ fn a_pending_restart_keeps_its_image_in_a_snapshot() {
     nodes.kill_all();
     nodes.start_all_with("--restore backup");
     nodes.leader();
-    server(&nodes, "signal INT").succeeds();
+    server(&nodes, "signal INT --yes").succeeds();
     (1..=3).for_each(|id| await_image(&nodes, id, &two));
 }
 
@@ -241,11 +242,11 @@ fn a_pending_restart_keeps_its_image_in_a_snapshot() {
 fn a_restart_fails_if_a_second_one_drops_its_image() {
     let (nodes, _proxy, address) = started("");
     make_image(&nodes, "two");
-    let line = "--timeout 30s server restart --image two.image --grace 1h";
+    let line = "--timeout 30s server restart --yes --image two.image --grace 1h";
     let mut first = nodes.spawn("first", &mut nodes.command(built("hovercraft-ctl"), line));
     let mut control = control(&nodes);
     wait_until("the grace period", || control.status().unwrap().phase == Phase::Stopping);
-    server(&nodes, "restart --signal INT").succeeds();
+    server(&nodes, "restart --yes --signal INT").succeeds();
     assert_eq!(first.exit_code(), Some(1));
     assert!(nodes.log("first").contains("another restart has replaced this one"));
     assert_eq!(shell(address, "cat /srv/version"), "one");
@@ -260,10 +261,10 @@ fn a_server_moves_from_the_hosts_files_to_an_image() {
     assert_eq!(old.run("mv $H/file moved; echo kept >a; echo >$H/outside"), "");
     let image = make_image(nodes, "one");
     nodes.edit(&format!("{:?}", nodes.path("shell")), r#""/only-in-image/shell""#);
-    nodes.edit("ports:", "needs_image: true, ports:");
+    nodes.edit("needs_image: false,", "");
     nodes.ctl_until("settings apply", |it| it.is_success());
-    server(nodes, "restart --signal INT").exits(1).warns("restart --image FILE");
-    let restart = "restart --signal INT --image one.image";
+    server(nodes, "restart --yes --signal INT").exits(1).warns("restart --image FILE");
+    let restart = "restart --yes --signal INT --image one.image";
     server(nodes, restart).exits(1).warns("host/outside");
     let links = "ln -s $H/table space; ln -s /srv/version fine; cat space";
     on_host(nodes, "echo read >host/table");
@@ -282,12 +283,12 @@ fn a_server_moves_from_the_hosts_files_to_an_image() {
 
 #[test]
 fn an_upload_resumes_after_a_snapshot_and_wrong_bytes_are_discarded() {
-    let nodes = &serving(SECTION).steady().start();
+    let nodes = &serving_an_image(SECTION).steady().start();
     let image = make_image(nodes, "one");
     let mut early = spawn_proxy(nodes, "early");
     assert_eq!(early.exit_code(), Some(1));
     assert!(nodes.log("early").contains("`hovercraft-ctl server start --image FILE`"));
-    server(nodes, "restart").exits(1).warns("server start --image FILE");
+    server(nodes, "restart --yes").exits(1).warns("server start --image FILE");
 
     let bytes = fs::read(nodes.path("one.image")).unwrap();
     let (head, tail) = bytes.split_at(1_000);
@@ -312,7 +313,7 @@ fn an_upload_resumes_after_a_snapshot_and_wrong_bytes_are_discarded() {
 
 #[test]
 fn only_an_operator_uploads_or_starts_an_image() {
-    let nodes = &serving(SECTION).steady().create();
+    let nodes = &serving_an_image(SECTION).steady().create();
     let keys = ["write", "operate"].map(|it| format!("(name: {it:?}, may: {it}, file: {it:?})"));
     nodes.edit("authentication: off", &format!("clients: (keys: [{}])", keys.join(", ")));
     on_host(

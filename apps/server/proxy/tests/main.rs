@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod aborts;
+mod confirmations;
 mod files;
 mod host_files;
 mod images;
 mod restarts;
+mod secrets;
 mod starts;
 mod stops;
 mod support;
@@ -178,9 +180,9 @@ fn plant(nodes: &TestCluster, id: u8, text: &[u8], byte: u8) {
 }
 
 #[test]
-fn check_before_withholds_a_planted_difference() {
+fn a_planted_difference_is_withheld_by_default() {
     testing::needs!("memcached");
-    let nodes = serving(&format!("{MEMCACHED}, check: before")).start();
+    let nodes = serving(MEMCACHED).start();
     let (_proxy, address) = proxy(&nodes, "proxy");
     let client = connect(address);
     assert_eq!(
@@ -199,7 +201,7 @@ fn check_before_withholds_a_planted_difference() {
 #[test]
 fn check_later_finds_a_planted_difference_and_repairs_the_node() {
     testing::needs!("memcached");
-    let nodes = serving(MEMCACHED).on_disk().start();
+    let nodes = serving(&format!("{MEMCACHED}, check: later")).on_disk().start();
     let (_proxy, address) = proxy(&nodes, "proxy");
     let (client, wrong) = (connect(address), nodes.leader());
     assert_eq!(ask(&client, "set a 0 0 12\r\nfirst-marker\r\n", 1), "STORED");

@@ -15,7 +15,9 @@ fn restart(shell: &Shell, discard: &[&str]) -> Result<Vec<String>, String> {
     let mut options = RestartOptions::default();
     options.signal = 2;
     options.discard.extend(discard.iter().map(|it| shell.host.join(it).display().to_string()));
-    control(&shell.nodes).restart_with(PATIENCE, &options).map_err(|error| error.to_string())
+    control(&shell.nodes)
+        .restart_with(PATIENCE, &options, || Ok(()))
+        .map_err(|error| error.to_string())
 }
 
 fn names_in(refusal: &str) -> Vec<&str> {
@@ -62,7 +64,7 @@ fn a_second_restart_replaces_the_first_without_repeating_its_signal() {
     let restart = |grace| {
         let (mut control, mut options) = (control(&shell.nodes), RestartOptions::default());
         options.signal = 1;
-        thread::spawn(move || control.restart_with(grace, &options).unwrap())
+        thread::spawn(move || control.restart_with(grace, &options, || Ok(())).unwrap())
     };
     let signals = || shell.nodes.log(1).matches("hangup").count();
     let first = restart(10 * PATIENCE);

@@ -21,8 +21,13 @@ fn node() {
     run_as_node(|words| hovercraft_node::follow("test", &Services::new().with_ours(), words));
 }
 
-/// A cluster without multicast. `server` is the content of that section.
+/// Like [`serving_an_image`], for a server that the first proxy starts from the hosts' files.
 pub(crate) fn serving(server: &str) -> Builder {
+    serving_an_image(&format!("needs_image: false, {server}"))
+}
+
+/// A cluster without multicast. `server` is the content of that section.
+pub(crate) fn serving_an_image(server: &str) -> Builder {
     let server = format!(r#"server: ({server}, work_dir: "{{directory}}"), fan_out: unicast"#);
     TestCluster::processes(Program::test("support::node")).service("server").config(server)
 }

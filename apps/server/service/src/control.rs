@@ -177,18 +177,20 @@ impl Control {
             .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
     }
 
-    /// [`Self::restart_with`] and the default options.
+    /// [`Self::restart_with`], with the default options and no preparation.
     ///
     /// # Errors
     ///
     /// As [`Self::restart_with`].
     pub fn restart(&mut self, grace: Duration) -> Result<Vec<String>, ControlError> {
-        self.restart_with(grace, &RestartOptions::default())
+        self.restart_with(grace, &RestartOptions::default(), || Ok(()))
     }
 
     /// Restarts the server with the settings in force, and waits until it listens. It keeps its image, or else gets the
     /// members' current files. The old server gets the stop signal, and is killed after `grace`. Returns a warning for
     /// that kill or a failed shutdown, for each member that is down, and for edits in the hosts' copies of `data`.
+    ///
+    /// `prepare` runs after the trial, just before the old server gets its signal. Its error cancels the restart.
     ///
     /// # Errors
     ///
@@ -198,8 +200,9 @@ impl Control {
         &mut self,
         grace: Duration,
         options: &RestartOptions,
+        prepare: impl FnOnce() -> Result<(), String>,
     ) -> Result<Vec<String>, ControlError> {
-        self.restart_naming(None, grace, options)
+        self.restart_naming(None, grace, options, prepare)
     }
 
     fn restart_naming(
@@ -207,6 +210,7 @@ impl Control {
         images: Option<ImageNames>,
         grace: Duration,
         options: &RestartOptions,
+        prepare: impl FnOnce() -> Result<(), String>,
     ) -> Result<Vec<String>, ControlError> {
         let (index, old) = self.indexed_status()?;
         if old.phase == Phase::NotStarted && old.needs_image == Some(true) {
@@ -229,12 +233,14 @@ impl Control {
             if needs_options && !has_options {
                 return Err(failed(NEEDS_UPGRADE));
             }
-            let (launch, warnings) = self.negotiate(trial, occasion, intent.as_ref())?;
+            let (mut launch, warnings) = self.negotiate(trial, occasion, intent.as_ref())?;
             let settings =
                 ServerSettings::from_text(&launch.description.settings).map_err(failed)?;
             if !has_options && old.needs_restart && settings.server.data.is_some() {
                 return Err(failed(MAY_OVERWRITE));
             }
+            prepare().map_err(failed)?;
+            launch.date_us = crate::wire::date_us();
             let request = Request::restart(grace_us, &launch, has_options.then_some(options));
             (self.launch(&request)?, warnings)
         };

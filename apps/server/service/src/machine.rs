@@ -2,7 +2,7 @@
 
 use core::ops::RangeInclusive;
 
-use hovercraft_config::OutputCheck;
+use hovercraft_config::{OutputCheck, hide_arguments};
 use hovercraft_machine::{Caller, CloseReason, Machine};
 use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot};
 use server_host::Input;
@@ -220,7 +220,7 @@ impl Server {
         let contradiction = (self.proxies.host_hashes.salt() != 0).then(|| CONTRADICTED.to_owned());
         let status = Status {
             phase: self.phase(),
-            command: running.command.clone(),
+            command: hide_arguments(&running.command),
             ports: running.ports.clone(),
             checks_before: env.settings().server.check == OutputCheck::Before,
             needs_restart: platform::differs(running, &wanted),

@@ -145,7 +145,8 @@ impl State {
             self.program.platform.rules = Rules::Image;
         }
         let hash = image.as_ref().map(|it| hex::encode(it.hash()));
-        info!(index = env.index(), command = ?self.program.command, image = hash, "the server starts");
+        let program = self.program.command.first();
+        info!(index = env.index(), program, image = hash, "the server starts");
         let mut origin = Origin::new(
             self.next_seed(&[]),
             self.date_us(env),

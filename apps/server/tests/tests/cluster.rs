@@ -14,7 +14,7 @@ pub(crate) fn builder(site: &Site) -> Builder {
         (site.command(), &site.ports, &site.data, site.server.check);
     // A killed node leaves its work directory behind.
     let server = format!(
-        r#"server: (command: {command:?}, ports: {ports:?}, data: {data:?}, check: {check}, work_dir: "{{directory}}")"#
+        r#"server: (command: {command:?}, ports: {ports:?}, data: {data:?}, needs_image: false, check: {check}, work_dir: "{{directory}}")"#
     );
     TestCluster::processes(built("hovercraft-node")).service("server").config(server)
 }

@@ -92,6 +92,8 @@ impl Machine {
             self.port,
             built("hovercraft-ctl").with_file_name("").display()
         );
+        // The test has no terminal at which to confirm a restart.
+        let script = script.replace("server restart", "server restart --yes");
         let mut command = shell(&format!("{variables}{own}\n{script}"));
         command.current_dir(&self.directory).env("PG_CLUSTER_CONF_ROOT", self.directory.path());
         command

@@ -96,13 +96,13 @@ fn aborts(site: &Site, is_on_disk: bool, has_limit: bool) {
     let (leader, client) = (cluster.leader(), database.block(ENDLESS));
     cluster.kill(leader);
     if !has_limit {
-        cluster.ctl("server abort").succeeds();
+        cluster.ctl("server abort --yes").succeeds();
     }
     assert!(!client.wait_with_output().unwrap().status.success());
     cluster.start(leader);
     cluster.wait_until_ready(leader);
     database.assert_whole();
-    assert!(cluster.ctl("server abort").stderr.contains("nothing was aborted"));
+    assert!(cluster.ctl("server abort --yes").stderr.contains("nothing was aborted"));
     if is_on_disk {
         cluster.kill_all();
         cluster.start_all();

@@ -23,7 +23,7 @@ const MEMBERS: &str = r#"(id: 3, data: "10.1.0.1:8003", admin: "10.1.0.1:9003"),
 /// and 2.
 fn start(environment: &str, before: &str) -> (TestCluster, Process) {
     let fields = format!(
-        r#"server: (command: ["memcached", "-p", "11211", "-t", "4"], ports: [11211],
+        r#"server: (command: ["memcached", "-p", "11211", "-t", "4"], ports: [11211], needs_image: false,
             work_dir: "{{directory}}/servers", environment: {{{environment}}}),
         fan_out: unicast, stop_wait: "0s", timing: (heartbeat: "200ms", election_min: "3s", election_max: "5s"),
         resources: (log_entries: {LOG_ENTRIES}, log_reserve: 256, in_system_max: 256, unordered_max: 256),

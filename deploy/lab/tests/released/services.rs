@@ -52,7 +52,7 @@ fn server() {
     if !cfg!(target_arch = "x86_64") {
         return testing::skip("unmodified servers need x86-64");
     }
-    let server = r#"server: (command: ["./server"], data: "{directory}/files", ports: [7000], work_dir: "{directory}")"#;
+    let server = r#"server: (command: ["./server"], data: "{directory}/files", ports: [7000], needs_image: false, work_dir: "{directory}")"#;
     let cluster = &nodes(1).service("server").config(server).create();
     fs::create_dir(cluster.path("files")).unwrap();
     fs::write(cluster.path("server.c"), SOURCE).unwrap();
@@ -73,9 +73,9 @@ fn server() {
             "hovercraft-ctl --json server put server.c copy",
             "hovercraft-ctl --json server signal WINCH",
             "hovercraft-ctl --json server export exported",
-            "hovercraft-ctl --json server restart --grace 0",
+            "hovercraft-ctl --json server restart --grace 0 --yes",
             "hovercraft-ctl --json server status",
-            "hovercraft-ctl --json server abort",
+            "hovercraft-ctl --json server abort --yes",
         ],
     );
     cases.metrics("node", || 1, "hovercraft_service_");
@@ -85,7 +85,7 @@ fn server() {
     client.write_all(b"S").unwrap();
     cluster.wait_for_metric(1, "service_server_slow_entry_seconds", |seconds| seconds >= 1.0);
     cases.poll("slow entry", &["hovercraft-ctl --json server status"]);
-    cases.once("slow entry", &["hovercraft-ctl --json --timeout 1m server abort"]);
+    cases.once("slow entry", &["hovercraft-ctl --json --timeout 1m server abort --yes"]);
     cases.terminate("hovercraft-proxy", proxy);
     cases.finish();
 }

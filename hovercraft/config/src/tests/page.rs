@@ -92,7 +92,8 @@ fn server_fields() -> impl Iterator<Item = Field> {
         ("abort_after", "None"),
         ("memory_max", "None"),
         ("disk_max", "None"),
-        ("needs_image", "false"),
+        ("needs_image", "true"),
+        ("environment_file", "None"),
         ("scratch", "[]"),
     ];
     let unset = unset.map(|(name, value)| Field {

@@ -40,19 +40,28 @@ impl Routes {
 }
 
 impl Guard<'_> {
-    /// Authorizes a query.
-    pub(crate) fn authorize_query(&self, request: &Request<'_>) -> Result<(), Answer> {
-        if OPEN.contains(&request.path) || !self.access.asks_for_keys {
-            return Ok(());
+    /// Authorizes a query, and returns the right that it has proved. Without an access list, every client has all.
+    pub(crate) fn authorize_query(&self, request: &Request<'_>) -> Result<Right, Answer> {
+        if request.path == "/config" && request.has("secrets") {
+            return self.authorize(request).map(|()| Right::Operate);
+        }
+        if !self.access.asks_for_keys {
+            return Ok(Right::Operate);
+        }
+        if OPEN.contains(&request.path) {
+            return Ok(Right::Read);
         }
         if request.header("hovercraft-mac").is_some() || OF_STATE.contains(&request.path) {
-            return self.key_of(request, Right::Read).map(drop);
+            let key = self.key_of(request, Right::Read)?;
+            let grant = self.keys().into_iter().find(|(other, _)| *other == key);
+            return Ok(grant.map_or(Right::Read, |(_, may)| may));
         }
         let key_with =
             |given| self.keys().into_iter().find(|(key, _)| key.is_mac_of(PASSWORD_TEXT, &given));
         if let Some((key, _)) = password_of(request).and_then(key_with) {
             self.note_use(&key);
-            return Ok(());
+            // A password can be replayed, so it never proves more.
+            return Ok(Right::Read);
         }
         let text = "authentication is required. From a browser or curl, use any user name and the output of \
             `hovercraft-ctl clients password`. A tool needs the cluster's current cluster.ron, and a key file";

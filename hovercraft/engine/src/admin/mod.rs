@@ -12,7 +12,7 @@
 //! | `/audit?from=I` | one `evidence::audit::AuditRecord` per line, from index I to the applied index |
 //! | `/state[?query=HEX]` | `evidence::state::NodeState`, with the service's reply to the query |
 //! | `/trace?request=R[,R…]`, `?index=I`, `?last=N` | [`crate::report::NodeTrace`]: the latest steps on this node |
-//! | `/config` | the effective cluster.ron |
+//! | `/config` | the effective cluster.ron. Its secrets need `?secrets` and an operator's key |
 //! | `/livez[?verbose]` | 200 while the node is starting or its network thread makes progress, else 503 |
 //! | `/readyz[?verbose]` | 200 while the node serves clients, else 503 with the reason |
 //! | `/watch` | 200, and the connection stays open until the process ends (`leader_watch.rs`) |

@@ -2,6 +2,7 @@
 
 use hovercraft::limits::Limits;
 use hovercraft::replica::ReconfigureError;
+use hovercraft_config::hide_secrets;
 use serde::de::DeserializeOwned;
 
 use super::routes::Routes;
@@ -27,14 +28,19 @@ impl Routes {
         self.handle.view().map_or_else(unavailable, |view| json(&Values::from(view.limits)))
     }
 
-    /// The node's file, and a comment where the limits in force differ from it.
-    pub(super) fn config(&self) -> Answer {
+    /// The node's file, and a comment where the limits in force differ from it. Only an operator's request can have the
+    /// field `secrets`.
+    pub(super) fn config(&self, request: &Request<'_>) -> Answer {
         let plan = self.handle.plan();
         let note =
             self.handle.view().ok().and_then(|view| difference(&view.limits, &plan.group.limits));
         let note = note
             .map_or_else(String::new, |note| format!("\n// Group {}: {note}.", plan.group.name));
-        Answer::text(Status::Ok, &format!("{}{note}", plan.cluster.to_ron().trim_end()))
+        let text = format!("{}{note}", plan.cluster.to_ron().trim_end());
+        match if request.has("secrets") { Ok(text) } else { hide_secrets(&text) } {
+            Ok(text) => Answer::text(Status::Ok, text.trim_end()),
+            Err(why) => Answer::text(Status::Conflict, why),
+        }
     }
 
     pub(super) fn apply_limits(&self, request: &Request<'_>) -> Result<Answer, Answer> {

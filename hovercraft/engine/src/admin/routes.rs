@@ -8,6 +8,7 @@ use std::time::Instant;
 use evidence::audit::AuditRecord;
 use evidence::lines::Line as _;
 use evidence::state::{NodeState, Scan};
+use hovercraft::access::Right;
 use hovercraft_health::of_replica::ProgressQuery;
 use r2p2::request_id::RequestId;
 use raft_core::ids::{LogIndex, NodeId};
@@ -20,7 +21,7 @@ use super::noticed::Notices;
 use super::observers::RecordKeeper;
 use super::overview::{self, Overview};
 use super::snapshot::from_snapshot;
-use super::{keys, log, members, metrics, restore};
+use super::{keys, log, members, metrics, restore, service};
 use crate::admin_client::hex;
 use crate::admin_client::responses::IssuedChallenge;
 use crate::admin_client::trace::{self, REQUESTS_MAX};
@@ -121,12 +122,11 @@ impl Respond for Routes {
             || change.is_some_and(|what| members::WHAT.contains(&what));
         let known = commands || QUERIES.contains(&request.path);
         let method = if commands { "POST" } else { "GET" };
-        if known
-            && !commands
-            && let Err(refused) = self.guard().authorize_query(request)
-        {
-            return write(out, &refused);
-        }
+        let may = match (known && !commands).then(|| self.guard().authorize_query(request)) {
+            Some(Err(refused)) => return write(out, &refused),
+            Some(Ok(may)) => may,
+            None => Right::Read,
+        };
         let answer = match request.path {
             _ if !known => Answer::text(Status::NotFound, "no such path"),
             _ if request.method != method => Answer::text(
@@ -149,10 +149,10 @@ impl Respond for Routes {
             "/status" => self.handle.status().map_or_else(unavailable, |status| json(&status)),
             "/state" => from_snapshot(|| self.state(request)),
             "/progress" => self.progress(request).unwrap_or_else(|refused| refused),
-            "/config" => self.config(),
+            "/config" => self.config(request),
             "/limits" => self.limits(),
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
-            "/service" => self.service().unwrap_or_else(|refused| refused),
+            "/service" => self.service(may).unwrap_or_else(|refused| refused),
             "/service/check" => self.check_service(request).unwrap_or_else(|refused| refused),
             "/service/try" => self.try_settings(request).unwrap_or_else(|refused| refused),
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
@@ -164,7 +164,7 @@ impl Respond for Routes {
             "/challenge" => json(&IssuedChallenge::new(&self.challenges.issue(Instant::now()))),
             "/hash" => from_snapshot(|| self.hash(request)),
             "/output-hash" => self.output_hash(request).unwrap_or_else(|refused| refused),
-            "/noticed" => json(&self.notices.read(&self.handle, &self.shipping)),
+            "/noticed" => self.noticed(may),
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),
             "/observers" => json(&self.shipping.observers.record()),
@@ -210,6 +210,12 @@ impl Routes {
             shipping,
             keeper,
         })
+    }
+
+    fn noticed(&self, may: Right) -> Answer {
+        let mut noticed = self.notices.read(&self.handle, &self.shipping);
+        noticed.machine = noticed.machine.map(|report| service::visible_to(may, report));
+        json(&noticed)
     }
 
     fn probe(&self, request: &Request<'_>) -> Answer {

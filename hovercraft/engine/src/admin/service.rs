@@ -7,7 +7,9 @@ use std::sync::PoisonError;
 use std::thread;
 use std::time::Instant;
 
+use hovercraft::access::Right;
 use hovercraft::replica::ConfigureError;
+use hovercraft_config::HIDDEN;
 
 use super::routes::Routes;
 use crate::admin_client::hex;
@@ -26,8 +28,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 impl Routes {
     /// The machine's report, or `null` for an ordinary service.
-    pub(super) fn service(&self) -> Result<Answer, Answer> {
-        Ok(json(&self.view_service()?.machine))
+    pub(super) fn service(&self, may: Right) -> Result<Answer, Answer> {
+        Ok(json(&self.view_service()?.machine.map(|report| visible_to(may, report))))
     }
 
     /// Responds whether `version` accepts `settings`, or else those in force. With `trial`, it also tries the change
@@ -101,8 +103,7 @@ impl Routes {
                 view.machine.as_ref().filter(|it| view.applied >= index.to_wire() && is_done(it))
             {
                 self.check_last_change(&view, new.version)?;
-                let (version, settings) = (new.version, &new.settings);
-                tracing::info!(%index, version, ?settings, "the operator has configured the service");
+                tracing::info!(%index, version = new.version, "the operator has configured the service");
                 return Ok(json(new));
             }
             thread::sleep(PAUSE);
@@ -187,6 +188,15 @@ impl Routes {
             Answer::text(Status::BadRequest, &text)
         })
     }
+}
+
+/// The settings can contain secrets, so only an operator gets them.
+pub(super) fn visible_to(may: Right, mut report: MachineReport) -> MachineReport {
+    if may < Right::Operate && !report.settings.is_empty() {
+        HIDDEN.clone_into(&mut report.settings);
+        report.settings_hidden = true;
+    }
+    report
 }
 
 fn conflict(text: &str) -> Answer {

@@ -176,8 +176,9 @@ fn beginning<S: Service + Send + 'static>(
     wake: Option<Waker>,
 ) -> Result<(Replica, Application<S>, Option<DiskPort>), StartFailure> {
     let service = make();
-    machine::check(&service, &plan.group)
-        .map_err(|why| StartFailure::Service { file: plan.cluster.file.clone(), why })?;
+    let invalid = |why| StartFailure::Service { file: plan.cluster.file.clone(), why };
+    plan.group.settings = plan.group.load_settings().map_err(invalid)?;
+    machine::check(&service, &plan.group).map_err(invalid)?;
     let disk = Disk::open(plan)?;
     let origin =
         plan.restore.as_ref().map(|file| restore::origin(file, plan, make())).transpose()?;

@@ -109,10 +109,10 @@ impl Respond for ObserverRoutes {
             ),
             "/challenge" => json(&IssuedChallenge::new(&self.challenges.issue(Instant::now()))),
             _ => match self.guard().authorize_query(request) {
-                Ok(()) if request.path == "/clients/keys" => {
+                Ok(_) if request.path == "/clients/keys" => {
                     json(&observer.access().key_record(&[]))
                 }
-                Ok(()) => json(&observer.status()),
+                Ok(_) => json(&observer.status()),
                 Err(refused) => refused,
             },
         };

@@ -187,6 +187,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
             machine::check(&*(known.make)(group, &DataDirs::None, Arc::<Steps>::default()), group)
                 .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
+        group.load_settings()?;
         features::check_xdp(group, false)?;
     }
     if args.id.is_some() || args.group.is_some() {

@@ -79,11 +79,11 @@ pub(crate) fn compare(
              cluster.ron and run `hovercraft-ctl limits apply`"
         );
     }
-    let (old, new) = (origin.settings(), plan.group.settings.as_deref().unwrap_or_default());
-    if old != new {
+    // The settings can contain secrets, so the log omits them.
+    if origin.settings() != plan.group.settings.as_deref().unwrap_or_default() {
         warn!(
-            "the restore changes the service's settings from {old:?} to {new:?}. To keep the backup's settings, put \
-             them in cluster.ron and run `hovercraft-ctl settings apply`"
+            "the restore changes the service's settings to those of cluster.ron. To keep the earlier ones, put \
+             them in that file and run `hovercraft-ctl settings apply`"
         );
     }
     Ok(())

@@ -15,6 +15,8 @@
 mod bootstrap;
 mod clients;
 mod compare;
+mod config;
+mod confirmation;
 mod drain;
 mod health;
 mod init;
@@ -47,11 +49,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, Group, KEY_VARIABLE, KeyError, Problem, Span, cluster_file};
-use hovercraft_engine::admin_client::ask_all;
 pub use hovercraft_engine::admin_client::auth::{get, look_under, post};
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 pub use hovercraft_engine::admin_client::transport::AdminError;
-use serde_json::{Value, json};
 use stdio::eprintln;
 
 /// The exit codes of the table above.
@@ -191,10 +191,14 @@ enum Command {
     #[command(subcommand)]
     Switch(switch::SwitchCommand),
     /// Print the effective configuration of the members, grouping identical ones
-    Config,
+    Config {
+        /// Also print the service's settings, and a server's arguments and environment. It needs an operator's key
+        #[arg(long)]
+        show_secrets: bool,
+    },
     /// Trace a request through the nodes, with timestamps
     Trace(trace::TraceArgs),
-    /// Write a diagnostic report to a text file. It contains no keys and no client data
+    /// Write a diagnostic report to a text file. It contains no keys, service settings or client data
     Report(report::ReportArgs),
     #[cfg(not(feature = "tools"))]
     #[command(name = "server", alias = "switch", hide = true, disable_help_flag = true)]
@@ -356,7 +360,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Switch(_) => WRONG,
         #[cfg(not(feature = "tools"))]
         Command::Omitted { .. } => WRONG,
-        Command::Config => config(cli, &now()),
+        Command::Config { show_secrets } => config::run(cli, &now(), *show_secrets),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
         Command::Report(args) => report::run(cli, args),
         Command::Upgrade(args) => upgrade::run(cli, args),
@@ -451,36 +455,4 @@ fn aligned(lines: &[Vec<String>]) -> String {
         text.push('\n');
     }
     text
-}
-
-/// Prints each distinct configuration under a list of the nodes that have it.
-fn config(cli: &Context<'_>, group: &Group) -> u8 {
-    let answers = ask_all(group, |member| get(member.admin, "/config", cli.timeout));
-    let mut different: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-    let mut silent = 0;
-    for (member, answer) in group.members.iter().zip(answers) {
-        let node = member.id.number();
-        match answer {
-            Ok(text) => match different.iter_mut().find(|(other, _)| *other == text) {
-                Some((_, nodes)) => nodes.push(node),
-                None => different.push((text, vec![node])),
-            },
-            Err(error) => {
-                silent += 1;
-                eprintln!("node {node}: {error}");
-            }
-        }
-    }
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if cli.json {
-        let rows =
-            different.iter().map(|(config, nodes)| json!({"nodes": nodes, "config": text(config)}));
-        say(&format!("{}\n", Value::from_iter(rows)));
-    } else {
-        for (config, nodes) in different {
-            let names: Vec<String> = nodes.iter().map(u8::to_string).collect();
-            say(&format!("// nodes {}\n{}", names.join(", "), text(&config)));
-        }
-    }
-    if silent > 0 { SOME_SILENT } else { 0 }
 }

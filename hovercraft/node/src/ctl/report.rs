@@ -2,19 +2,22 @@
 //! it.
 //!
 //! The report contains no keys and no client data. A cluster.ron only names its key file, and no member is asked for
-//! its state.
+//! its state. The service's settings are hidden here, because a node shows them to an operator's key.
 
 use core::fmt::Write as _;
 use core::time::Duration;
-use std::fs;
-use std::io::ErrorKind;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Write as _};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
+use hovercraft_config::{HIDDEN, hide_secrets};
 use hovercraft_engine::admin_client::ask_each;
 use hovercraft_engine::admin_client::survey::survey;
+use serde_json::Value;
 use stdio::eprintln;
 
 use super::{Context, NO_LEADER, SOME_SILENT, WRONG, get, health, say};
@@ -57,7 +60,7 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
         }
     }
     // A reader that closes the pipe early is not an error.
-    if let Err(error) = fs::write(&args.output, &text)
+    if let Err(error) = write_private(&args.output, &text)
         && error.kind() != ErrorKind::BrokenPipe
     {
         eprintln!("{}: {error}", args.output.display());
@@ -83,7 +86,7 @@ fn ask(admin: SocketAddr, timeout: Duration) -> (bool, Vec<String>) {
         match get(admin, path, timeout) {
             Ok(answer) => {
                 answers = true;
-                said.push(String::from_utf8_lossy(&answer).into_owned());
+                said.push(without_secrets(path, &String::from_utf8_lossy(&answer)));
             }
             Err(error) => {
                 said.push(error.to_string());
@@ -95,6 +98,33 @@ fn ask(admin: SocketAddr, timeout: Duration) -> (bool, Vec<String>) {
         }
     }
     (answers, said)
+}
+
+/// A response that cannot be parsed is left out, because it may have secrets.
+fn without_secrets(path: &str, answer: &str) -> String {
+    match path {
+        "/config" => hide_secrets(answer).unwrap_or_else(str::to_owned),
+        "/noticed" => {
+            let Ok(mut noticed) = serde_json::from_str::<Value>(answer) else {
+                return "the response has an unknown format".to_owned();
+            };
+            if let Some(settings) = noticed.pointer_mut("/machine/settings") {
+                *settings = HIDDEN.into();
+            }
+            noticed.to_string()
+        }
+        _ => answer.to_owned(),
+    }
+}
+
+/// Writes a file with mode 600, also if it exists. A device or a pipe keeps its mode.
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    if file.metadata()?.is_file() {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    file.write_all(text.as_bytes())
 }
 
 fn section(text: &mut String, title: &str, body: &str) {
@@ -111,4 +141,21 @@ fn kernel() -> String {
     let version = fs::read_to_string("/proc/version").unwrap_or_default();
     let words: Vec<&str> = version.split_whitespace().take(3).collect();
     words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_secrets_that_a_node_of_an_earlier_release_sends_are_hidden() {
+        for (path, answer) in [
+            ("/config", r#"(name: "kept", groups: [(settings: "hunter2")])"#),
+            ("/noticed", r#"{"kept": 1, "machine": {"settings": "hunter2"}}"#),
+        ] {
+            let shown = without_secrets(path, answer);
+            assert!(shown.contains("kept") && !shown.contains("hunter2"), "{shown}");
+            assert!(!without_secrets(path, "hunter2").contains("hunter2"));
+        }
+    }
 }

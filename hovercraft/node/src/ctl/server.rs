@@ -23,7 +23,7 @@ use hovercraft_engine::admin_client::ask_each;
 use hovercraft_engine::admin_client::survey::{Survey, survey};
 use serde_json::{Value, json};
 use server_service::control::Control;
-use server_service::wire::{RestartOptions, Status};
+use server_service::wire::Status;
 use server_service::{HOST_FILES, OutsideData};
 use stdio::eprintln;
 
@@ -51,24 +51,12 @@ pub(super) enum ServerCommand {
     },
     /// Restart the server on all members, with the settings in force and optionally a new image
     ///
-    /// All connections close, and only the server's data directory survives. Each member first tries the restart on a
-    /// copy of the server. Nothing changes if that fails. A server without an image also stays if a member has other
-    /// files, or if it has written files elsewhere. The command returns when the new server listens. Once the old
-    /// server has its signal, the restart continues without the command.
-    Restart {
-        /// Upload this image, and restart on it. Default: the server's image, or else the members' installed packages
-        #[arg(long, value_name = "FILE")]
-        image: Option<PathBuf>,
-        /// How long the old server may take to exit after the signal, before it is killed
-        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
-        grace: Duration,
-        /// The signal that asks the old server to exit. PostgreSQL needs INT while clients are connected
-        #[arg(long, value_name = "NAME", default_value = "TERM", value_parser = signal)]
-        signal: u8,
-        /// Allow the loss of the server's files at or below this path, outside its data directory. Can be repeated
-        #[arg(long, value_name = "PATH", value_parser = absolute)]
-        discard: Vec<String>,
-    },
+    /// All connections close, and only the server's data directory survives. The command asks for a confirmation. Each
+    /// member then tries the restart on a copy of the server, and the command saves a backup. Nothing changes if either
+    /// fails. A server without an image also stays if a member has other files, or if it has written files elsewhere.
+    /// The command returns when the new server listens. Once the old server has its signal, the restart continues
+    /// without the command.
+    Restart(start::RestartArgs),
     /// Create or replace a file in the server's data directory, on all members
     ///
     /// The file is replaced as by a rename. It must fit in one request. Most servers read it only after a signal or a
@@ -76,11 +64,15 @@ pub(super) enum ServerCommand {
     Put(operations::PutArgs),
     /// Send a signal to the server's first process, on all members
     ///
-    /// If the server exits, that counts as a crash, and it starts again on its files.
+    /// If the server exits, that counts as a crash. It loses its memory, and starts again on its files. The command
+    /// therefore asks for a confirmation of INT, QUIT and TERM.
     Signal {
         /// HUP, INT, QUIT, USR1, USR2, TERM or WINCH
         #[arg(value_name = "NAME", value_parser = signal)]
         signal: u8,
+        /// Do not ask for a confirmation
+        #[arg(long)]
+        yes: bool,
     },
     /// Write the server's data directory as an ordinary directory, from the cluster or from a backup
     ///
@@ -91,8 +83,12 @@ pub(super) enum ServerCommand {
     ///
     /// All connections close, and the server's memory is lost. Its files return to their state before the entry, so
     /// nothing is lost that it has written and acknowledged. The entry must have used 2 s of CPU time, and the command
-    /// waits for that. It changes nothing if the entry ends first.
+    /// waits for that. It changes nothing if the entry ends first. It asks for a confirmation, and cannot save a backup
+    /// of a busy server.
     Abort {
+        /// Do not ask for a confirmation
+        #[arg(long)]
+        yes: bool,
         /// Abort even if a node cannot confirm that clients have no output of the entry. That can take back a reply
         #[arg(long)]
         force: bool,
@@ -158,21 +154,27 @@ pub(super) fn run(cli: &Context<'_>, command: &ServerCommand) -> u8 {
         ServerCommand::Start { image, data, allow_broken_links } => {
             start::first(cli, &target, image, data.as_deref(), *allow_broken_links)
         }
-        ServerCommand::Restart { image, grace, signal, discard } => {
-            let mut options = RestartOptions::default();
-            (options.signal, options.discard) = (*signal, discard.clone());
-            start::again(cli, &target, image.as_deref(), *grace, &options)
-        }
+        ServerCommand::Restart(args) => start::again(cli, &target, args),
         ServerCommand::Put(args) => operations::put(cli, &target, args),
-        ServerCommand::Signal { signal } => operations::signal(cli, &target, *signal),
+        ServerCommand::Signal { signal, yes } => operations::signal(cli, &target, *signal, *yes),
         ServerCommand::Export(args) => export::from_cluster(cli, args),
-        ServerCommand::Abort { force, patience } => {
+        ServerCommand::Abort { yes, force, patience } => {
+            confirm(*yes, abort::LOSS, "nothing was aborted")?;
             abort::run(cli, &target, *force, patience.or(abort::DEFAULT_TIMEOUT))
         }
         // They ran before a cluster file was read.
         ServerCommand::Try(_) | ServerCommand::Image(_) => Ok(WRONG),
     });
     done.unwrap_or_else(fail)
+}
+
+/// Says what the command discards, and asks the operator, unless it has `--yes`.
+fn confirm(has_yes: bool, loss: &str, refusal: &str) -> Result<(), Failure> {
+    if has_yes {
+        return Ok(());
+    }
+    eprintln!("{loss}");
+    super::confirmation::ask(refusal)
 }
 
 /// Prints the message of a failure, and returns its exit code.

@@ -13,7 +13,7 @@ use hovercraft_engine::admin_client::{ask_each, hex};
 use serde_json::json;
 use stdio::eprintln;
 
-use super::{AdminError, Context, LATE, REFUSED, Timeouts, get, no_leader, say};
+use super::{AdminError, Context, LATE, REFUSED, Timeouts, WRONG, get, no_leader, say};
 use crate::report::Members;
 
 /// The default timeout of a change.
@@ -57,8 +57,8 @@ pub(super) fn run(cli: &Context<'_>, what: &SettingsCommand) -> u8 {
     }
 }
 
-fn of_file<'a>(cli: &Context<'a>) -> &'a str {
-    cli.group.settings.as_deref().unwrap_or_default()
+fn of_file(cli: &Context<'_>) -> Result<String, Failure> {
+    cli.group.load_settings().map(Option::unwrap_or_default).map_err(|why| (WRONG, why))
 }
 
 /// A node's report. `None` if its service is no state machine.
@@ -81,7 +81,7 @@ fn show(cli: &Context<'_>) -> Result<String, Failure> {
     let report = report.map_err(|error| (REFUSED, format!("node {}: {error}", leader.node)))?;
     let MachineReport { version, settings, .. } = report
         .ok_or_else(|| (REFUSED, format!("the service {} has no settings", cli.group.service)))?;
-    let file = of_file(cli);
+    let file = of_file(cli)?;
     Ok(match cli.json {
         true => format!("{}\n", json!({"version": version, "in_force": settings, "file": file})),
         false => {
@@ -146,7 +146,7 @@ pub(super) fn check(
     with_settings: bool,
     trial: Option<Trial>,
 ) -> Result<(), Failure> {
-    let path = format!("/service/check?{}", query(cli, version, with_settings));
+    let path = format!("/service/check?{}", query(cli, version, with_settings)?);
     let ask = |at, timeout, path: &str| match command(at, timeout, cli.keys.as_ref(), path) {
         // Release 0.2.0 checks settings only when it applies them.
         Err(AdminError::Refused { status: 404, .. }) => Ok(Vec::new()),
@@ -182,13 +182,13 @@ fn rejection(why: &str, with_settings: bool) -> Failure {
     (REFUSED, format!("{why}{}", if with_settings { "" } else { advice }))
 }
 
-fn query(cli: &Context<'_>, version: u16, with_settings: bool) -> String {
+fn query(cli: &Context<'_>, version: u16, with_settings: bool) -> Result<String, Failure> {
+    let settings = with_settings.then(|| of_file(cli)).transpose()?;
     // The settings of `redis` name its server, and cluster.ron does not have them.
-    let keeps = cli.group.service == "redis" && of_file(cli).trim().is_empty();
-    match with_settings && !keeps {
-        true => format!("version={version}&settings={}", hex::digits(of_file(cli).as_bytes())),
-        false => format!("version={version}"),
-    }
+    Ok(match settings.filter(|text| cli.group.service != "redis" || !text.trim().is_empty()) {
+        Some(text) => format!("version={version}&settings={}", hex::digits(text.as_bytes())),
+        None => format!("version={version}"),
+    })
 }
 
 /// Raises the version as [`plan_upgrade`] has planned. Returns the versions before and after.
@@ -211,7 +211,7 @@ fn configure(
     with_settings: bool,
     end: Instant,
 ) -> Result<MachineReport, Failure> {
-    let path = format!("/service/apply?{}&skip-trial", query(cli, version, with_settings));
+    let path = format!("/service/apply?{}&skip-trial", query(cli, version, with_settings)?);
     let advice = "`hovercraft-ctl settings show` shows what is in force";
     let ask = |at| command(at, cli.timeout, cli.keys.as_ref(), &path);
     decode(&ask_leader(cli, with_settings, end, advice, &ask)?)

@@ -53,7 +53,8 @@ fn serving(on_disk: bool) -> Site {
 }
 
 fn serve(site: &Site, fields: &str) {
-    let server = format!("{fields}, ports: [7000], work_dir: {:?}", site.path(""));
+    let server =
+        format!("{fields}, ports: [7000], needs_image: false, work_dir: {:?}", site.path(""));
     site.edit("idle:", &format!("service: server, server: ({server}), idle:"));
     let node = site.path("bin/hovercraft-node");
     fs::remove_file(&node).unwrap();
@@ -135,8 +136,8 @@ fn a_server_is_inspected_and_restarted() {
     assert_eq!(ask(&connect(proxy.address), "Wx\n"), "x");
     status_with(&site, "outside_data", vec!["/tmp/saved"]);
     assert!(site.ctl("server status").stdout.contains("cannot keep:\n  /tmp/saved\n"));
-    site.ctl("server restart").exits(1).warns("\n  /tmp/saved\n");
-    site.ctl("server restart --grace 0 --discard /tmp --signal INT").succeeds();
+    site.ctl("server restart --yes").exits(1).warns("\n  /tmp/saved\n");
+    site.ctl("server restart --yes --grace 0 --discard /tmp --signal INT").succeeds();
     assert_eq!(proxy.count(), "1 3", "only the data directory survives");
     status_with(&site, "last_exit", "was killed by signal 2");
 
@@ -145,27 +146,27 @@ fn a_server_is_inspected_and_restarted() {
     health_says(&site, "restarted after a crash");
 
     // The server ignores this signal, and spoils its data after the trial.
-    let mut command = site.command(CTL, "server restart --signal WINCH --grace 10m");
+    let mut command = site.command(CTL, "server restart --yes --signal WINCH --grace 10m");
     let late = thread::spawn(move || run(&mut command));
     status_with(&site, "phase", "stopping");
     assert_eq!(ask(&connect(proxy.address), "P"), "");
     let late = late.join().unwrap().warns("the new server has exited");
     site.advises(0, "server", "hovercraft-ctl server restart");
-    for output in [late, site.ctl("server restart").warns("cannot run the server")] {
+    for output in [late, site.ctl("server restart --yes").warns("cannot run the server")] {
         let err = output.exits(1).stderr;
         assert!(err.contains("started  [2J") && !err.contains(['\x1b', '\x07']), "{err:?}");
     }
     site.edit(r#"["./server"]"#, r#"["sh", "-c", "rm -f poison; exec ./server"]"#);
     site.ctl("settings apply").succeeds();
     status_with(&site, "needs_restart", true);
-    site.ctl("server restart").succeeds();
+    site.ctl("server restart --yes").succeeds();
     site.healthy();
     assert_eq!(proxy.count(), "1 4");
 
     site.kill(site.leader() % 3 + 1);
     site.ctl_until("server status", |it| it.code == Some(3));
     site.kill_all();
-    assert_eq!(["server status", "server restart"].map(|it| site.ctl(it).code), [Some(4); 2]);
+    assert_eq!(["server status", "server restart --yes"].map(|it| site.ctl(it).code), [Some(4); 2]);
 }
 
 #[test]
@@ -203,7 +204,7 @@ fn a_new_data_directory_keeps_its_files_or_else_gets_the_old_ones() {
     assert_eq!(proxy.count(), "1 1");
     let restart = |site: &Site| {
         site.ctl("settings apply").succeeds();
-        site.ctl("server restart").succeeds();
+        site.ctl("server restart --yes").succeeds();
         proxy.count()
     };
     site.edit("work_dir:", &format!("data: {first:?}, work_dir:"));
@@ -227,9 +228,9 @@ fn an_old_data_directory_is_discarded_only_by_name() {
     site.edit(&format!("data: {old:?}"), &format!("data: {new:?}"));
     site.ctl("settings apply").succeeds();
     let old = old.to_str().unwrap();
-    site.ctl("server restart --discard /").exits(1).warns(&format!("`--discard {old}`"));
+    site.ctl("server restart --yes --discard /").exits(1).warns(&format!("`--discard {old}`"));
     assert_eq!(proxy.count(), "2 2");
-    site.ctl(&format!("server restart --discard / --discard {old}")).succeeds();
+    site.ctl(&format!("server restart --yes --discard / --discard {old}")).succeeds();
     assert_eq!(proxy.count(), "1 1");
 }
 
@@ -239,7 +240,7 @@ fn a_restart_continues_after_its_command_is_killed() {
     let proxy = Proxy::start(&site);
     assert_eq!(proxy.count(), "1 1");
     // The server ignores this signal.
-    let command = "hovercraft-ctl server restart --signal WINCH --grace 10m";
+    let command = "hovercraft-ctl server restart --yes --signal WINCH --grace 10m";
     let command = site.spawn_by(command, 0);
     status_with(&site, "phase", "stopping");
     drop(command);

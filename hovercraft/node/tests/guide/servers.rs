@@ -83,22 +83,38 @@ fn make_an_image(terminal: &Terminal, page: &Page) {
 
 /// The fields that a listing of the section `server` adds to those of `init`.
 fn added_fields(listing: &str) -> &str {
-    listing.split_once("needs_image: true, ").unwrap().1.strip_suffix(")\n").unwrap()
+    listing
+        .split_once("ports: ")
+        .unwrap()
+        .1
+        .split_once("], ")
+        .unwrap()
+        .1
+        .strip_suffix(")\n")
+        .unwrap()
 }
 
-/// Also declares the scratch directories, which the next restart applies.
+/// Also declares the secrets and the scratch directories, which the next restart applies.
 fn limit_resources(terminal: &Terminal, page: &Page) {
-    let [limits, scratch] = listings(PAGE, "ron");
+    let [secrets, limits, scratch] = listings(PAGE, "ron");
     let add = |listing: &str| {
-        terminal.cluster.edit("needs_image:", &format!("{}, needs_image:", added_fields(listing)));
+        terminal.cluster.edit("ports:", &format!("{}, ports:", added_fields(listing)));
     };
+    terminal.run(page.commands("Keep secrets out of cluster.ron", 0)).succeeds();
+    add(&secrets);
     add(&limits);
     terminal.run(page.commands("Limit memory and disk space", 0)).succeeds();
     wait_until("the limits", || {
         let status = terminal.run("hovercraft-ctl server status --json").json();
         status[0]["memory_max"] == 4_u64 << 30 && status[0]["disk_max"] == 50_u64 << 30
     });
+    terminal.run("hovercraft-ctl settings show").prints("API_TOKEN");
     add(&scratch);
+}
+
+/// The test has no terminal at which to confirm a command.
+fn confirmed(command: &str) -> String {
+    format!("{} --yes", command.trim_end())
 }
 
 fn upgrade_to_redis(terminal: &Terminal, page: &Page) {
@@ -107,7 +123,7 @@ fn upgrade_to_redis(terminal: &Terminal, page: &Page) {
         .succeeds();
     terminal.cluster.edit(r#""memcached", "-p""#, r#""redis-server", "--port""#);
     terminal.run("hovercraft-ctl settings apply").succeeds();
-    terminal.run(page.commands("Restart or upgrade the server", 0)).succeeds();
+    terminal.run(&confirmed(page.commands("Restart or upgrade the server", 0))).succeeds();
     assert_eq!(terminal.output("redis-cli -p 11211 set count 1"), "OK\n");
 }
 
@@ -118,7 +134,7 @@ fn abort(terminal: &Terminal, page: &Page) {
     terminal.cluster.ctl_until("server status", |status| status.stdout.contains("busy with entry"));
     terminal.cluster.ctl_until("health", |health| health.stdout.contains("cluster: entry:"));
     // On a busy machine, the entry can take longer to use the CPU time that an abort requires.
-    let command = page.commands("Abort a slow entry", 0);
+    let command = &confirmed(page.commands("Abort a slow entry", 0));
     wait_until("the abort", || terminal.run(command).text().contains("was aborted"));
     assert_eq!(client.exit_code(), Some(1));
     wait_until("the saved data", || terminal.run("redis-cli -p 11211 get count").stdout == "1\n");

@@ -131,6 +131,7 @@ impl Control {
         path: &Path,
         grace: Duration,
         options: &RestartOptions,
+        prepare: impl FnOnce() -> Result<(), String>,
     ) -> Result<Vec<String>, ControlError> {
         let image = Image::open(path).map_err(failed)?;
         if !self.has_started()? {
@@ -138,7 +139,7 @@ impl Control {
         }
         self.upload(&[Source::new(Purpose::Root, path, &image)])?;
         let names = ImageNames { root: image.hash(), data: None };
-        let warnings = self.restart_naming(Some(names), grace, options)?;
+        let warnings = self.restart_naming(Some(names), grace, options, prepare)?;
         let replaced = "another restart has replaced this one, and the server does not run on this image. See \
                         `hovercraft-ctl server status`";
         (self.status()?.image == Some(names.root))

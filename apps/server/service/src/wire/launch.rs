@@ -74,9 +74,7 @@ impl Launch {
 
 impl core::fmt::Debug for Launch {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Launch")
-            .field("settings", &self.description.settings)
-            .finish_non_exhaustive()
+        f.debug_struct("Launch").field("date_us", &self.date_us).finish_non_exhaustive()
     }
 }
 

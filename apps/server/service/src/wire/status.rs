@@ -46,7 +46,8 @@ impl fmt::Display for Phase {
 pub struct Status {
     /// What it is doing.
     pub phase: Phase,
-    /// The command that runs. Before the first start, it is that of the settings.
+    /// The program that runs. Before the first start, it is that of the settings. Its arguments are hidden, because
+    /// every client may read the status.
     pub command: Vec<String>,
     /// The ports, likewise.
     pub ports: Vec<u16>,

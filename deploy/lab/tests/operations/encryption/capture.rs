@@ -157,7 +157,7 @@ fn appends_in_mode_raft() {
 #[test]
 #[ignore = "deploy/tests/encryption.sh runs it"]
 fn both_proxies() {
-    let memcached = r#"server: (command: ["memcached", "-u", "root", "-t", "1"], ports: [11211], work_dir: "{directory}")"#;
+    let memcached = r#"server: (command: ["memcached", "-u", "root", "-t", "1"], ports: [11211], needs_image: false, work_dir: "{directory}")"#;
     for encryption in BOTH {
         for (name, builder, [write, read]) in [
             (

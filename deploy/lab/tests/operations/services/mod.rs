@@ -85,7 +85,7 @@ fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
     site.ctl("--config operator.ron clients apply").succeeds();
     site.ctl("server image --output server.image --program memcached").succeeds();
     // Release 0.2.0 does not know which files its server has written.
-    let restart = "server restart --image server.image --discard /";
+    let restart = "server restart --yes --image server.image --discard /";
     let service: Value = serde_json::from_str(&site.cluster.get(1, "/service")).unwrap();
     if service["version"].as_u64().unwrap() < IMAGES_FROM {
         site.ctl(restart).exits(1).warns("hovercraft-ctl upgrade");

@@ -31,7 +31,7 @@ impl Site {
         let fields = match service {
             "book" => r#"settings: "lot = 10""#,
             "server" => {
-                r#"server: (command: ["sh", "-c", "echo kept >saved; echo >>starts; exec memcached -u root -t 1"], ports: [11211], work_dir: "{directory}")"#
+                r#"server: (command: ["sh", "-c", "echo kept >saved; echo >>starts; exec memcached -u root -t 1"], ports: [11211], needs_image: false, work_dir: "{directory}")"#
             }
             _ => "",
         };

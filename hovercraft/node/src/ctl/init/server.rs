@@ -46,6 +46,6 @@ impl ServerArgs {
         }
         let idle = if is_dpdk { "" } else { SLEEP };
         // RON and Rust have the same escapes.
-        format!("    server: (command: {command:?}, ports: {ports:?}, needs_image: true),\n{idle}")
+        format!("    server: (command: {command:?}, ports: {ports:?}),\n{idle}")
     }
 }

@@ -26,6 +26,9 @@ const SEARCH: Duration = Duration::from_millis(500);
 /// A node that has been busy for this long is not asked for its status.
 const BUSY_AFTER_MS: u64 = 1_000;
 
+pub(super) const LOSS: &str = "an abort closes all connections, and discards the data that the server has only in \
+                               memory. No backup can be saved while the server is busy";
+
 const NOTHING: &str = "nothing was aborted, because the leader's server is not busy with a slow entry. If clients are \
                        waiting, run `hovercraft-ctl health`";
 

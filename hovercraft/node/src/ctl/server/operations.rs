@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::{Context, Failure, REFUSED, Target, WRONG, succeed};
+use super::{Context, Failure, REFUSED, Target, WRONG, confirm, succeed};
+
+/// SIGINT, SIGQUIT and SIGTERM.
+const STOP_SIGNALS: [u8; 3] = [2, 3, 15];
 
 #[derive(Clone, Debug, clap::Args)]
 pub(in crate::ctl) struct PutArgs {
@@ -50,7 +53,18 @@ pub(super) fn put(cli: &Context<'_>, target: &Target, args: &PutArgs) -> Result<
     ))
 }
 
-pub(super) fn signal(cli: &Context<'_>, target: &Target, signal: u8) -> Result<u8, Failure> {
-    target.operator(cli)?.signal(signal).map_err(|error| (REFUSED, error.to_string()))?;
+pub(super) fn signal(
+    cli: &Context<'_>,
+    target: &Target,
+    signal: u8,
+    has_yes: bool,
+) -> Result<u8, Failure> {
+    let mut control = target.operator(cli)?;
+    if STOP_SIGNALS.contains(&signal) {
+        let loss = "this signal stops most servers, which discards the data that they have only in memory. \
+                    `hovercraft-ctl server restart` saves a backup first";
+        confirm(has_yes, loss, "the signal was not sent")?;
+    }
+    control.signal(signal).map_err(|error| (REFUSED, error.to_string()))?;
     Ok(succeed(cli.json, json!({"signal": signal}), "the server has got the signal", Vec::new()))
 }

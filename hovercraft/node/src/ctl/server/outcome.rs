@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use server_host::{Program, Rules};
+use server_host::Program;
 
 use super::section;
 
@@ -143,7 +143,6 @@ impl Outcome {
             let variables: std::collections::BTreeMap<_, _> = variables.collect();
             fields += &format!(", environment: {variables:?}");
         }
-        fields.extend((program.platform.rules == Rules::Image).then_some(", needs_image: true"));
         if !program.scratch.is_empty() {
             fields += &format!(", scratch: {:?}", program.scratch);
         }
