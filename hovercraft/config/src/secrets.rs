@@ -6,8 +6,6 @@
 //! 3. No error quotes a line of `server.environment_file`.
 
 use std::fs;
-use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use hovercraft_types::SETTINGS_MAX;
@@ -16,7 +14,7 @@ use crate::bounds::Check;
 use crate::error::{ConfigError, Problem};
 use crate::file::{File, GroupFile};
 use crate::settings::ron_options;
-use crate::{Group, Server};
+use crate::{Group, Server, check_secret_file};
 
 /// What is shown in place of a value that can be a secret.
 pub const HIDDEN: &str = "<hidden>";
@@ -92,12 +90,8 @@ impl Group {
 
 fn settings_with_file(mut server: Server, path: &Path) -> Result<String, String> {
     let unreadable = |error| format!("{error}. The nodes and `settings apply` need this file");
-    let mut file = fs::File::open(path).map_err(unreadable)?;
-    if file.metadata().map_err(unreadable)?.permissions().mode() & 0o004 != 0 {
-        return Err(format!("all users can read it. Run `chmod o-r {}`", path.display()));
-    }
-    let mut text = String::new();
-    file.read_to_string(&mut text).map_err(unreadable)?;
+    let text = fs::read_to_string(path).map_err(unreadable)?;
+    check_secret_file(path).map_err(|exposed| exposed.to_string())?;
     for (number, line) in (1..).zip(text.lines().map(str::trim_start)) {
         if line.is_empty() || line.starts_with('#') {
             continue;

@@ -211,6 +211,7 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
 pub(super) fn save_any(
     cli: &Context<'_>,
     file: &Path,
+    if_stale: &str,
 ) -> Result<(Summary, Option<String>), Failure> {
     let end = Instant::now() + DEFAULT_TIMEOUT.max(cli.timeout);
     let options = Options {
@@ -223,8 +224,7 @@ pub(super) fn save_any(
     };
     let done = save(cli, file, (None, None), options)?;
     if let Some(why) = done.staleness(options) {
-        let advice = "To accept that, run `snapshot save FILE --allow-stale`, and give --from FILE";
-        return Err((REFUSED, format!("{why}. {advice}")));
+        return Err((REFUSED, format!("{why}. {if_stale}")));
     }
     Ok((done.summary, done.caveat.map(|caveat| caveat.text)))
 }

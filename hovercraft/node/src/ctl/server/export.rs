@@ -68,7 +68,8 @@ pub(in crate::ctl) fn from_backup(file: &Path, args: &ExportArgs, is_json: bool)
 pub(super) fn from_cluster(cli: &Context<'_>, args: &ExportArgs) -> Result<u8, Failure> {
     let export = begin(args)?;
     let file = export.staging().join("backup");
-    let (summary, caveat) = save_any(cli, &file)?;
+    let if_stale = "To accept that, run `snapshot save FILE --allow-stale`, and give --from FILE";
+    let (summary, caveat) = save_any(cli, &file, if_stale)?;
     let backup = File::open(&file).and_then(|open| fs::remove_file(&file).map(|()| open));
     finish(export, (backup.map_err(refused)?, &summary), caveat, args, cli.json)
 }

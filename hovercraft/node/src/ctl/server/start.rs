@@ -107,7 +107,7 @@ fn save(cli: &Context<'_>, directory: &Path) -> Result<String, String> {
         get_json(leader, "/status", cli.timeout).map_err(|error| format!("the leader: {error}"))?;
     let file =
         directory.join(format!("before-restart-{}-{}.snapshot", status.cluster_id, status.last));
-    match save_any(cli, &file).map_err(|(_, why)| why)? {
+    match save_any(cli, &file, "Run `hovercraft-ctl health`").map_err(|(_, why)| why)? {
         (_, Some(missing_writes)) => Err(missing_writes),
         (_, None) => Ok(file.display().to_string()),
     }
