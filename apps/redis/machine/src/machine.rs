@@ -35,7 +35,7 @@ mod slowlog;
 mod statistics;
 mod timers;
 mod tracking;
-mod users;
+pub(crate) mod users;
 mod watches;
 
 use blocking::Waiters;

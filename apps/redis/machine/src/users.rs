@@ -2,6 +2,8 @@
 //!
 //! Each constant is the first word of an internal step. Passwords appear only as SHA-256 hashes in hexadecimal.
 
+pub use crate::machine::users::saved::SavedState;
+
 /// The name of the user that always exists. Its ID is 0.
 pub const DEFAULT: &str = "default";
 

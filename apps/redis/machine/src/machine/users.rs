@@ -26,6 +26,7 @@ use crate::{Bytes, Client, rules};
 
 mod commands;
 mod log;
+pub(crate) mod saved;
 
 use log::{Event, Log};
 
