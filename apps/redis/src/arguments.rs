@@ -1,8 +1,11 @@
 //! Command-line arguments.
 
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use app_common::proxy::{parse_duration, read_password};
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
@@ -12,6 +15,16 @@ use crate::migration::MigrationOptions;
 use crate::sentinel::SentinelOptions;
 use crate::tls::TlsOptions;
 use crate::users::UserOptions;
+
+/// The password file that `hovercraft-ctl init` writes beside cluster.ron.
+const PASSWORD_FILE: &str = "redis.password";
+
+/// A client must get the proxy's error before it gives up and sends its command again. Of the common libraries that do
+/// so, go-redis 9.7 has the shortest timeout: 3 s.
+const COMMAND_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// No Redis client retries during the start or a migration, so these can wait longer.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -80,6 +93,32 @@ impl CommandLine {
         };
         files.into_iter().flatten().filter(is_padded).collect()
     }
+
+    /// The password for `AUTH`: that of `--password-file`, or else that of the password file beside `cluster_file`.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read or is empty, or all users can read the one beside `cluster_file`.
+    pub fn password(&self, cluster_file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+        if let Some(file) = &self.arguments.password_file {
+            return read_password("--password-file", file).map(Some);
+        }
+        let file = cluster_file.with_file_name(PASSWORD_FILE);
+        let is_absent =
+            file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if is_absent || self.options.users.no_password {
+            return Ok(None);
+        }
+        let password = read_password("the password file", &file).context(
+            "the proxy has no usable password. Correct the file, or name another with --password-file",
+        )?;
+        ensure!(
+            file.metadata()?.permissions().mode() & 0o004 == 0,
+            "all users can read the password file. Run `chmod 600 {}`",
+            file.display()
+        );
+        Ok(Some(password))
+    }
 }
 
 /// The basic options of a proxy. [`CommandLine`] has all options.
@@ -96,12 +135,14 @@ pub struct Arguments {
     /// --unix-socket, the default is `none`.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6379")]
     pub listen: String,
-    /// Require authentication. The first line of this file is the password for AUTH.
-    #[arg(long, value_name = "FILE")]
+    /// Require authentication. The first line of this file is the password for AUTH. Default: redis.password beside the
+    /// cluster's configuration file, if it exists.
+    #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
     pub password_file: Option<PathBuf>,
-    /// How long a command waits for an unresponsive cluster before the client gets CLUSTERDOWN.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
-    pub timeout: Duration,
+    /// How long to wait for an unresponsive cluster. Keep it below the timeouts of the clients, which may otherwise send
+    /// a command twice. Default: 2500ms for a client's command, and 10s at startup and in a migration.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub timeout: Option<Duration>,
     /// Maximum polling interval for subscribed and blocked clients. The proxy polls only while it cannot receive the
     /// cluster's events.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = parse_duration)]
@@ -109,4 +150,18 @@ pub struct Arguments {
     /// Extract the RDB file from a snapshot written by `hovercraft-ctl snapshot save`, and exit.
     #[arg(long, num_args = 2, value_names = ["SNAPSHOT", "DUMP"], exclusive = true, action = clap::ArgAction::Set)]
     pub extract_rdb: Vec<PathBuf>,
+}
+
+impl Arguments {
+    /// How long a client's command waits for the cluster.
+    #[must_use]
+    pub fn command_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(COMMAND_TIMEOUT)
+    }
+
+    /// How long the start of the proxy, or a step of a migration, waits for the cluster.
+    #[must_use]
+    pub fn setup_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(SETUP_TIMEOUT)
+    }
 }

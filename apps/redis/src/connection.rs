@@ -35,6 +35,8 @@ pub(crate) struct Connection {
     pub(crate) written: usize,
     /// The input has ended. Commands already received are still executed.
     has_ended: bool,
+    /// The connection ends once the commands received so far are answered.
+    pub(crate) is_closing: bool,
     /// Nothing more can be sent.
     pub(crate) is_deaf: bool,
     /// The client's address and the proxy's.
@@ -48,14 +50,17 @@ impl Connection {
         let mut input = Input::default();
         let is_open = socket.read_first(|bytes| input.bytes.extend_from_slice(bytes));
         statistics::count(Total::InputBytes, input.bytes.len());
+        let mut conversation = Conversation::new(id);
+        conversation.is_untrusted = socket.is_untrusted()?;
         Ok(Self {
             addresses: socket.addresses()?,
             socket,
-            conversation: Conversation::new(id),
+            conversation,
             interest: EventFlags::empty(),
             input,
             written: 0,
             has_ended: !is_open,
+            is_closing: false,
             is_deaf: false,
             since: Instant::now(),
             read_at: Instant::now(),
@@ -111,7 +116,7 @@ impl Connection {
             let talk = &mut self.conversation;
             let starves = talk.phase == Phase::Idle && talk.advance(&mut self.input, house);
             let leaves = match talk.phase {
-                Phase::Idle => talk.is_over || (self.has_ended && starves),
+                Phase::Idle => talk.is_over || ((self.has_ended || self.is_closing) && starves),
                 Phase::Blocked => talk.is_over || self.has_ended,
                 Phase::Ready | Phase::Sent => false,
             };

@@ -17,6 +17,7 @@ use crate::users::Users;
 mod activity;
 mod exchange;
 pub(crate) mod export;
+mod failure;
 mod local;
 mod memory;
 pub(crate) mod tracking;
@@ -152,6 +153,10 @@ pub(crate) struct Conversation {
     pub(crate) output: Vec<u8>,
     /// No more commands are accepted.
     pub(crate) is_over: bool,
+    /// The error that answers every further command (D3).
+    failure: Option<String>,
+    /// Protected mode applies to the client (D5).
+    pub(crate) is_untrusted: bool,
     /// A command about other clients, which the proxy's main loop handles.
     pub(crate) question: Option<Question>,
     /// Set for a client of the Sentinel port, whose commands never reach the cluster.
@@ -207,7 +212,7 @@ impl Conversation {
             || self.tracking.is_waiting())
             && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
-            && (self.sentinel.is_some() || self.begin_login(house))
+            && (self.sentinel.is_some() || self.has_failed() || self.begin_login(house))
         {
             let rest = &input.bytes[input.at..];
             match input.scanner.next(
@@ -257,6 +262,10 @@ impl Conversation {
     /// False when the command has to wait for the job before it.
     fn take<'a>(&mut self, frame: &'a [u8], words: &mut Vec<&'a [u8]>, house: &House) -> bool {
         if resp::words(&mut &*frame, words).is_none() {
+            return true;
+        }
+        if let Some(error) = &self.failure {
+            resp::put_error(&mut self.output, error);
             return true;
         }
         if let Some(session) = &mut self.sentinel {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use app_common::proxy::ClusterSocket;
 use hovercraft_client::ClientBuilder;
-use hovercraft_config::Durability;
 use redis_machine::rules;
 use redis_machine::users::DENIED;
 use redis_machine::wire::Ask;
@@ -75,6 +74,8 @@ pub struct Door {
     poll: Duration,
     connections: Connections,
     closing: Closing,
+    /// The clients that only get errors, and since when (D3).
+    failed: Vec<(u64, Instant)>,
     ids: u64,
     /// Connections with pending events.
     stirred: Vec<u64>,
@@ -116,7 +117,6 @@ impl Door {
         let timeout = timeout.min(TIMEOUT_MAX);
         let (link, commands) = Link::open(builder, timeout)?;
         let (cluster, group) = (builder.get_cluster(), builder.get_group());
-        let is_durable = cluster.group(group).is_some_and(|it| it.durability == Durability::Disk);
         let mut proxy = Self {
             house: House {
                 commands,
@@ -126,7 +126,7 @@ impl Door {
                 memory: Default::default(),
                 has_old_node: link.rules.is_none(),
                 rules: link.rules.unwrap_or(1),
-                users: Users::new(&options.users, is_durable),
+                users: Users::new(&options.users),
                 sentinel: Sentinel::open(&listener, &options.sentinel, link.client.servers())?,
             },
             listener,
@@ -142,6 +142,7 @@ impl Door {
             poll,
             connections: Connections::default(),
             closing: Closing::default(),
+            failed: Vec::new(),
             ids: LISTENER,
             stirred: Vec::new(),
             answered: Vec::new(),
@@ -157,6 +158,11 @@ impl Door {
         proxy.start_users(&options.users, timeout)?;
         proxy.listener.register(&proxy.epoll, LISTENER)?;
         Ok(proxy)
+    }
+
+    /// Replaces the timeout of [`Self::connect`], which also applies to the start.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.link.timeout = timeout.min(TIMEOUT_MAX);
     }
 
     /// Serves clients until `stop` is set. Then completes the requests in flight and deregisters from the cluster.
@@ -227,6 +233,7 @@ impl Door {
             }
         }
         self.closing.expire(now);
+        self.close_failed(now);
         if has_guests {
             self.accept();
         }

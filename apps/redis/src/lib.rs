@@ -8,10 +8,12 @@
 //! - D1. A client has at most one job in flight. Its commands are therefore executed in order, despite packet loss.
 //! - D2. A write keeps its request number until it is answered, across any failover. That number ensures it is executed
 //!   exactly once.
-//! - D3. If a client's commands have an unknown outcome, or its watches or subscriptions are lost, the proxy sends an
-//!   error and closes the connection.
+//! - D3. If a client's commands have an unknown outcome, or its watches or subscriptions are lost, the proxy closes the
+//!   connection. It first answers each command with an error, because libraries send unanswered commands again.
 //! - D4. If a restart or a restore removes the login of the user `default`, or all its restrictions, the proxy refuses
 //!   all clients. With version 2 of the service it tells the cluster, and all other proxies refuse them too.
+//! - D5. While a client needs no password, the proxy refuses those on other hosts that have no TLS certificate, unless it
+//!   has `--no-password` (protected mode).
 #![forbid(unsafe_code)]
 
 pub mod arguments;

@@ -90,7 +90,7 @@ pub(crate) struct Link {
     pub(crate) rules: Option<u8>,
     /// The last name that the cluster registered.
     before: u64,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     flights: BTreeMap<u64, Flight>,
     /// Reads that wait to fetch a long reply, with their tags. One fetches at a time, which bounds the memory here and on the nodes.
     long_reads: VecDeque<(u64, Flight)>,

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::thread;
 
-use app_common::proxy::{RETRY_MAX, find_group, is_temporary, read_password, stop_flag};
+use app_common::proxy::{RETRY_MAX, find_group, is_temporary, stop_flag};
 use clap::Parser;
 use hovercraft_client::{Client, ClientBuilder};
 use hovercraft_config::{Cluster, cluster_file};
@@ -21,6 +21,7 @@ const FAILED: u8 = 1;
 const WRONG: u8 = 2;
 
 fn main() -> ExitCode {
+    hovercraft_config::disable_core_dumps();
     stdio::run(CommandLine::try_parse(), WRONG, |line| {
         let Err((error, status)) = follow(&line) else { return ExitCode::SUCCESS };
         eprintln!("hovercraft-redis: {error:#}");
@@ -44,28 +45,27 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     if let Some(result) = options.migration.run_alone() {
         return result.map_err(|error| (error, FAILED));
     }
-    let (builder, password) = read(arguments).map_err(|error| {
+    let builder = read(arguments).map_err(|error| {
         let status = if is_temporary(&error) { FAILED } else { WRONG };
         (error, status)
     })?;
     if let Some(result) =
-        options.migration.run(builder.get_cluster(), builder.get_group(), arguments.timeout)
+        options.migration.run(builder.get_cluster(), builder.get_group(), arguments.setup_timeout())
     {
         return result.map_err(|error| (error, FAILED));
     }
+    let password = line.password(&builder.get_cluster().file).map_err(|error| (error, WRONG))?;
     options.sentinel.check().map_err(|error| (error, WRONG))?;
     let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
     let tls = tls.transpose().map_err(|error| (error, WRONG))?;
     serve(line, &builder, password, tls.as_ref()).map_err(|error| (error, FAILED))
 }
 
-/// Returns the settings of the cluster's clients, and the password for `AUTH`.
-fn read(arguments: &Arguments) -> anyhow::Result<(ClientBuilder, Option<Vec<u8>>)> {
+/// Returns the settings of the cluster's clients.
+fn read(arguments: &Arguments) -> anyhow::Result<ClientBuilder> {
     let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
     let group = find_group(&cluster, "redis", arguments.group.as_deref())?;
-    let password =
-        arguments.password_file.as_ref().map(|file| read_password("--password-file", file));
-    Ok((Client::builder(&cluster).group(group).retry_max(RETRY_MAX), password.transpose()?))
+    Ok(Client::builder(&cluster).group(group).retry_max(RETRY_MAX))
 }
 
 fn serve(
@@ -86,11 +86,10 @@ fn serve(
     let sentinel = line.options.sentinel.sentinel_listen.as_ref();
     let sentinel = sentinel.map(|address| listeners.add_sentinel(address, tls)).transpose()?;
     let (plain, secure) = (listeners.plain_address(), listeners.tls_address());
-    let unchecked = [plain, secure.filter(|_| !tls.is_some_and(Tls::authenticates_clients))];
-    let is_open =
-        unchecked.iter().flatten().any(|address| !address.ip().is_loopback()) && password.is_none();
-    let Arguments { timeout, poll, .. } = line.arguments;
-    let door = Door::connect(listeners, builder, password, timeout, poll, &line.options)?;
+    let Arguments { poll, .. } = line.arguments;
+    let timeout = line.arguments.setup_timeout();
+    let mut door = Door::connect(listeners, builder, password, timeout, poll, &line.options)?;
+    door.set_timeout(line.arguments.command_timeout());
     let stop = stop_flag()?;
     let addresses = [
         plain.map(|address| address.to_string()),
@@ -100,12 +99,6 @@ fn serve(
     ];
     for address in addresses.iter().flatten() {
         eprintln!("hovercraft-redis: listening at {address}");
-    }
-    if is_open && !door.cluster_requires_login() {
-        eprintln!(
-            "hovercraft-redis: warning: authentication is off, so any client that reaches this address can read \
-             and write. See --password-file"
-        );
     }
     Ok(door.run(&stop)?)
 }

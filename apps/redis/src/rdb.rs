@@ -14,6 +14,7 @@ use hovercraft::snapshot::Beginning;
 use hovercraft_machine::{Env, Machine, Runtime, Settings};
 use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
 use redis_machine::setup::{self, Front};
+use redis_machine::users::SavedState;
 use redis_machine::wire::MAGIC;
 use stdio::eprintln;
 
@@ -67,6 +68,14 @@ impl Sink {
         let setup = setup::of_state(&state).ok_or_else(|| {
             io::Error::other("it is corrupt, or from a newer release than this program")
         })?;
+        let users = SavedState::parse(state).map(|state| state.user_names()).unwrap_or_default();
+        if !users.is_empty() {
+            eprintln!(
+                "hovercraft-redis: a cluster that starts from this file gets the backup's users [{}] with their old \
+                 passwords. To change one, add its `user` line with --redis-conf and --prepare-rdb",
+                users.join(", ")
+            );
+        }
         add_setup(part, &setup, &self.to)
     }
 }

@@ -47,6 +47,17 @@ impl Stream {
         Ok([socket.peer_addr()?.to_string(), socket.local_addr()?.to_string()])
     }
 
+    /// Whether the client is on another host, and has presented no certificate. The handshake has verified any that it
+    /// has presented.
+    pub(crate) fn is_untrusted(&self) -> io::Result<bool> {
+        let socket = match self {
+            Self::Tcp(socket) => socket,
+            Self::Tls(tls) if tls.conn.peer_certificates().is_none() => &tls.sock,
+            Self::Tls(_) | Self::Unix(_) => return Ok(false),
+        };
+        Ok(!socket.peer_addr()?.ip().to_canonical().is_loopback())
+    }
+
     /// Reads the socket once through `buffer`, and passes the input to `take`. Returns false if the input has ended.
     pub(crate) fn read(&mut self, buffer: &mut [u8], mut take: impl FnMut(&[u8])) -> bool {
         let read = match self {

@@ -109,12 +109,6 @@ impl Tls {
         Ok(())
     }
 
-    /// Whether every client must present a certificate.
-    #[must_use]
-    pub fn authenticates_clients(&self) -> bool {
-        matches!(self.options.tls_auth_clients, None | Some(ClientAuth::Yes))
-    }
-
     pub(crate) fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -27,6 +27,10 @@ pub struct UserOptions {
     /// Replace the cluster's users with those of --acl-file at startup in any case. Use it once, to regain access.
     #[arg(long, requires = "acl_file")]
     pub replace_users: bool,
+    /// Ignore redis.password, and admit other hosts although the user default needs no password. Everybody who reaches
+    /// the proxy then has the permissions of that user.
+    #[arg(long)]
+    pub no_password: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +42,8 @@ pub(crate) struct Users {
     pub(crate) requires_login: bool,
     /// Increases whenever any user may have changed.
     pub(crate) changes: u64,
-    /// The group has `durability: disk`.
-    pub(crate) are_on_disk: bool,
+    /// Whether other hosts need a password (D5).
+    pub(crate) has_protected_mode: bool,
     pub(crate) file: Option<PathBuf>,
     /// The last step that loaded the file since the proxy registered, and the last result.
     pub(crate) load_step: Vec<Vec<u8>>,
@@ -50,13 +54,22 @@ pub(crate) struct Users {
 }
 
 impl Users {
-    pub(crate) fn new(options: &UserOptions, are_on_disk: bool) -> Self {
-        Self { are_on_disk, file: options.acl_file.clone(), ..Self::default() }
+    pub(crate) fn new(options: &UserOptions) -> Self {
+        Self {
+            has_protected_mode: !options.no_password,
+            file: options.acl_file.clone(),
+            ..Self::default()
+        }
     }
 }
 
 pub(crate) const WRONG_PASSWORD: &str =
     "WRONGPASS invalid username-password pair or user is disabled.";
+
+/// D5.
+pub(crate) const PROTECTED_MODE: &str = "DENIED the proxy is in protected mode, and serves only its own host, because \
+    the user default needs no password. Start it with --password-file FILE, or send CONFIG SET requirepass from its \
+    host. To admit everybody, start it with --no-password";
 
 /// Compares hashes, so that the time reveals nothing about the password.
 pub(crate) fn is_password(given: &[u8], password: &[u8]) -> bool {

@@ -124,7 +124,7 @@ impl Setup {
 }
 
 pub(crate) struct Proxy {
-    child: Process,
+    pub(crate) child: Process,
     log: Receiver<String>,
 }
 

@@ -124,15 +124,27 @@ fn d3_a_cluster_that_is_down_is_named_and_the_door_goes_on_when_it_is_back() {
     // The timeout also applies while the cluster is up, where it has to outlast stalls of the machine.
     let door =
         Running::with(&server, Settings { timeout: Duration::from_secs(2), ..Settings::default() });
-    let [mut writer, mut watcher, mut idle] = [(); 3].map(|()| door.client());
+    let [mut writer, mut watcher, mut idle, mut reader, mut blocked] =
+        [(); 5].map(|()| door.client());
+    blocked.send("blpop q 0; ping");
+    idle.until("info clients", "blocked_clients:1");
     assert_eq!([watcher.ask("watch k"), idle.ask("select 1; set k v")], ["+OK", "+OK; +OK"]);
     server.faults().silent.store(true, Relaxed);
-    let told = writer.ask("incr n; incr n");
-    assert!(
-        told.starts_with("-CLUSTERDOWN")
-            && told.ends_with("may or may not have been executed; closed"),
-        "{told}"
-    );
+    // Each command gets one error, so that no library sends it again. The last ones wait in the proxy's input.
+    let commands =
+        "incr n; multi; incr n; incr n; exec; multi; discard; nothing; get n; client id; incr n";
+    reader.send("get k");
+    for told in writer.ask(commands).split("; -") {
+        let told = told.trim_start_matches('-');
+        assert!(
+            told.starts_with("INDOUBT ") && told.ends_with("may not have been executed"),
+            "{told}"
+        );
+    }
+    assert_eq!(writer.reply(), "closed");
+    assert!(reader.reply().starts_with("-CLUSTERDOWN ") && reader.reply() == "closed");
+    assert!(blocked.reply().starts_with("-INDOUBT ") && blocked.reply().starts_with("-INDOUBT "));
+    assert_eq!(blocked.reply(), "closed");
     assert!(watcher.reply().ends_with("watches are lost") && watcher.reply() == "closed");
     server.faults().silent.store(false, Relaxed);
     eventually(|| (door.client().ask("ping") == "+PONG").then_some(()));

@@ -11,6 +11,7 @@ mod lost_users;
 mod memory;
 mod migration;
 mod newer;
+mod protection;
 mod reads;
 mod replicas;
 mod scripts;

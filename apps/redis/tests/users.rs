@@ -239,7 +239,7 @@ fn the_default_user_has_a_password_and_a_password_file_only_adds_a_check() {
     assert!(slow.contains("setuser") && slow.contains("requirepass"), "{slow}");
     assert!(!slow.contains("secret") && !slow.contains(SECRET), "{slow}");
     guarded.client().until("auth file", WRONG);
-    assert_eq!(guarded.client().ask("auth secret"), WRONG);
+    assert_eq!(guarded.client().ask("ping; auth secret"), format!("{NO_LOGIN}; +OK"));
     // A pipeline may exceed the limits for unauthenticated clients while its `AUTH` is in flight.
     let value = "v".repeat(3 << 20);
     assert_eq!(open.client().ask(&format!("auth secret; set k {value}")), "+OK; +OK");

@@ -2,7 +2,6 @@
 
 use std::mem;
 
-use redis_machine::resp;
 use redis_machine::wire::{Finished, Job, News, Task};
 
 use super::{Conversation, OUTPUT_FULL, Phase, READ_BEFORE_WRITE_WEIGHT, Steps};
@@ -123,29 +122,5 @@ impl Conversation {
             (self.phase, self.resets, self.watches) = (Phase::Ready, true, false);
         }
         self.tracking.end();
-    }
-
-    /// Fails the client, because the cluster will no longer answer for it (D3).
-    pub(crate) fn abandon(&mut self, why: &str) {
-        let outcome = match self.phase {
-            Phase::Sent | Phase::Blocked => {
-                "commands without a reply may or may not have been executed"
-            }
-            Phase::Ready => "commands without a reply were not executed",
-            Phase::Idle => "subscriptions and watches are lost",
-        };
-        self.end_with(&format!("CLUSTERDOWN {why}; {outcome}"));
-    }
-
-    /// Fails a client of which the cluster knows nothing (D4). The Sentinel port has its own password.
-    pub(crate) fn deny_access(&mut self, error: &str) {
-        if self.sentinel.is_none() {
-            self.end_with(error);
-        }
-    }
-
-    fn end_with(&mut self, error: &str) {
-        resp::put_error(&mut self.output, error);
-        *self = Self { output: mem::take(&mut self.output), is_over: true, ..Self::new(self.id) };
     }
 }

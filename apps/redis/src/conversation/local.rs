@@ -42,6 +42,7 @@ impl Conversation {
                 *self = Self {
                     output: core::mem::take(&mut self.output),
                     resets,
+                    is_untrusted: self.is_untrusted,
                     ..Self::new(self.id)
                 };
                 self.job.ends_job = resets;

@@ -10,7 +10,7 @@ use redis_machine::users::{self as steps, DEFAULT};
 
 use super::{Conversation, House, OUTPUT_FULL};
 use crate::hello::{self, HelloOption};
-use crate::users::{self, WRONG_PASSWORD, hash, is_password};
+use crate::users::{self, PROTECTED_MODE, WRONG_PASSWORD, hash, is_password};
 use crate::words::{is, put_step};
 
 /// Commands whose permission is remembered until a user changes, so that they do not interrupt a pipeline.
@@ -112,7 +112,8 @@ impl Conversation {
         None
     }
 
-    /// Logs a new or reset connection in as `default`, if that needs no password. Returns false until that is known.
+    /// Logs a new or reset connection in as `default`, if that needs no password. Returns false until that is known,
+    /// and if protected mode refuses the client.
     pub(super) fn begin_login(&mut self, house: &House) -> bool {
         if !self.login.has_begun && house.password.is_none() {
             if house.users.are_in_use || self.is_logging_in() {
@@ -122,9 +123,18 @@ impl Conversation {
             } else {
                 self.has_password = true;
             }
+            if self.has_password && self.is_protected_from(house) {
+                self.deny_access(PROTECTED_MODE);
+                return false;
+            }
         }
         self.login.has_begun = true;
         true
+    }
+
+    /// Whether protected mode refuses this client while the user `default` needs no password (D5).
+    fn is_protected_from(&self, house: &House) -> bool {
+        self.is_untrusted && house.users.has_protected_mode && house.password.is_none()
     }
 
     /// Names the user at the front of a complete job.
@@ -299,19 +309,30 @@ impl Conversation {
             },
         };
         let is_default = name == DEFAULT.as_bytes();
-        if let Some(required) = house.password.as_ref().filter(|_| is_default) {
-            if !is_password(password, required) {
-                self.refuse(WRONG_PASSWORD);
-                return true;
-            }
-            if !house.users.are_in_use && self.login.user.is_none() && !self.is_logging_in() {
-                return self.sort(frame, words, house);
-            }
+        let is_cluster_asked = house.users.are_in_use || self.is_logging_in();
+        // `nopass` accepts any password, which must bypass neither the password file nor protected mode.
+        let needs_own_password = is_default
+            && match &house.password {
+                Some(required) => !is_password(password, required),
+                None => !self.has_password && self.is_protected_from(house),
+            };
+        if needs_own_password && !is_cluster_asked {
+            self.refuse(WRONG_PASSWORD);
+            return true;
         }
+        if is_default && house.password.is_some() && !is_cluster_asked && self.login.user.is_none()
+        {
+            return self.sort(frame, words, house);
+        }
+        let kind = if needs_own_password { steps::PASSWORD_ONLY } else { kind };
         let step = [name, &hash(password), kind.as_bytes()];
         let Some(reply) = self.query(&[steps::LOGIN], &step) else { return false };
         let Some(id) = integer(reply.bytes()).filter(|_| !reply.is_error()) else {
-            self.refuse(&error_text(&reply));
+            self.refuse(&if needs_own_password {
+                WRONG_PASSWORD.into()
+            } else {
+                error_text(&reply)
+            });
             return true;
         };
         let user =

@@ -30,6 +30,11 @@ const WRITES_MAX: usize = 32;
 const REQUEST_BYTES: usize = 32 << 10;
 const READ_WEIGHT: usize = 256;
 
+/// The rest of a failed client's pipeline may still be on its way, and needs replies too. So the connection stays open
+/// until the client has been quiet for the first time, and at most for the second.
+const FAILED_QUIET: Duration = Duration::from_millis(200);
+const FAILED_MAX: Duration = Duration::from_secs(1);
+
 /// Jobs that wait for a request: writes, or reads.
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -240,6 +245,16 @@ impl Door {
     }
 
     /// D3.
+    pub(super) fn close_failed(&mut self, now: Instant) {
+        self.failed.retain(|&(id, since)| {
+            let Some(one) = self.connections.get_mut(&id) else { return false };
+            one.is_closing = now >= (one.read_at.max(since) + FAILED_QUIET).min(since + FAILED_MAX);
+            self.stirred.extend(one.is_closing.then_some(id));
+            !one.is_closing
+        });
+    }
+
+    /// D3.
     fn abandon(&mut self, why: &str, now: Instant) {
         if !core::mem::replace(&mut self.is_cut_off, true) {
             eprintln!("hovercraft-redis: {why}");
@@ -247,6 +262,7 @@ impl Door {
         for (id, one) in self.connections.iter_mut().filter(|(_, one)| one.conversation.is_known())
         {
             one.conversation.abandon(why);
+            self.failed.push((*id, now));
             self.stirred.push(*id);
         }
         // The last reply may have reported a change to the users.

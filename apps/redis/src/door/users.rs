@@ -15,13 +15,6 @@ use crate::users::admission::{Protection, State, requires_login};
 use crate::users::{UserOptions, read_file};
 
 impl Door {
-    /// Whether the cluster's `default` user had a password or was off when the proxy connected, or the proxy refuses
-    /// all clients.
-    #[must_use]
-    pub fn cluster_requires_login(&self) -> bool {
-        self.house.users.requires_login || self.refuses_clients()
-    }
-
     /// Loads the ACL file, and learns whether users are in use. No client must be accepted before that.
     pub(super) fn start_users(
         &mut self,
@@ -117,7 +110,7 @@ impl Door {
     /// The reply to [`steps::USERS`].
     pub(super) fn on_users_state(&mut self, reply: &Value) {
         let (users, state) = (&mut self.house.users, integer(reply.bytes()));
-        let (was_in_use, required_login) = (users.are_in_use, users.requires_login);
+        let was_in_use = users.are_in_use;
         users.are_in_use = state != Some(steps::UNUSED.into());
         users.requires_login = state == Some(steps::LOGIN_REQUIRED.into());
         (users.registered_as, users.changes) = (Some(self.link.head.door), users.changes + 1);
@@ -126,15 +119,6 @@ impl Door {
             (false, false) => Protection::Rules,
             (false, true) => Protection::None,
         };
-        let is_kept = users.are_on_disk || users.admission.file_requires_login;
-        if users.requires_login && !required_login && !is_kept && self.house.password.is_none() {
-            eprintln!(
-                "hovercraft-redis: warning: the cluster requires a login, but keeps its users only in memory. If all \
-                 nodes and proxies restart, this proxy admits everybody, unless the nodes start with a --settings-rdb \
-                 file that has the users. Give every proxy an --acl-file that protects the user default, or use \
-                 `durability: disk`"
-            );
-        }
         // The proxy has missed the first change, and has admitted clients without a login since then.
         if users.requires_login && !was_in_use {
             self.close_clients(|client| client.sentinel.is_none());
@@ -189,7 +173,9 @@ impl Door {
     }
 
     fn close_clients(&mut self, is_chosen: impl Fn(&Conversation) -> bool) {
-        for (id, one) in self.connections.iter_mut().filter(|(_, one)| is_chosen(&one.conversation))
+        // A failed client still gets the errors for its commands.
+        let is_closed = |client: &Conversation| is_chosen(client) && !client.has_failed();
+        for (id, one) in self.connections.iter_mut().filter(|(_, one)| is_closed(&one.conversation))
         {
             one.conversation.is_over = true;
             self.stirred.push(*id);

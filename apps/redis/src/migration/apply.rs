@@ -80,7 +80,7 @@ pub(super) fn run(proxy: &mut Connection, changes: &[Change]) -> Result<()> {
         && let Err(error) = ask(proxy, &words)
     {
         let text = error.to_string();
-        if error.is::<io::Error>() || text.contains("CLUSTERDOWN") {
+        if error.is::<io::Error>() || text.contains("CLUSTERDOWN") || text.contains("INDOUBT") {
             return Err(error.context(INTERRUPTED));
         }
         let named = |word: &str| settings.iter().find(|it| it.words[2] == word.as_bytes());

@@ -31,14 +31,13 @@ const OPTIONS: [(&str, &str); 6] = [
 const OBSOLETE: &str = "list-max-ziplist-entries list-max-ziplist-value";
 
 /// Why directives are ignored.
-const IGNORED: [(&str, &str); 12] = [
+const IGNORED: [(&str, &str); 11] = [
     (OBSOLETE, "Redis ignores it too"),
     (
         "rename-command",
         "WARNING: the command is available under its own name. Deny it with an ACL rule",
     ),
     ("loadmodule", "WARNING: the cluster runs no modules"),
-    ("protected-mode", "the proxy accepts every client that reaches its address. Set a password"),
     ("maxmemory-clients client-*-limit", "the proxy has fixed limits for the buffers of clients"),
     ("databases", "the cluster has 16 databases"),
     (
@@ -132,7 +131,8 @@ impl Plan {
                 let has_older = one.value()?.to_lowercase().split(' ').any(|it| it != "tlsv1.3");
                 let version = if has_older { "1.2" } else { "1.3" };
                 plan.options.extend(is_last.then_some(format!("--tls-min-version {version}")));
-            } else if !is_among(name, "user requirepass aclfile bind port tls-port") {
+            } else if !is_among(name, "user requirepass aclfile bind port tls-port protected-mode")
+            {
                 let why = IGNORED
                     .iter()
                     .find(|(names, _)| is_among(name, names))
@@ -142,12 +142,26 @@ impl Plan {
         }
         plan.add_addresses(&all)?;
         plan.add_users(&all)?;
+        // With a password the directive has no effect, and the proxy should fail closed if the cluster loses its users.
+        let protected_mode = last("protected-mode").map(Directive::value).transpose()?;
+        if protected_mode.is_some_and(|mode| mode.eq_ignore_ascii_case("no"))
+            && !plan.requires_login()
+        {
+            plan.options.push("--no-password".to_owned());
+        }
         Ok(plan)
     }
 
     fn add(&mut self, place: &str, front: &[&str], rest: &[Vec<u8>]) {
         let words = front.iter().map(|word| word.as_bytes().to_vec()).chain(rest.iter().cloned());
         self.changes.push(Change { place: place.to_owned(), words: words.collect() });
+    }
+
+    /// Whether the changes leave the user `default` off, or with a password.
+    fn requires_login(&self) -> bool {
+        let users = self.changes.iter().filter(|change| change.words[0] == b"acl");
+        let lines = users.map(|change| change.hashed()[2..].join(&b' '));
+        users::admission::requires_login(&Vec::from_iter(lines))
     }
 
     fn add_addresses(&mut self, all: &[Directive]) -> Result<()> {
@@ -228,6 +242,12 @@ fn quoted(word: &[u8]) -> String {
 }
 
 impl Change {
+    /// The command with hashes in place of its passwords.
+    fn hashed(&self) -> Vec<Vec<u8>> {
+        let words = Vec::from_iter(self.words.iter().map(Vec::as_slice));
+        users::without_passwords(&words).unwrap_or_else(|| self.words.clone())
+    }
+
     /// The command without its passwords.
     fn shown(&self) -> String {
         let word = |word: &Vec<u8>| match word.first() {
@@ -256,10 +276,7 @@ pub(super) fn run(file: &Path, options: &MigrationOptions) -> Result<()> {
             .context("nothing was applied")?;
     }
     let mut setup = Vec::new();
-    for Change { words, .. } in &plan.changes {
-        let hashed = users::without_passwords(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        resp::put_strings(&mut setup, hashed.as_ref().unwrap_or(words));
-    }
+    plan.changes.iter().for_each(|change| resp::put_strings(&mut setup, &change.hashed()));
     if let [dump, prepared] = &options.prepare_rdb[..] {
         rdb::prepare(dump, prepared, &setup)?;
     } else if let Some(path) = &options.settings_rdb {

@@ -188,13 +188,20 @@ fn an_append_only_file_is_not_restored_without_its_commands() {
 }
 
 #[test]
-fn a_proxy_warns_about_a_password_that_no_file_keeps() {
-    testing::needs!("redis-server");
-    let target = Target::start();
-    target.files.write("users.acl", "user default on >secret");
-    for (options, warns) in [(" --acl-file users.acl", false), ("", true)] {
-        let mut proxy = target.files.spawn(&format!("--listen 127.0.0.1:0{options}"));
-        proxy.prints("listening at");
-        assert_eq!(proxy.output().contains("keeps its users only in memory"), warns);
+fn only_a_redis_conf_that_admits_everybody_gets_no_password() {
+    let files = Scratch::new();
+    for (lines, is_open) in [
+        ("", false),
+        ("protected-mode yes", false),
+        ("protected-mode no\nrequirepass secret", false),
+        ("protected-mode no\nuser default on nopass >secret", false),
+        ("protected-mode no\nuser default off", false),
+        ("protected-mode no\nuser app on >secret", true),
+        ("protected-mode no", true),
+    ] {
+        files.write("redis.conf", format!("bind 0.0.0.0\n{lines}"));
+        let said = files.run("--redis-conf redis.conf", 0, "proxy option: --listen 0.0.0.0:6379");
+        assert_eq!(said.contains("proxy option: --no-password"), is_open, "{lines}");
+        assert!(!said.contains("ignored"), "{said}");
     }
 }

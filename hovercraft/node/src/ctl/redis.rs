@@ -45,7 +45,7 @@ pub(super) struct SwitchArgs {
     #[arg(long, value_name = "N")]
     without: Vec<u8>,
     /// Refuse if a member's check takes longer. Keep it below the --timeout of the proxies
-    #[arg(long, value_name = "TIME", value_parser = span, default_value = "5s")]
+    #[arg(long, value_name = "TIME", value_parser = span, default_value = "2s")]
     max_pause: Duration,
     /// The timeout of the whole command
     #[arg(id = "patience", long = "timeout", value_name = "TIME", value_parser = span, default_value = "10min")]
@@ -206,8 +206,8 @@ fn check(cli: &Context<'_>, args: &SwitchArgs, end: Instant) -> Result<Checked, 
         return Err((
             REFUSED,
             format!(
-                "clients would wait for about {} ms. A proxy closes their connections after its --timeout, by default 10 s. \
-             Raise that if necessary, and then raise --max-pause",
+                "clients would wait for about {} ms. A proxy fails their commands after its --timeout, by default 2.5 s. \
+                 Raise the clients' timeouts and that one if necessary, and then raise --max-pause",
                 pause.as_millis()
             ),
         ));
