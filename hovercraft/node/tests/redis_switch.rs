@@ -114,7 +114,7 @@ impl Site {
         all_vote(&cluster, "", &Vec::from_iter(1..=count));
         let said = run(Command::new("redis-server").arg("--version")).stdout;
         let old = said.split(' ').find_map(|word| word.strip_prefix("v=")).unwrap().to_owned();
-        let line = format!("--listen {} --timeout 60s", Self::address(&cluster));
+        let line = format!("--listen {} --timeout 60s --no-password", Self::address(&cluster));
         let mut proxy = cluster.command(hovercraft_testkit::os::built("hovercraft-redis"), &line);
         let proxy = cluster.spawn("proxy", proxy.env("HOVERCRAFT_KEY", "app"));
         let site = Self { _proxy: proxy, cluster, new: other(&old, old.len() - 1), old };

@@ -27,6 +27,9 @@ use super::{REFUSED, WRONG, fail, say};
 const CONFIG: &str = "cluster.ron";
 const KEY_FILES: [&str; 3] = ["cluster.key", "app.key", "operator.key"];
 
+/// The password of the Redis proxies, which find it beside cluster.ron.
+const REDIS_PASSWORD: &str = "redis.password";
+
 /// The directory of a local cluster's data, beside its cluster.ron.
 const LOCAL_DATA: &str = "data";
 
@@ -102,7 +105,9 @@ fn init(args: &InitArgs, json: bool) -> Result<String, Failure> {
     let (cluster, text) = check(setup)?;
     let keys = KEY_FILES.into_iter().zip(new_keys());
     let keys = keys.map(|(name, key)| (name, hex::digits(&key) + "\n", 0o600));
-    let files = Vec::from_iter([(CONFIG, text, 0o644)].into_iter().chain(keys));
+    let password = (REDIS_PASSWORD, hex::digits(&rand::random::<[u8; 32]>()) + "\n", 0o600);
+    let secrets = keys.chain((args.service == "redis").then_some(password));
+    let files = Vec::from_iter([(CONFIG, text, 0o644)].into_iter().chain(secrets));
     let names = Vec::from_iter(files.iter().map(|(name, ..)| *name));
     let data = (setup == Setup::Local).then_some(LOCAL_DATA);
     let mut paths = names.iter().copied().chain(data).map(|name| directory.join(name));

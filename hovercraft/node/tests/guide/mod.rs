@@ -10,6 +10,7 @@ mod servers;
 use std::net::{IpAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
+use std::sync::OnceLock;
 use std::{env, fs};
 
 use hovercraft_testkit::TestCluster;
@@ -28,6 +29,8 @@ struct Terminal {
     cluster: TestCluster,
     /// The pages' hosts and paths, each with the text that replaces it.
     replacements: Vec<(&'static str, String)>,
+    /// The value that the reader has exported for `redis-cli`.
+    redis_password: OnceLock<String>,
 }
 
 impl Terminal {
@@ -51,13 +54,15 @@ impl Terminal {
             ("10.1.0.", subnet.to_owned()),
             ("db1 db2 db3", format!("{subnet}1 {subnet}2 {subnet}3")),
             ("old:6379", format!("{subnet}9:6379")),
+            // The old server has no password.
+            ("redis-cli -h old", "env -u REDISCLI_AUTH redis-cli -h old".to_owned()),
             ("-h old", format!("-h {subnet}9")),
             // Another program may use the server's port on this machine.
             ("server try", "server try --listen 127.0.0.1:0".to_owned()),
             // A later `-h` overrides this one.
             ("redis-cli", format!("redis-cli -h {first}")),
         ];
-        Self { cluster, replacements }
+        Self { cluster, replacements, redis_password: OnceLock::new() }
     }
 
     /// The address that stands for 10.0.0.`number`. Host 1 also stands for 127.0.0.1.
@@ -75,7 +80,10 @@ impl Terminal {
         let installed = env::var_os("PATH").unwrap();
         let path = env::join_paths(own.into_iter().chain(env::split_paths(&installed))).unwrap();
         let mut shell = self.cluster.command("bash", "-euo pipefail -c");
-        shell.arg(script).env("PATH", path);
+        shell
+            .arg(script)
+            .env("PATH", path)
+            .envs(self.redis_password.get().map(|text| ("REDISCLI_AUTH", text)));
         shell
     }
 
@@ -135,6 +143,13 @@ impl Terminal {
     fn start_redis_unit(&self) -> Process {
         let unit = read_source("deploy/package/hovercraft-redis.service");
         self.serve("unit", exec_start(&unit).lines().next().unwrap(), 1, 6_379)
+    }
+
+    /// Makes a page's line that exports `REDISCLI_AUTH` apply to all later scripts.
+    #[track_caller]
+    fn log_in_to_redis(&self, export: &str) {
+        let password = self.output(&format!("{export}\nprintf %s \"$REDISCLI_AUTH\""));
+        self.redis_password.set(password).unwrap();
     }
 
     #[track_caller]

@@ -27,11 +27,15 @@ fn the_commands_do_what_the_page_says() {
     terminal.wait_for_nodes();
     assert_eq!(start_jobs("proxy", proxy).exit_code(), Some(0));
     terminal.cluster.wait_for_log("proxy", "listening");
-    assert_eq!(terminal.output("redis-cli -p 6400 set shop:cart full"), "OK\n");
+    let log_in = page.commands("Try a cluster on one machine", 1);
+    assert_eq!(terminal.output(log_in), "PONG\n");
 
-    let [_systemctl, set, get] = lines(page.commands("Connect", 0));
+    let [_systemctl, export, set, get] = lines(page.commands("Connect", 0));
     let proxy = terminal.start_redis_unit();
+    terminal.run(get).says("NOAUTH");
+    terminal.log_in_to_redis(export);
     assert_eq!([set, get].map(|line| terminal.output(line)), ["OK\n", "hello\n"]);
+    assert_eq!(terminal.output("redis-cli -p 6400 set shop:cart full"), "OK\n");
     limit_the_memory(&terminal, &page);
     create_users(&terminal, &page);
     monitor(&terminal, &page);
@@ -56,7 +60,9 @@ fn write_files_for_three_machines(page: &Page) {
     page.leave_out(HEADING, 0, "changes the host's packages and services");
     let terminal = Terminal::new(&[]);
     terminal.init(page.commands(HEADING, 1));
-    assert_eq!(terminal.output("ls"), "app.key\ncluster.key\ncluster.ron\noperator.key\n");
+    let files = "app.key\ncluster.key\ncluster.ron\noperator.key\nredis.password\n";
+    assert_eq!(terminal.output("ls"), files);
+    assert_eq!(terminal.output("stat -c %a redis.password"), "600\n");
     let file = terminal.read("cluster.ron");
     for setting in ["encryption: required", "durability: disk", ".3:8000", ".3:9000"] {
         assert!(file.contains(setting), "{file}");

@@ -19,15 +19,17 @@ fn the_commands_move_the_data_in_and_out() {
     let page = Page::read("docs/guide/redis-migration.md");
     let init = page.commands("1. Start an empty cluster", 0);
     page.leave_out("1. Start an empty cluster", 1, NEEDS_SYSTEMD);
+    let [export, _download] = lines(page.commands("Export an RDB file", 0));
     let [prepare, restore] = [0, 1].map(|place| page.commands("Import an RDB file", place));
     page.leave_out("Import an RDB file", 2, NEEDS_SYSTEMD);
 
     thread::scope(|scope| {
-        scope.spawn(|| import_a_file(init, prepare, restore));
+        scope.spawn(|| import_a_file(init, export, prepare, restore));
         let terminal = Terminal::new(&["hovercraft-redis"]);
         terminal.init(init);
         terminal.start_nodes();
         let _proxy = terminal.start_redis_unit();
+        terminal.log_in_to_redis(export);
         move_in(&terminal, &page);
         move_out(&terminal, &page);
     });
@@ -87,7 +89,7 @@ fn move_out(terminal: &Terminal, page: &Page) {
     assert_eq!(exported(), "1\n2\n3\n4\n");
 }
 
-fn import_a_file(init: &str, prepare: &str, restore: &str) {
+fn import_a_file(init: &str, export: &str, prepare: &str, restore: &str) {
     let terminal = Terminal::new(&["hovercraft-redis"]);
     let source = start_standalone(&terminal);
     assert_eq!(terminal.output("redis-cli -h old set before 1; redis-cli -h old save"), "OK\nOK\n");
@@ -103,6 +105,7 @@ fn import_a_file(init: &str, prepare: &str, restore: &str) {
     }
     terminal.wait_for_nodes();
     let _proxy = terminal.start_redis_unit();
+    terminal.log_in_to_redis(export);
     assert_eq!(terminal.output("redis-cli dbsize"), "1\n");
     assert_configured(&terminal);
 }

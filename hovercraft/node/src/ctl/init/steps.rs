@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::hosts::Host;
 use super::server::{SERVER, ServerArgs};
-use super::{CONFIG, InitArgs, KEY_FILES, Setup};
+use super::{CONFIG, InitArgs, KEY_FILES, REDIS_PASSWORD, Setup};
 
 /// The services of `hovercraft-node`.
 const BUNDLED: [&str; 4] = ["kv", "redis", SERVER, "synthetic"];
@@ -37,7 +37,7 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
     let service = args.service.as_str();
     let (mut steps, program): (_, fn(&str) -> String) = match setup {
         Setup::Local => (vec![local(directory, hosts, service)], beside_this_program),
-        _ => (units(setup, hosts, args.dpdk), |name| format!("sudo {name}")),
+        _ => (units(setup, hosts, service, args.dpdk), |name| format!("sudo {name}")),
     };
     if !BUNDLED.contains(&service) {
         steps.insert(0, own_program(service, setup, args.dpdk));
@@ -65,7 +65,32 @@ pub(super) fn after(setup: Setup, directory: &Path, hosts: &[Host], args: &InitA
     if service == SERVER {
         steps.extend(start_server(&args.server, setup));
     }
+    if service == "redis" {
+        steps.extend(start_redis_proxy(setup, directory));
+    }
     steps
+}
+
+fn start_redis_proxy(setup: Setup, directory: &Path) -> [Step; 2] {
+    let (text, start, read, client) = match setup {
+        Setup::Local => (
+            "Start a proxy:".to_owned(),
+            format!("{} --listen 127.0.0.1:6400 &", beside_this_program("hovercraft-redis")),
+            format!("cat {}", quoted(&directory.join(REDIS_PASSWORD))),
+            "redis-cli -p 6400",
+        ),
+        _ => (
+            format!(
+                "Start a proxy beside each application. Its host needs the package, and {CONFIG}, app.key and \
+                 {REDIS_PASSWORD} in /etc/hovercraft:"
+            ),
+            "sudo systemctl enable --now hovercraft-redis".to_owned(),
+            format!("sudo cat /etc/hovercraft/{REDIS_PASSWORD}"),
+            "redis-cli",
+        ),
+    };
+    let log_in = format!("REDISCLI_AUTH=\"$({read})\" {client} set greeting hello");
+    [step(text, [start]), step("When it listens, log in with its password:", [log_in])]
 }
 
 fn server_drop_in(dpdk: bool) -> Step {
@@ -134,14 +159,15 @@ fn local(directory: &Path, hosts: &[Host], service: &str) -> Step {
 const SPARE_NICS: &str = "Remove each host's spare NIC from its network configuration, and set its interface down. If a host \
                           has several, add --device with the PCI address of one to its command below.";
 
-fn units(setup: Setup, hosts: &[Host], dpdk: bool) -> Vec<Step> {
+fn units(setup: Setup, hosts: &[Host], service: &str, dpdk: bool) -> Vec<Step> {
+    let secrets = KEY_FILES.into_iter().chain((service == "redis").then_some(REDIS_PASSWORD));
     let install = if setup == Setup::UnitsInPlace {
-        let keys = KEY_FILES.map(|name| format!("/etc/hovercraft/{name}")).join(" ");
+        let keys = Vec::from_iter(secrets.map(|name| format!("/etc/hovercraft/{name}"))).join(" ");
         let text = "Copy these files with their modes to /etc/hovercraft on the other hosts. On each host, run:";
         let package = if dpdk { "Each host needs the package hovercraft-dpdk. " } else { "" };
         step(format!("{package}{text}"), [format!("sudo chown hovercraft:hovercraft {keys}")])
     } else {
-        let keys = KEY_FILES.join(" ");
+        let keys = Vec::from_iter(secrets).join(" ");
         let packages = if dpdk { "packages hovercraft and hovercraft-dpdk" } else { "package" };
         let text = format!(
             "Install the {packages} on each host, and copy these files there. In their directory, run these \
@@ -191,6 +217,12 @@ fn service_of(cluster: &Cluster, setup: Setup, dpdk: bool) -> Option<Step> {
         SERVER => Some(step(
             "Copy any `secret_file` from the members. A server without an image also needs their packages \
              (docs/guide/servers.md).",
+            [],
+        )),
+        "redis" => Some(step(
+            format!(
+                "If the host will run a proxy, copy any {REDIS_PASSWORD} from a member, with its owner and mode."
+            ),
             [],
         )),
         service => (!BUNDLED.contains(&service)).then(|| own_program(service, setup, dpdk)),
