@@ -81,6 +81,8 @@ pub struct Plan {
     pub(crate) rdma: Option<String>,
     /// The snapshot file to bootstrap a new cluster from.
     pub(crate) restore: Option<PathBuf>,
+    /// Whether that may bring back the service's own users.
+    pub(crate) restore_users: bool,
     /// Whether that may turn client authentication off.
     pub(crate) restore_open: bool,
     /// Whether it may admit clients that the backup did not.
@@ -236,6 +238,7 @@ impl Plan {
             routes: None,
             rdma: None,
             restore: None,
+            restore_users: false,
             restore_open: false,
             restore_changed_clients: false,
             restore_clients: Vec::new(),

@@ -28,6 +28,9 @@ pub struct NodeArgs {
     /// the same file. Ignored when joining an existing cluster
     #[arg(long, value_name = "FILE", help_heading = "Restoring a backup")]
     pub(crate) restore: Option<PathBuf>,
+    /// Admit the Redis users of the backup, with the passwords and permissions that they had then
+    #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
+    pub(crate) restore_users: bool,
     /// Restore a backup that had a client access list although cluster.ron has none. Every client is then admitted
     #[arg(long, requires = "restore", help_heading = "Restoring a backup")]
     pub(crate) restore_open: bool,

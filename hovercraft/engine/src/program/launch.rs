@@ -25,6 +25,7 @@ pub struct Options {
     pub group: Option<String>,
     pub id: Option<u8>,
     pub restore: Option<PathBuf>,
+    pub restore_users: bool,
     pub restore_open: bool,
     pub restore_changed_clients: bool,
     pub restore_clients: Vec<String>,
@@ -40,6 +41,7 @@ impl Default for Options {
             group: None,
             id: None,
             restore: None,
+            restore_users: false,
             restore_open: false,
             restore_changed_clients: false,
             restore_clients: Vec::new(),
@@ -68,6 +70,7 @@ pub(super) fn plan(
     plan.cluster.require_resolved(plan.member.admin)?;
     plan.credentials.load_certificate()?;
     let plan = Plan {
+        restore_users: options.restore_users,
         restore_changed_clients: options.restore_changed_clients,
         restore_clients: options
             .restore_clients

@@ -234,6 +234,7 @@ fn plan<'a>(
         group: args.group.clone(),
         id: args.id,
         restore: args.restore.clone(),
+        restore_users: args.restore_users,
         restore_open: args.restore_open,
         restore_changed_clients: args.restore_changed_clients,
         restore_clients: args.restore_clients.clone(),

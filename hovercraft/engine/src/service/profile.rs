@@ -1,5 +1,8 @@
 //! What a program tells the engine about a service, apart from how to create it.
 
+use std::io;
+use std::path::Path;
+
 use hovercraft_health::diagnosis::{ServiceCheck, ServiceHealth};
 
 use crate::admin_client::responses::Noticed;
@@ -41,6 +44,8 @@ pub struct Profile {
     pub health: ServiceCheck,
     /// Which checkpoints are restored on trial.
     pub trial_restores: TrialRestores,
+    /// The names of the service's own users in a backup file. A bootstrap from it then needs `--restore-users`.
+    pub backup_users: fn(&Path) -> io::Result<Vec<String>>,
 }
 
 impl Default for Profile {
@@ -52,6 +57,7 @@ impl Default for Profile {
             has_unordered_snapshot: false,
             has_complete_snapshot: false,
             wrong_state_metric: None,
+            backup_users: |_| Ok(Vec::new()),
             report: |_, _| {},
             health: |_, _| ServiceHealth::default(),
         }

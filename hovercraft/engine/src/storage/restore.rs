@@ -71,6 +71,7 @@ pub(crate) fn compare(
         }
         clients::check_choice(origin, plan).map_err(|why| refusal(file, why))?;
     }
+    check_users(file, origin, plan).map_err(|why| refusal(file, why))?;
     for (name, old, new) in
         changes(&origin.head().point.configuration.data.limits, &plan.group.limits)
     {
@@ -87,6 +88,25 @@ pub(crate) fn compare(
         );
     }
     Ok(())
+}
+
+/// A backup cannot show whether its users were deleted later, so only the operator can admit them again.
+fn check_users(file: &Path, origin: &Beginning, plan: &Plan) -> Result<(), String> {
+    // An imported file comes from no cluster. It has only the users that the operator has put into it.
+    if plan.restore_users || origin.head().cluster_id == 0 {
+        return Ok(());
+    }
+    let users = (plan.profile.backup_users)(file).map_err(|error| error.to_string())?;
+    if users.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "the backup has the users [{}], and cannot show whether one was deleted or changed later. Add --restore-users \
+         on all nodes to admit them. If one was, stop all proxies first, and replace the users with `hovercraft-redis \
+         --acl-file FILE --replace-users --listen 127.0.0.1:0` before you start the proxies again",
+        users.join(", ")
+    );
+    clients::refuse(&why, plan)
 }
 
 /// Warns if a cluster that was just bootstrapped from a backup, and has reached this index, was not renumbered.

@@ -15,6 +15,7 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
         id: Some(2),
         group: None,
         restore: None,
+        restore_users: false,
         restore_open: false,
         restore_changed_clients: false,
         restore_clients: Vec::new(),
