@@ -48,6 +48,7 @@ pub mod ctl;
 #[cfg(feature = "tools")]
 mod doctor;
 mod profiles;
+mod redis_backup;
 #[cfg(feature = "tools")]
 pub mod switch;
 #[cfg(test)]

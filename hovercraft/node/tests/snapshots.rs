@@ -8,6 +8,7 @@ use crate::support::*;
 mod dates;
 mod faults;
 mod redis;
+mod redis_users;
 mod restore;
 mod slow;
 

@@ -26,6 +26,7 @@ pub(crate) fn of(service: &str) -> Profile {
         "redis" => {
             profile.directory = Some("redis");
             profile.health = redis::health;
+            profile.backup_users = redis::backup_users;
         }
         "server" => {
             profile.runs_a_server = true;

@@ -1,5 +1,9 @@
 //! Findings about the real memory of Redis servers, an import from another Redis, and the proxies.
 
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
 use hovercraft_engine::admin_client::responses::{MemoryReport, RedisReport};
 use hovercraft_engine::service::profile::Counts;
 use hovercraft_health::check::Check;
@@ -8,6 +12,7 @@ use hovercraft_health::facts::Facts;
 use hovercraft_health::noticed::Problem;
 
 use super::{memory, redis_program};
+use crate::redis_backup::RedisBackup;
 
 /// What a server needs for itself and its buffers.
 const OVERHEAD_BYTES: u64 = 32 << 20;
@@ -21,6 +26,10 @@ pub(super) fn report(count: Counts<'_>) -> Option<RedisReport> {
     report.has_import_failed = count("redis_import_failed")? != 0;
     report.import_idle_seconds = count("redis_import_idle_seconds")?;
     Some(report)
+}
+
+pub(super) fn backup_users(file: &Path) -> io::Result<Vec<String>> {
+    Ok(RedisBackup::read(&File::open(file)?)?.state.user_names())
 }
 
 pub(super) fn health(facts: &Facts, serves: bool) -> ServiceHealth {

@@ -1,6 +1,8 @@
 //! `hovercraft-ctl snapshot restore`: restores a backup into the running cluster. [`Restore`] decides, and this module
 //! acts.
 
+mod users;
+
 use core::time::Duration;
 use std::fs::File;
 use std::io;
@@ -27,6 +29,7 @@ use raft_core::ids::LogIndex;
 use serde_json::json;
 use stdio::eprintln;
 
+use self::users::Users;
 use super::{DEFAULT_TIMEOUT, Options, Trouble, fetch};
 use crate::ctl::{AdminError, Context, LATE, REFUSED, Timeouts, fail, no_leader, say};
 
@@ -39,6 +42,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Each attempt to save the present state holds up writes.
 const SAVES_MAX: u32 = 5;
+
+/// The bits that an upload's ID takes from the file's hash. They identify the file also if a copy was uploaded.
+const FILE_BITS: u64 = u64::MAX << 32;
 
 /// Arguments of `snapshot restore`.
 #[derive(Args, Clone, Debug)]
@@ -60,6 +66,9 @@ pub(in crate::ctl) struct RestoreArgs {
     /// Restore FILE although the last restore, at this log index, had the same file
     #[arg(long, value_name = "INDEX")]
     again: Option<u64>,
+    /// Also restore the backup's Redis users, including deleted users and old passwords. Default: the present ones stay
+    #[arg(long)]
+    with_users: bool,
     /// The default timeout is one hour
     #[command(flatten)]
     patience: Timeouts,
@@ -90,8 +99,11 @@ impl From<AdminError> for Setback {
 struct Run<'a> {
     cli: &'a Context<'a>,
     args: &'a RestoreArgs,
+    /// What is uploaded: the backup, or its copy with the present users.
     file: File,
+    upload: Summary,
     backup: Summary,
+    users: Users,
     id: u64,
     restore: Restore,
     /// The admin address of the last known leader.
@@ -129,14 +141,18 @@ impl<'a> Run<'a> {
                 format!("{name} is corrupt: its hash is wrong. Use another copy"),
             ));
         }
-        let (id, seen) = (rand::random(), survey(cli.group, cli.timeout));
+        let users = Users::new(cli, args)?;
+        let id = (backup.hash & FILE_BITS) | (rand::random::<u64>() & !FILE_BITS);
+        let seen = survey(cli.group, cli.timeout);
         Ok(Self {
             cli,
             args,
             file,
             id,
             restore: Restore::new(id, backup.clone(), args.again, !args.skip_save),
+            upload: backup.clone(),
             backup,
+            users,
             leader: Some(seen.leader().ok_or_else(|| no_leader(&seen))?.0),
             cluster_id: 0,
             end: Instant::now() + args.patience.or(DEFAULT_TIMEOUT),
@@ -173,7 +189,12 @@ impl<'a> Run<'a> {
             seen.leader().map(|(admin, _)| admin).ok_or_else(|| Setback::Retry(no_leader(&seen)))
         };
         let leader = self.leader.map_or_else(find, Ok)?;
-        let status = status(leader, cli.timeout)?;
+        let mut status = status(leader, cli.timeout)?;
+        if let Some(last) = &mut status.last
+            && last.id & FILE_BITS == self.id & FILE_BITS
+        {
+            last.hash = self.upload.hash;
+        }
         if !status.leads {
             return Err(Setback::Retry((REFUSED, "the leader keeps changing".to_owned())));
         }
@@ -183,6 +204,7 @@ impl<'a> Run<'a> {
         (self.leader, self.cluster_id) = (Some(leader), status.cluster_id);
         match self.restore.next(&status) {
             Step::Wait => thread::sleep(PAUSE),
+            Step::Confirm if matches!(self.users, Users::Unread) => self.keep_users(leader)?,
             Step::Confirm => self.confirm(&status).map_err(Setback::End)?,
             Step::Send(operation) => {
                 self.has_begun = true;
@@ -246,7 +268,7 @@ impl<'a> Run<'a> {
         let group = survey(cli.group, cli.timeout).group(cli.group);
         let statuses = ask_all(&group, |member| status(member.admin, cli.timeout));
         for (member, status) in group.members.iter().zip(statuses) {
-            if let Some(needed) = status.ok().and_then(|it| it.lacks_memory(self.backup.bytes)) {
+            if let Some(needed) = status.ok().and_then(|it| it.lacks_memory(self.upload.bytes)) {
                 let node = format!("node {}", member.id.number());
                 return Err((REFUSED, lack_of_memory(&node, needed)));
             }
@@ -279,6 +301,7 @@ impl<'a> Run<'a> {
             "it replaces all data of cluster {} ({:016x}), which is at index {}, and ends all sessions",
             self.cli.cluster.name, status.cluster_id, status.applied
         );
+        self.users.describe().inspect(|line| eprintln!("{line}"));
         if !args.yes {
             crate::ctl::confirmation::ask("nothing was restored")?;
         }
@@ -289,7 +312,7 @@ impl<'a> Run<'a> {
 
     /// Sends the file from `offset` on, for about [`INTERVAL`].
     fn upload(&self, leader: SocketAddr, mut offset: u64) -> Result<(), Setback> {
-        let (len, began) = (self.backup.bytes, Instant::now());
+        let (len, began) = (self.upload.bytes, Instant::now());
         while offset < len && began.elapsed() < INTERVAL {
             let count = (len - offset).min(PIECE_MAX as u64);
             let mut bytes = vec![0; usize::try_from(count).unwrap_or(PIECE_MAX)];
@@ -315,6 +338,9 @@ impl<'a> Run<'a> {
     /// Saves the leader's state, and renews its hold of writes meanwhile.
     fn save(&mut self, leader: SocketAddr, began: u64) -> Result<(), Setback> {
         let refuse = |why: &str| {
+            if self.args.skip_save {
+                return Setback::End(users::unreadable(why));
+            }
             let advice = "To restore without saving it, add --skip-save";
             Setback::End((REFUSED, format!("cannot save the present state: {why}. {advice}")))
         };
@@ -322,13 +348,17 @@ impl<'a> Run<'a> {
         if self.saves > SAVES_MAX {
             return Err(refuse("the leader keeps changing, or does not hold writes long enough"));
         }
-        let mut place = self.hold_saved_file(began).map_err(Setback::End)?;
-        eprintln!("saving the present state. Writes wait until the restore is done");
+        // With --skip-save, the state only shows that the users have not changed.
+        let is_kept = !self.args.skip_save;
+        let place = if is_kept { self.hold_saved_file(began) } else { Destination::unlinked() };
+        let mut place = place.map_err(Setback::End)?;
+        let action = if is_kept { "saving the present state" } else { "checking the users" };
+        eprintln!("{action}. Writes wait until the restore is done");
         let options = Options {
             allow_stale: false,
-            allow_diverged: false,
+            allow_diverged: !is_kept,
             after_panic: false,
-            skip_trial: self.args.skip_trial,
+            skip_trial: self.args.skip_trial || !is_kept,
             skip_compare: true,
             end: self.end,
         };
@@ -354,8 +384,11 @@ impl<'a> Run<'a> {
             }
             Err(Trouble::Here(why) | Trouble::There(why)) => return Err(refuse(&why)),
         };
-        place.keep(&done.summary.head).map_err(|why| refuse(&why))?;
-        eprintln!("saved it as {}", self.saved_file(began).display());
+        self.users.check_unchanged(&place).map_err(Setback::End)?;
+        if is_kept {
+            place.keep(&done.summary.head).map_err(|why| refuse(&why))?;
+            eprintln!("saved it as {}", self.saved_file(began).display());
+        }
         self.restore.on_saved(done.summary.head.point.index.to_wire());
         Ok(())
     }
@@ -389,7 +422,8 @@ impl<'a> Run<'a> {
         let (index, name, is_new) =
             (restored.index, self.args.file.display(), restored.id == self.id);
         let (pending, stopped) = self.wait_for_members(index);
-        let saved = restored.saved.map(|_| self.saved_file(restored.began).display().to_string());
+        let saved = restored.saved.filter(|_| !self.args.skip_save);
+        let saved = saved.map(|_| self.saved_file(restored.began).display().to_string());
         let mut lines = vec![if is_new {
             format!("restored {name} at index {index}")
         } else {
@@ -398,9 +432,10 @@ impl<'a> Run<'a> {
                  the writes since then, add --again {index}"
             )
         }];
-        lines.extend(
-            saved.iter().map(|file| format!("to undo: hovercraft-ctl snapshot restore {file}")),
-        );
+        lines.extend(self.users.describe().filter(|_| is_new));
+        let option = if self.args.with_users { " --with-users" } else { "" };
+        let undo = |file| format!("to undo: hovercraft-ctl snapshot restore {file}{option}");
+        lines.extend(saved.iter().map(undo));
         lines.extend(pending.iter().map(|id| {
             format!("node {id} is down or behind. It gets the restored state when it catches up")
         }));
