@@ -164,6 +164,8 @@ impl Site {
             _ => return,
         };
         let mut proxy = self.tool(name, &format!("--listen {}", self.proxy_address()));
+        // An election with the test's timers can outlast the default timeout.
+        proxy.args(["--timeout", "10s"].iter().filter(|_| self.service == "redis"));
         self.proxy = Some(self.cluster.spawn("proxy", &mut proxy));
         wait_until("the proxy", || self.does_proxy_answer());
     }
@@ -271,7 +273,7 @@ impl Site {
 
         for backup in ["stored/backup", "observer.backup"] {
             self.ids().into_iter().for_each(|id| self.shell(&format!("rm -r stored/{id}")));
-            self.start_cluster(release, &format!("--restore {backup} --restore-clients app"));
+            self.start_cluster(release, &format!("--restore {backup} --restore-clients app --restore-users"));
             self.use_clients(release);
             self.check();
             self.crash_all();
