@@ -139,8 +139,8 @@ pub struct Arguments {
     /// cluster's configuration file, if it exists.
     #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
     pub password_file: Option<PathBuf>,
-    /// How long to wait for an unresponsive cluster. Keep it below the timeouts of the clients, which may otherwise send
-    /// a command twice. Default: 2500ms for a client's command, and 10s at startup and in a migration.
+    /// How long to wait for an unresponsive cluster. Keep it below the timeouts of the clients, which may otherwise
+    /// send a command twice. Default: 2500ms for a client's command, and 10s at startup and in a migration.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
     /// Maximum polling interval for subscribed and blocked clients. The proxy polls only while it cannot receive the

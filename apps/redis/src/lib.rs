@@ -12,8 +12,8 @@
 //!   connection. It first answers each command with an error, because libraries send unanswered commands again.
 //! - D4. If a restart or a restore removes the login of the user `default`, or all its restrictions, the proxy refuses
 //!   all clients. With version 2 of the service it tells the cluster, and all other proxies refuse them too.
-//! - D5. While a client needs no password, the proxy refuses those on other hosts that have no TLS certificate, unless it
-//!   has `--no-password` (protected mode).
+//! - D5. While a client needs no password, the proxy refuses those on other hosts that have no TLS certificate, unless
+//!   it has `--no-password` (protected mode).
 #![forbid(unsafe_code)]
 
 pub mod arguments;

@@ -1,8 +1,8 @@
 //! Ends a conversation with errors (D3 to D5).
 //!
 //! No error may make a library repeat a write that the cluster has executed. ioredis and Lettuce send all unanswered
-//! commands again after a reconnect, and redis-py and go-redis the whole pipeline. So each command gets a reply. go-redis
-//! also retries after `CLUSTERDOWN`, so an unknown outcome has an error code of its own.
+//! commands again after a reconnect, and redis-py and go-redis the whole pipeline. So each command gets a reply.
+//! go-redis also retries after `CLUSTERDOWN`, so an unknown outcome has an error code of its own.
 
 use std::{iter, mem};
 

@@ -206,8 +206,8 @@ fn check(cli: &Context<'_>, args: &SwitchArgs, end: Instant) -> Result<Checked, 
         return Err((
             REFUSED,
             format!(
-                "clients would wait for about {} ms. A proxy fails their commands after its --timeout, by default 2.5 s. \
-                 Raise the clients' timeouts and that one if necessary, and then raise --max-pause",
+                "clients would wait for about {} ms. A proxy fails their commands after its --timeout, by default \
+                 2.5 s. Raise the clients' timeouts and that one if necessary, and then raise --max-pause",
                 pause.as_millis()
             ),
         ));

@@ -27,7 +27,7 @@ fn wait_for_reply(cluster: &TestCluster, user: &str, command: &str, reply: &str)
     wait_until(&format!("{reply} for {command}"), || ask(cluster, user, &words) == reply);
 }
 
-/// The file `backup` has the user `leaver` and the value `old`. The cluster has the user `newcomer` and the value `new`.
+/// The file `backup` has the user `leaver` and the value `old`. The cluster has `newcomer` and `new` instead.
 fn after_a_backup(count: u8) -> (TestCluster, Process) {
     let cluster = nodes(count).steady().on_disk().service("redis").start();
     let users =
