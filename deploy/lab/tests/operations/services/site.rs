@@ -273,7 +273,10 @@ impl Site {
 
         for backup in ["stored/backup", "observer.backup"] {
             self.ids().into_iter().for_each(|id| self.shell(&format!("rm -r stored/{id}")));
-            self.start_cluster(release, &format!("--restore {backup} --restore-clients app --restore-users"));
+            self.start_cluster(
+                release,
+                &format!("--restore {backup} --restore-clients app --restore-users"),
+            );
             self.use_clients(release);
             self.check();
             self.crash_all();
