@@ -32,7 +32,7 @@ start_cluster() {
     [ -z "$tls" ] || listen=(--tls-listen 127.0.0.1:0 --tls-cert-file "$keys/server.crt"
         --tls-key-file "$keys/server.key" --tls-ca-cert-file "$keys/ca.crt")
     mkdir -p "$directory"
-    lab "$1" up --service redis --loopback --idle sleep >"$directory/lab.log" 2>&1 ||
+    lab "$1" up --preset paper --service redis --loopback --idle sleep >"$directory/lab.log" 2>&1 ||
         { cat "$directory/lab.log" >&2 && return 1; }
     "$programs/hovercraft-redis" --config "$(lab "$1" exec -- pwd)/cluster.ron" "${listen[@]}" --timeout 2min \
         >"$directory/proxy.log" 2>&1 </dev/null &
