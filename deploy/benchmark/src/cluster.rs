@@ -47,12 +47,16 @@ fn configuration(Options { hosts, admin, .. }: &Options) -> String {
         r#"// Written by deploy/benchmark.sh: one node on each of {count} machines, with the data address on DPDK and the admin address on the kernel.
 (
   name: "benchmark",
-  // Run `(umask 077; openssl rand -hex 32 > cluster.key)`, and copy it next to this file on every machine.
+  // The paper's mode admits any client that reaches the nodes. The key protects only the nodes' messages and commands.
+  authentication: off,
+  // (umask 077; openssl rand -hex 32 > cluster.key), and copy it with that mode next to this file on every machine.
   key_file: "cluster.key",
+  encryption: off,
   groups: [(
     mode: hovercraft,
     multicast: "{group}:8000",
     service: synthetic,
+    durability: memory,
     // Each thread has a core of its own.
     idle: spin,
     members: [

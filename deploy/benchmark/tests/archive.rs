@@ -207,6 +207,9 @@ fn several_machines_get_a_file_and_commands() {
         .prints("hovercraft-lab figures --hosts");
     machine
         .run("cat", &["cluster.ron"])
+        .prints("authentication: off,")
+        .prints("encryption: off,")
+        .prints("durability: memory,")
         .prints(r#"(id: 2, data: "10.0.0.2:8000", admin: "10.1.0.2:9000"),"#);
     machine.benchmark("", hosts).exits(1).warns("cluster.ron already exists");
     for (right, wrong) in [("10.0.0.1", "a"), ("10.0.0.1,", ""), ("10.1.0.1,", ""), ("0000:", "")] {

@@ -28,11 +28,16 @@ pub(crate) fn plan(shape: Shape, id: u8, data: Option<&Path>) -> Result<Plan> {
         Mode::HovercraftPlusPlus => format!("switches: [\"{SWITCH}\"],"),
         Mode::Raft | Mode::Hovercraft => String::new(),
     };
-    let storage = if data.is_some() { "durability: disk, data_dir: \"data/{id}\"," } else { "" };
+    // The time of a sync is not measured, so the temporary directory may be in memory.
+    let storage = match data {
+        Some(_) => "durability: disk, data_dir: \"data/{id}\", allow_tmpfs: true,",
+        None => "durability: memory,",
+    };
     // One more session waits for the election.
     let sessions = (shape.sessions + 1).max(Limits::default().sessions_max);
     let text = format!(
-        "(name: \"bench\", groups: [(name: \"bench\", mode: \"{mode}\", {switches} multicast: \"{GROUP}\", {storage} \
+        "(name: \"bench\", authentication: off, \
+         groups: [(name: \"bench\", mode: \"{mode}\", {switches} multicast: \"{GROUP}\", {storage} \
          service: {service}, replier: {replier}, limits: (sessions_max: {sessions}), members: [{members}])])"
     );
     let file = data.unwrap_or(Path::new("")).join("bench.ron");

@@ -28,6 +28,11 @@ impl InitNodes {
         let ctl_program = node_program.with_file_name("hovercraft-ctl");
         require(&ctl_program)?;
         let directory = disks::real_directory()?;
+        ensure!(
+            !disks::are_in_memory(),
+            "{} is held in memory, and the cluster from `init` needs a disk. Set TMPDIR to a directory on one",
+            directory.display()
+        );
         disks::make(&directory)?;
         let mut cluster = Self { directory, ctl_program, nodes: Vec::new() };
         let subnet: u8 = rand::random();
@@ -39,6 +44,12 @@ impl InitNodes {
             let node = cluster.spawn(&mut node, &format!("node-{id}.log"))?;
             cluster.nodes.push(node);
         }
+        let timeout = format!("{}s", PATIENCE.as_secs());
+        let bootstrap =
+            cluster.ctl(&["--config", "cluster.ron", "--timeout", &timeout, "bootstrap"]);
+        // A node's own error explains more.
+        cluster.check_nodes()?;
+        bootstrap?;
         let health = wait::retry(PATIENCE, Duration::from_millis(200), || {
             wait::check_interrupt()?;
             cluster.check_nodes()?;

@@ -88,6 +88,7 @@ pub(super) fn base_group(file: &HostsFile, nodes: usize) -> GroupSettings {
     let entries = file.hosts.iter().filter(|entry| entry.role == Role::Node);
     GroupSettings {
         service: "synthetic".into(),
+        durability: "memory".into(),
         multicast: file.multicast.map(|address| address.to_string()),
         members: (1..).zip(entries.take(nodes)).map(member).collect(),
         timing: file.timing.clone(),
@@ -135,8 +136,13 @@ fn group(file: &HostsFile, experiment: &Experiment) -> GroupSettings {
 /// The validated cluster.ron for one host.
 pub(super) fn config_text(mut group: GroupSettings, entry: &Entry) -> anyhow::Result<String> {
     group.cores.clone_from(&entry.cores);
-    let name = "figures".to_owned();
-    let text = Settings { name, groups: vec![group], ..Settings::default() }.to_ron();
+    let settings = Settings {
+        name: "figures".to_owned(),
+        authentication: Some("off".into()),
+        groups: vec![group],
+        ..Settings::default()
+    };
+    let text = settings.to_ron();
     Cluster::from_str_at(Path::new(CONFIG), &text)
         .with_context(|| format!("the configuration for {} is invalid", entry.ssh))?;
     Ok(text)

@@ -32,9 +32,10 @@ fn write(cluster: &TestCluster, file: &str, multicast: &str, members: [&str; 3])
         |id: usize| format!("(id: {id}, {})", members[id - 1].replace('N', &id.to_string()));
     let (members, disk) =
         ([1, 2, 3].map(member).join(", "), r#"durability: disk, data_dir: "data/{id}","#);
-    let storage = if is_on_disk() { disk } else { "" };
+    let storage = if is_on_disk() { disk } else { "durability: memory," };
     let text = format!(
-        r#"(key_file: "cluster.key", clients: (keys: [(name: "app", may: write, file: "client.key")]), groups: [(
+        r#"(key_file: "cluster.key", clients: (keys: [(name: "app", may: write, file: "client.key")]),
+          encryption: off, groups: [(
             {multicast}, {storage} idle: sleep, members: [{members}],
             timing: (heartbeat: "20ms", election_min: "1500ms", election_max: "2000ms"))])"#
     );
@@ -110,6 +111,9 @@ fn node_by_node() {
     write(cluster, "client-4.ron", GROUP_FOUR, [FOUR; 3]);
     write(cluster, "client-6.ron", GROUP_SIX, [NAMES; 3]);
     (1..=3).for_each(|id| start(cluster, id));
+    if is_on_disk() {
+        run(&mut ctl(cluster, "--timeout 60s bootstrap")).succeeds();
+    }
     wait_for_health(cluster);
 
     let (mut four, mut six, six_may_start) = (Vec::new(), Vec::new(), AtomicBool::new(false));

@@ -223,7 +223,8 @@ fn write_cluster(setup: &Setup<'_>, mode: ModeName) -> anyhow::Result<SocketAddr
     // The other core polls only one of memif's queues. It does not run the followers between two loads.
     let text = |election_ms: u32| {
         format!(
-            "(name: \"bench\", key_file: \"cluster.key\", groups: [(mode: {}, service: synthetic, {multicast} \
+            "(name: \"bench\", authentication: off, key_file: \"cluster.key\", encryption: off, \
+             groups: [(mode: {}, service: synthetic, durability: memory, {multicast} \
              threads: inline, idle: spin, dpdk: (transmit_queues: 1), members: [{members}], \
              limits: (sessions_max: {sessions_max}), \
              timing: (election_min: \"{election_ms}ms\", election_max: \"{}ms\"))])",

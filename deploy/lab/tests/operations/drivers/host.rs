@@ -80,7 +80,8 @@ impl Host {
         let group = if address.contains(':') { "[ff15::1:1]" } else { "239.10.1.1" };
         let [heartbeat, min, max] = [20, 100, 200].map(|ms| ms * slowdown::factor());
         let text = format!(
-            r#"(groups: [(
+            r#"(authentication: off, groups: [(
+              durability: memory,
               multicast: "{group}:8000", fan_out: multicast, idle: sleep, stop_wait: "0s", {fields}
               members: [(id: 1, data: "{address}:8000", admin: "127.0.0.1:9000")],
               timing: (heartbeat: "{heartbeat}ms", election_min: "{min}ms", election_max: "{max}ms"),
