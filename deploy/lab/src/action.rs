@@ -320,15 +320,12 @@ impl View {
     ) -> anyhow::Result<Done> {
         let nodes = target.nodes(self)?;
         self.cut_power(&nodes, before_kill)?;
-        let lost = if self.has_simulated_disks() {
-            "were discarded"
+        let words = if self.has_simulated_disks() {
+            format!("cut the power of {}: unsynced writes were discarded", names(&nodes))
         } else {
-            "were kept, because the disks are real"
+            format!("killed {} with SIGKILL. Real disks keep unsynced writes", names(&nodes))
         };
-        Ok(Done {
-            words: format!("cut the power of {}: unsynced writes {lost}", names(&nodes)),
-            nodes,
-        })
+        Ok(Done { words, nodes })
     }
 
     /// Runs `hovercraft-ctl transfer` in the clients' network.

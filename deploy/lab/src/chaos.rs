@@ -4,15 +4,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hovercraft_lab::cli::{self, DurabilityName};
+use hovercraft_lab::cli::{self, PresetName};
 use hovercraft_lab::cluster::{self, Plan};
+use hovercraft_lab::disks::Disks;
 use hovercraft_lab::network::Nics;
 use hovercraft_lab::torment::draw::{ALL, Kind, OF_DISKS};
 use hovercraft_lab::{ffi, redis, torment};
 use stdio::{eprintln, println};
 
 use crate::has_proxy;
-use crate::plan::{load_program, on_nics, plan, sibling_program};
+use crate::plan::{load_program, plan, resolve, sibling_program};
 
 /// The kinds of faults that need no switch. RDMA traffic does not pass through the lab's switch.
 const OF_PROCESSES: [Kind; 7] = [
@@ -32,7 +33,7 @@ pub(crate) fn chaos(
     nics: &Nics,
 ) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
-    let mut cluster = on_nics(&options.cluster, nics)?;
+    let (mut cluster, nics) = resolve(&options.cluster, PresetName::Paper, nics)?;
     let possible: &[Kind] = if nics.rdma.is_empty() { &ALL } else { &OF_PROCESSES };
     if nics.rdma.is_empty() {
         cluster.faults = cluster.faults.or(Some(options.seed));
@@ -54,11 +55,15 @@ pub(crate) fn chaos(
         maxmemory.is_none() || cluster.service == redis::SERVICE,
         "--maxmemory: only with --service redis"
     );
-    let (spare, small_log) = (cluster::SPARE, Some(torment::LOG));
+    let cluster = Plan {
+        spare: cluster::SPARE,
+        small_log: Some(torment::LOG),
+        ..plan(name, &cluster, true, true)?
+    };
     // With disks, about one fault in four is a power cut.
-    let cuts = OF_DISKS.repeat(if cluster.durability == DurabilityName::Disk { 3 } else { 0 });
+    let cuts = OF_DISKS.repeat(if cluster.disks == Disks::None { 0 } else { 3 });
     let plan = torment::Plan {
-        cluster: Plan { spare, small_log, ..plan(name, &cluster, true, true)? },
+        cluster,
         ctl_program: sibling_program("hovercraft-ctl")?,
         load_program: load_program(options.load_program.as_deref())?,
         length: Duration::from_secs(u64::from(options.minutes) * 60),
@@ -73,7 +78,7 @@ pub(crate) fn chaos(
     let mut say = |line: &str| eprintln!("{line}");
     stdio::can_write(&options.json)?;
     let more = maxmemory.map(redis::Pressure::arguments).unwrap_or_default();
-    let summary = torment::run_on(&plan, nics, &more, &mut say, &|| ffi::caught().is_some())?;
+    let summary = torment::run_on(&plan, &nics, &more, &mut say, &|| ffi::caught().is_some())?;
     if let Some(file) = &options.json {
         let json = serde_json::to_vec_pretty(&summary)?;
         std::fs::write(file, json).with_context(|| format!("cannot write {}", file.display()))?;

@@ -13,7 +13,7 @@ use clap::{Args, Parser, Subcommand};
 use hovercraft_config::VOTERS_MAX;
 
 pub use self::names::{
-    DurabilityName, IdleName, ModeName, SwitchName, ThreadsName, WhereName, WireName,
+    DurabilityName, IdleName, ModeName, PresetName, SwitchName, ThreadsName, WhereName, WireName,
 };
 use self::parse::{seconds, signal};
 use crate::action::Target;
@@ -89,7 +89,7 @@ pub enum Command {
         #[arg(long, default_value = "KILL", value_parser = signal)]
         signal: i32,
     },
-    /// Simulate a power cut in a lab with --durability disk.
+    /// Simulate a power cut in a lab that keeps its logs on disk.
     ///
     /// The nodes are killed at once. With --faults their disks also lose all writes that were not synced. `restart`
     /// starts the nodes again.
@@ -170,13 +170,15 @@ pub enum Command {
     },
     /// Stop a lab and remove its files. Also cleans up after a crash.
     Down,
-    /// Run a command in the clients' network and the lab's directory: `exec -- kvctl --config cluster.ron get k`.
+    /// Run a command in the clients' network and the lab's directory: `exec -- kvctl get k`.
+    ///
+    /// HOVERCRAFT_CONFIG names the lab's cluster.ron.
     Exec {
         /// The command and its arguments.
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },
-    /// Start a cluster, apply load, kill the leader or play a scenario, check the history, and stop the cluster.
+    /// Start a cluster, apply load, kill nodes or play a scenario, check the history, and stop the cluster.
     #[command(after_long_help = SCENARIOS)]
     Run(Run),
     /// Run a chaos test: inject faults and change the membership under load, and check every history.
@@ -261,12 +263,18 @@ pub struct Cluster {
     /// `memcached` runs the installed memcached with `check: later`, and `memcached-before` with `check: before`.
     #[arg(long, default_value = "kv")]
     pub service: String,
-    /// Where nodes keep their logs.
+    /// Authentication, encryption and durability [default: init with `up`, otherwise paper].
     ///
-    /// `run`, `chaos` and labs with --faults use simulated disks, which support power cuts. Other labs use directories
-    /// in $TMPDIR, or in /var/tmp if that is not set.
-    #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
-    pub durability: DurabilityName,
+    /// --durability and --encryption override their parts. --mode unreplicated, --in-kernel, --switch bmv2 and --wire
+    /// inproc always select `paper`.
+    #[arg(long, value_enum, overrides_with = "preset")]
+    pub preset: Option<PresetName>,
+    /// Where nodes keep their logs [default: as in the preset].
+    ///
+    /// `run --durability disk`, `chaos` and labs with --faults use simulated disks, which support power cuts. Other
+    /// labs use directories in $TMPDIR, or in /var/tmp if that is not set.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub durability: Option<DurabilityName>,
     /// Whether a node's network and application share a thread [default: inline on DPDK with few cores].
     #[arg(long, value_enum)]
     pub threads: Option<ThreadsName>,
@@ -327,7 +335,8 @@ pub struct Run {
     /// Duration of the load [default: 20, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u32).range(3..=3_600))]
     pub seconds: Option<u32>,
-    /// Leave the killed leader dead. By default it is restarted, and `catchup_ms` reports its time to catch up.
+    /// Leave the killed leader dead, and kill no other node. By default it is restarted, and `catchup_ms` reports its
+    /// time to catch up.
     #[arg(long, conflicts_with = "scenario")]
     pub no_restart: bool,
     /// Finish with a short benchmark of throughput and latency on this machine. Ignored with --keep or --json.

@@ -6,6 +6,7 @@
 mod aggregator;
 mod bmv2;
 mod data_directories;
+mod file;
 mod inproc;
 mod loopback;
 mod place;
@@ -22,7 +23,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hovercraft_config::{Cluster, ClusterKey, Mode, TimingSettings};
+use hovercraft_config::{Cluster, Mode, TimingSettings};
 use stdio::eprintln;
 
 use crate::disks::{DATA, Disks};
@@ -116,6 +117,9 @@ pub struct Lab {
     ends_with_us: bool,
     /// Switches, aggregators and middleboxes that were killed on purpose.
     killed: Vec<Identity>,
+    /// The nodes that have yet to accept the request to bootstrap. Only a new lab on disk has any. No node is added
+    /// later, so nodes that lose their data never form a second cluster.
+    awaiting_bootstrap: Vec<u8>,
     /// Keeps other labs off this one's loopback addresses.
     _reservation: Option<UdpSocket>,
 }
@@ -231,19 +235,22 @@ impl Lab {
         let lines = [memcached::section(&plan.service), text.map(|it| format!("settings: {it},"))];
         fs::write(
             &file,
-            releases::text_of(&settings, nics, lines.iter().flatten().map(String::as_str)),
+            file::text_of(&settings, nics, lines.iter().flatten().map(String::as_str)),
         )?;
-        ClusterKey::new(rand::random()).save_new(&directory.file("cluster.key"))?;
-        if nics.encryption {
-            ClusterKey::new(rand::random()).save_new(&directory.file(releases::CLIENT_KEY))?;
-        }
+        file::write_keys(directory.path(), nics)?;
         let cluster = Cluster::load(&file)?;
         directory.record(&state)?;
         let view = View { path: directory.path().to_owned(), state, cluster };
-        let ends_with_us = plan.ends_with_us;
-        let (children, killed) = (Vec::new(), Vec::new());
-        let mut lab =
-            Self { view, directory, children, keep: false, ends_with_us, killed, _reservation };
+        let mut lab = Self {
+            view,
+            directory,
+            children: Vec::new(),
+            keep: false,
+            ends_with_us: plan.ends_with_us,
+            killed: Vec::new(),
+            awaiting_bootstrap: Vec::new(),
+            _reservation,
+        };
         lab.start_disks(plan, say)?;
         lab.start(plan)?;
         Ok(lab)
@@ -281,13 +288,19 @@ impl Lab {
         if network.is_one_process() {
             return self.start_inproc(plan);
         }
+        self.find_earlier_programs()?;
         for node in 1..=nodes {
             self.start_node(node)?;
+        }
+        if plan.disks != Disks::None {
+            self.awaiting_bootstrap.extend(1..=nodes);
         }
         Ok(())
     }
 
     /// Waits until every node answers and all agree on a leader. Returns its ID, or `None` in mode `unreplicated`.
+    ///
+    /// The first call bootstraps a new lab on disk.
     ///
     /// # Errors
     ///
@@ -303,8 +316,12 @@ impl Lab {
                 ensure!(process.is_alive(), "node {node} ended:\n{}", self.view.tail_of_log(*node));
             }
             self.check_switches()?;
-            Ok(self.view.agreed_leader())
+            // A node may not listen yet. One of a release before 0.5 rejects the request, and needs none.
+            let view = &self.view;
+            self.awaiting_bootstrap.retain(|&node| view.ask(node, "POST", "/bootstrap").is_err());
+            Ok(view.agreed_leader())
         });
+        self.awaiting_bootstrap.clear();
         leader?.with_context(|| {
             let logs: String = self.view.nodes().map(|node| self.view.tail_of_log(node)).collect();
             format!("the nodes did not agree on a leader within {timeout:?}\n{logs}")

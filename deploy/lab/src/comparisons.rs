@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use anyhow::ensure;
 use hovercraft_lab::cluster::Plan;
 use hovercraft_lab::{bench, cli, ffi, memcached, redis};
 use stdio::print;
@@ -10,6 +11,10 @@ use crate::plan::plan;
 
 fn on_loopback(name: &str, service: &str, options: &cli::Cluster) -> anyhow::Result<Plan> {
     ffi::catch_signals()?;
+    ensure!(
+        options.preset != Some(cli::PresetName::Init),
+        "--preset init: only with `up`, `run` and `chaos`. To measure that cluster, use --init of `bench` or `bench-server`"
+    );
     let cluster = cli::Cluster { service: service.to_owned(), loopback: true, ..options.clone() };
     plan(name, &cluster, false, true)
 }

@@ -58,13 +58,21 @@ pub enum Disks {
     Simulated,
 }
 
-/// A path for a new directory on a real disk. /tmp is often a tmpfs.
+/// The place of all real data directories. /tmp is often a tmpfs.
+fn real_place() -> PathBuf {
+    std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into()).into()
+}
+
+/// A path for a new directory on a real disk.
 pub(crate) fn real_directory() -> io::Result<PathBuf> {
-    let above =
-        std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into());
-    std::path::absolute(
-        Path::new(&above).join(format!("hovercraft-lab-{:016x}", rand::random::<u64>())),
-    )
+    std::path::absolute(real_place().join(format!("hovercraft-lab-{:016x}", rand::random::<u64>())))
+}
+
+/// Whether real data directories would be on tmpfs or ramfs.
+pub(crate) fn are_in_memory() -> bool {
+    const TMPFS: i64 = 0x0102_1994;
+    const RAMFS: i64 = 0x8584_58f6;
+    rustix::fs::statfs(real_place()).is_ok_and(|found| matches!(found.f_type, TMPFS | RAMFS))
 }
 
 /// Creates a directory that only this user can access.

@@ -13,8 +13,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::{Parser, Subcommand};
+use hovercraft_config::CLUSTER_FILE_VARIABLE;
 use hovercraft_lab::action::{Action, Target};
-use hovercraft_lab::cli::{self, Command, DurabilityName, ThreadsName, WhereName, WireName};
+use hovercraft_lab::cli::{
+    self, Command, DurabilityName, PresetName, ThreadsName, WhereName, WireName,
+};
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
 use hovercraft_lab::network::Nics;
 use hovercraft_lab::run::custom::{self, WithLoad};
@@ -30,7 +33,7 @@ use stdio::{eprintln, print, println};
 
 use crate::chaos::chaos;
 use crate::comparisons::{bench_redis, bench_server, bench_watch};
-use crate::plan::{SWITCH, load_program, on_nics, plan, sibling_program};
+use crate::plan::{SWITCH, load_program, plan, resolve, sibling_program};
 
 const EXIT_STATUS: &str = "\
 Exit status:
@@ -204,9 +207,9 @@ fn up(
 ) -> anyhow::Result<()> {
     ffi::catch_signals()?;
     options.check_up()?;
-    let plan =
-        Plan { spare: cluster::SPARE, ..plan(name, &on_nics(options, nics)?, false, false)? };
-    let mut lab = Lab::up_with_settings(&plan, nics, settings, &mut |line| eprintln!("{line}"))?;
+    let (options, nics) = resolve(options, PresetName::Init, nics)?;
+    let plan = Plan { spare: cluster::SPARE, ..plan(name, &options, false, false)? };
+    let mut lab = Lab::up_with_settings(&plan, &nics, settings, &mut |line| eprintln!("{line}"))?;
     lab.wait_for_leader(run::ELECTION, &|| ffi::caught().is_some())?;
     let view = lab.keep()?;
     println!("{}", view.how_to_talk(name));
@@ -223,7 +226,7 @@ fn run(
     options.check()?;
     let load_program = load_program(options.load_program.as_deref())?;
     let scenario = load.scenario(options.scenario.as_deref())?.map(Scenario::load).transpose()?;
-    let mut cluster = on_nics(&options.cluster, nics)?;
+    let (mut cluster, nics) = resolve(&options.cluster, PresetName::Paper, nics)?;
     if let Some(scenario) = &scenario {
         cluster.nodes = cluster.nodes.or(scenario.nodes);
         cluster.faults = cluster.faults.or_else(|| scenario.needs_faults().then_some(1));
@@ -247,8 +250,8 @@ fn run(
     };
     let interrupted = || ffi::caught().is_some();
     let holds = match &load.load {
-        Some(program) => custom::run(&plan, program, &load.load_arguments, nics, &interrupted),
-        None => run::run_on(&plan, nics, &interrupted),
+        Some(program) => custom::run(&plan, program, &load.load_arguments, &nics, &interrupted),
+        None => run::run_on(&plan, &nics, &interrupted),
     };
     // The shell's convention: 128 plus the signal number.
     if let (Err(error), Some(signal)) = (&holds, ffi::caught()) {
@@ -283,16 +286,18 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
         nodes,
         threads: ThreadsName::Auto,
         idle: None,
-        durability: options.cluster.durability,
+        durability: options.cluster.durability.unwrap_or(DurabilityName::Memory),
         beside: Vec::new(),
         json: None,
         node_program: options.cluster.node_program.clone(),
         load_program: options.load_program.clone(),
     };
-    let synced =
-        if bench.durability == DurabilityName::Disk { ", synced on its real disk" } else { "" };
+    let logs = match bench.durability {
+        DurabilityName::Memory => "in memory",
+        DurabilityName::Disk => "synced on its real disk",
+    };
     let rows = measure(name, &bench, &bench::Options::default(), &mut |_| ())?;
-    Ok(bench::headline(&rows, nodes) + synced)
+    Ok(format!("{}, not encrypted, {logs}", bench::headline(&rows, nodes)))
 }
 
 fn soak(name: &str, options: &soak::Options) -> anyhow::Result<ExitCode> {
@@ -387,7 +392,8 @@ fn bench_cluster(
         service: "synthetic".to_owned(),
         threads: Some(options.threads),
         idle: options.idle,
-        durability: options.durability,
+        preset: Some(PresetName::Paper),
+        durability: Some(options.durability),
         small_tables: false,
         unicast: false,
         in_kernel: if place == WhereName::Loopback {
@@ -447,6 +453,7 @@ fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let mut command = view.client_command(&program, false)?;
     // This makes `cluster.ron` refer to the lab's file.
     command.current_dir(&view.path).args(arguments);
+    command.env(CLUSTER_FILE_VARIABLE, &view.cluster.file);
     if [redis::DOOR, memcached::PROXY].iter().any(|proxy| Path::new(&program).ends_with(proxy)) {
         // The mark lets `down` stop the proxy. Otherwise it would keep the port that the next lab's proxy needs.
         command.env(MARK, &view.path);

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use hovercraft_lab::cli::{self, DurabilityName, IdleName, ThreadsName, WireName};
+use hovercraft_lab::cli::{self, DurabilityName, IdleName, PresetName, ThreadsName, WireName};
 use hovercraft_lab::cluster::{self, Plan};
 use hovercraft_lab::disks::Disks;
 use hovercraft_lab::network::Nics;
 use hovercraft_lab::run;
 use hovercraft_lab::state::NODE_PROGRAM;
 use hovercraft_lab::wire::{self, Wire};
+use stdio::eprintln;
 
 /// The software switch's program.
 pub(crate) const SWITCH: &str = "hovercraft-switch";
@@ -23,9 +24,35 @@ pub(crate) fn load_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
     given.map_or_else(|| sibling_program("lancet"), |program| Ok(program.to_owned()))
 }
 
-/// Selects the wire that `--pci` or `--rdma` implies.
-pub(crate) fn on_nics(options: &cli::Cluster, nics: &Nics) -> anyhow::Result<cli::Cluster> {
-    let mut cluster = options.clone();
+/// The option that rules out the preset `init`, with the reason.
+fn excludes_init(options: &cli::Cluster) -> Option<&'static str> {
+    if options.mode == cli::ModeName::Unreplicated {
+        Some("--mode unreplicated has no log")
+    } else if !options.in_kernel.is_empty() {
+        Some("--in-kernel has no cluster key")
+    } else if options.switch == cli::SwitchName::Bmv2 {
+        Some("--switch bmv2 has no cluster key")
+    } else if options.wire == Some(WireName::Inproc) {
+        Some("--wire inproc has no disks")
+    } else {
+        None
+    }
+}
+
+/// Selects the preset, which is `default` unless the options name one, and the wire that `--pci` or `--rdma` implies.
+pub(crate) fn resolve(
+    options: &cli::Cluster,
+    default: PresetName,
+    nics: &Nics,
+) -> anyhow::Result<(cli::Cluster, Nics)> {
+    let mut preset = options.preset.unwrap_or(default);
+    if let Some(reason) = excludes_init(options).filter(|_| preset == PresetName::Init) {
+        eprintln!("using --preset paper, because {reason}");
+        preset = PresetName::Paper;
+    }
+    let mut nics = nics.clone();
+    nics.encryption |= preset == PresetName::Init;
+    let mut cluster = cli::Cluster { preset: Some(preset), ..options.clone() };
     if nics.are_used() {
         ensure!(cluster.wire.replace(WireName::AfPacket).is_none(), "--pci: not with --wire");
     }
@@ -33,7 +60,18 @@ pub(crate) fn on_nics(options: &cli::Cluster, nics: &Nics) -> anyhow::Result<cli
         ensure!(cluster.wire.is_none(), "--rdma: not with --wire");
         cluster.loopback = true;
     }
-    Ok(cluster)
+    Ok((cluster, nics))
+}
+
+/// `audit` is whether the lab checks a history.
+fn disks(options: &cli::Cluster, audit: bool) -> Disks {
+    match options.durability {
+        Some(DurabilityName::Memory) => Disks::None,
+        None if options.preset != Some(PresetName::Init) => Disks::None,
+        _ if options.faults.is_some() => Disks::Simulated,
+        Some(DurabilityName::Disk) if audit => Disks::Simulated,
+        _ => Disks::Real,
+    }
 }
 
 pub(crate) fn plan(
@@ -66,11 +104,7 @@ pub(crate) fn plan(
         faults: options.faults,
         unicast: options.unicast,
         in_kernel: options.in_kernel.clone(),
-        disks: match options.durability {
-            DurabilityName::Memory => Disks::None,
-            DurabilityName::Disk if audit || options.faults.is_some() => Disks::Simulated,
-            DurabilityName::Disk => Disks::Real,
-        },
+        disks: disks(options, audit),
         bmv2: options.switch == cli::SwitchName::Bmv2,
         node_program,
         other_program: options.other_node_program.as_ref().map(std::path::absolute).transpose()?,

@@ -15,7 +15,7 @@ pub struct Outcome {
     pub wire: &'static str,
     /// The phases in chronological order.
     pub phases: Vec<Phase>,
-    /// The longest gap between acknowledged writes, or `None` if no fault was injected.
+    /// The longest gap between acknowledged writes, up to a kill of all nodes. `None` if no other fault was injected.
     pub failover_ms: Option<f64>,
     /// The longest time from a node's restart until it was a voter and had applied all entries that were committed at
     /// the restart. `None` if no node was restarted, or one did not catch up.
@@ -85,20 +85,22 @@ impl Outcome {
         aligned(&HEADINGS, &self.phases.iter().map(|it| it.cells().into()).collect::<Vec<_>>())
     }
 
-    /// Formats the fail-over time, the catch-up time and the verdict.
+    /// Formats the fail-over time and the catch-up time.
     #[must_use]
-    pub fn sentences(&self, verdict: &Verdict) -> String {
+    pub fn sentences(&self) -> String {
         let failover = self.failover_ms.map_or_else(String::new, |ms| {
             format!("fail-over: {ms:.0} ms, the longest gap between acknowledged writes\n")
         });
         let catchup = match (self.catchup_ms, &self.catchup_none_because) {
             (Some(ms), _) => {
-                format!("catch-up: {ms:.0} ms from the restart of the killed node\n")
+                format!(
+                    "catch-up: {ms:.0} ms, the longest time from the restart of a killed node\n"
+                )
             }
             (None, Some(why)) if why != NO_RESTART => format!("catch-up: none, {why}\n"),
             _ => String::new(),
         };
-        format!("{failover}{catchup}{verdict}")
+        format!("{failover}{catchup}")
     }
 }
 

@@ -1,7 +1,9 @@
-//! `hovercraft-lab run`: applies load to a cluster and kills its leader, as in the quickstart, or plays a scenario.
+//! `hovercraft-lab run`: applies load to a cluster and kills its nodes, as in the quickstart, or plays a scenario.
 
 mod aggregation;
 pub mod custom;
+mod outage;
+mod schedule;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,22 +12,21 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use hovercraft_config::Mode;
 use serde::Serialize;
-use stdio::{eprint, println};
+use stdio::{eprint, print, println};
 
 use self::aggregation::Aggregation;
+use self::outage::Outage;
 use crate::action::{Action, Target};
 use crate::catchup::Watch;
 use crate::cluster::{self, Lab};
-use crate::disks::Disks;
 use crate::evidence::{Auditor, read_history};
 use crate::load::{self, Load, Tick};
-use crate::memcached;
 use crate::network::Nics;
 use crate::report::{Outcome, Taken, live};
 use crate::scenario::{Scenario, Step};
 use crate::slowdown::{self, stretched};
+use crate::{ffi, memcached};
 
 /// How long a new cluster may take to elect a leader. On a busy machine, opening a simulated disk has taken 18 s.
 pub const ELECTION: Duration = Duration::from_secs(60);
@@ -56,7 +57,7 @@ pub struct Plan {
     pub rate: u32,
     /// The duration of the load.
     pub length: Duration,
-    /// The faults to inject. With `None`, the leader is killed.
+    /// The faults to inject. With `None`, the leader is killed, and then all nodes if they have disks.
     pub scenario: Option<Scenario>,
     /// Whether to restart the killed leader.
     pub restart: bool,
@@ -82,6 +83,10 @@ struct Progress {
     /// Nodes that were killed and not restarted.
     killed: BTreeSet<u8>,
     watches: Vec<Watch>,
+    /// The results of the watches that have ended.
+    caught_up: Vec<anyhow::Result<Duration>>,
+    /// When the last power cut began, on the monotonic clock.
+    power_cut: Option<Duration>,
     aggregation: Option<Aggregation>,
 }
 
@@ -93,56 +98,20 @@ struct Measured {
     /// The share of the appends that went through the aggregator, if the cluster has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     aggregated_share: Option<f64>,
+    /// The kill of all nodes, if the run had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    all_killed: Option<Outage>,
 }
 
 impl Measured {
     fn holds(&self) -> bool {
-        self.outcome.holds() && self.aggregated_share.is_none_or(|share| share > 0.0)
+        self.outcome.holds()
+            && self.aggregated_share.is_none_or(|share| share > 0.0)
+            && self.all_killed.as_ref().is_none_or(|outage| outage.recovered)
     }
 }
 
 impl Plan {
-    /// Whether the run cuts the power of all nodes instead of killing the leader.
-    fn cuts_power(&self) -> bool {
-        self.cluster.disks != Disks::None && self.restart
-    }
-
-    /// The timed steps. By default, a cluster that cannot tolerate the loss of a node gets none.
-    fn steps(&self) -> Vec<Step> {
-        if let Some(scenario) = &self.scenario {
-            return scenario.steps.clone();
-        }
-        if self.cuts_power() {
-            let both =
-                [Action::PowerCut { node: Target::All }, Action::Restart { node: Target::Dead }];
-            return both.map(|action| Step { at: 2 * (self.length / 5), action }).to_vec();
-        }
-        if self.cluster.mode == Mode::Unreplicated || self.cluster.node_count() < 3 {
-            return Vec::new();
-        }
-        let kill =
-            Step { at: 2 * (self.length / 5), action: Action::Kill { node: Target::Leader } };
-        let again =
-            Step { at: 3 * (self.length / 5), action: Action::Restart { node: Target::Dead } };
-        core::iter::once(kill).chain(self.restart.then_some(again)).collect()
-    }
-
-    /// The phases of the report. By default the fault begins the third of five equal parts.
-    fn phases(&self) -> Vec<(String, Duration)> {
-        if let Some(scenario) = &self.scenario {
-            return scenario.phases(self.length);
-        }
-        if self.steps().is_empty() {
-            return vec![("load".to_owned(), self.length)];
-        }
-        let part = self.length / 5;
-        let after = self.length.saturating_sub(3 * part);
-        let middle = if self.cuts_power() { "power cut" } else { "leader killed" };
-        [("before", 2 * part), (middle, part), ("after", after)]
-            .map(|(name, length)| (name.to_owned(), length))
-            .to_vec()
-    }
-
     fn workload(&self) -> anyhow::Result<String> {
         Ok(match self.cluster.service.as_str() {
             same @ ("kv" | "redis") => same.to_owned(),
@@ -241,6 +210,7 @@ fn await_leader(plan: &Plan, lab: &mut Lab, interrupted: &dyn Fn() -> bool) -> a
         plan.cluster.service,
         lab.view.state.wire().1
     );
+    println!("{}", lab.view.protection());
     match leader {
         Some(leader) => println!("node {leader} is the leader"),
         None => println!("one server without replication: there is no leader to kill"),
@@ -266,8 +236,11 @@ fn drive(
     let mut progress = Progress { aggregation, ..Progress::default() };
     for step in &steps {
         let mut show = |tick: &Tick| screen.show(&live(tick, total));
-        running.wait(Some(step.at), &mut show, interrupted)?;
-        let said = progress.take(lab, Some(&mut auditor), step, interrupted)?;
+        // On a slow machine, the previous step can outlast the load.
+        if running.now().is_none_or(|now| now < step.at) {
+            running.wait(Some(step.at), &mut show, interrupted)?;
+        }
+        let said = progress.take(plan, lab, Some(&mut auditor), step, interrupted)?;
         screen.clear();
         println!("{said}");
     }
@@ -277,9 +250,16 @@ fn drive(
     let report = running.report()?;
     let warnings = report.warnings.clone();
     let catchups = progress.catchups();
-    let verdict = auditor.check(&lab.view, read_history(&running.history)?, interrupted)?;
+    let history = read_history(&running.history)?;
+    let recovered = matches!(catchups, Some(Ok(_)));
+    let killed = progress.power_cut.filter(|_| plan.kills_all());
+    let (all_killed, failover_ms) = killed.map(|at| Outage::of(&history, at, recovered)).unzip();
+    let verdict = auditor.check(&lab.view, history, interrupted)?;
     let wire = lab.view.state.wire().0;
     let mut outcome = Outcome::new(wire, report, &verdict, !steps.is_empty());
+    if let Some(failover_ms) = failover_ms {
+        outcome.failover_ms = failover_ms.filter(|_| plan.kills_leader());
+    }
     if lab.view.state.faults.is_some() {
         outcome.ways = lab.view.ways()?;
         outcome.ways.retain(|way| way.dropped() + way.delayed_frames > 0);
@@ -291,14 +271,11 @@ fn drive(
             Err(why) => (None, Some(format!("{why:#}"))),
         };
     }
-    let sentences = match (outcome.failover_ms, outcome.catchup_ms) {
-        (Some(gap), Some(back)) if plan.cuts_power() && plan.scenario.is_none() => format!(
-            "power cut: {gap:.0} ms, the longest gap between acknowledged writes\n\
-             catch-up: {back:.0} ms from the restart until all nodes had a leader and had applied its committed entries\n{verdict}"
-        ),
-        _ => outcome.sentences(&verdict),
-    };
-    println!("\n{}\n{}", outcome.table(), sentences.trim_end());
+    print!("\n{}\n{}", outcome.table(), outcome.sentences());
+    if let Some(outage) = &all_killed {
+        println!("{outage}");
+    }
+    println!("{}", verdict.to_string().trim_end());
     let aggregated_share = progress.aggregation.as_ref().map(Aggregation::share);
     if let Some(share) = aggregated_share {
         println!("{}", aggregation::sentence(share));
@@ -306,13 +283,14 @@ fn drive(
     for warning in warnings {
         println!("warning: {warning}");
     }
-    Ok(Measured { outcome, aggregated_share })
+    Ok(Measured { outcome, aggregated_share, all_killed })
 }
 
 impl Progress {
     /// Performs a step and returns a description.
     fn take(
         &mut self,
+        plan: &Plan,
         lab: &mut Lab,
         auditor: Option<&mut Auditor>,
         step: &Step,
@@ -328,6 +306,13 @@ impl Progress {
         );
         if ends_nodes && let Some(aggregation) = &mut self.aggregation {
             aggregation.sample(&lab.view);
+        }
+        if matches!(step.action, Action::PowerCut { .. }) {
+            // The restarted leader catches up first. In a scenario, that may need a later step.
+            if plan.kills_all() {
+                self.end_watches();
+            }
+            self.power_cut = Some(ffi::monotonic());
         }
         let began = Instant::now();
         let done = match (&step.action, auditor) {
@@ -383,10 +368,15 @@ impl Progress {
         Ok(())
     }
 
+    /// Waits until the restarted nodes have caught up.
+    fn end_watches(&mut self) {
+        self.caught_up.extend(self.watches.drain(..).map(Watch::end));
+    }
+
     /// The longest catch-up time of a restarted node.
     fn catchups(&mut self) -> Option<anyhow::Result<Duration>> {
-        let ended = self.watches.drain(..).map(Watch::end);
-        let times: anyhow::Result<Vec<Duration>> = ended.collect();
+        self.end_watches();
+        let times: anyhow::Result<Vec<Duration>> = self.caught_up.drain(..).collect();
         times.map(|times| times.into_iter().max()).transpose()
     }
 }

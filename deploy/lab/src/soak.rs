@@ -28,7 +28,7 @@ use self::generators::Generators;
 use self::sample::{Phase, Sample};
 use self::verdict::{Observations, Parameters};
 use crate::action::{Action, Target};
-use crate::cli::{self, DurabilityName, IdleName, ModeName, SwitchName, ThreadsName, WireName};
+use crate::cli::{self, IdleName, ModeName, PresetName, SwitchName, ThreadsName, WireName};
 use crate::cluster::{Lab, Plan};
 use crate::run::ELECTION;
 use crate::wait;
@@ -108,7 +108,8 @@ impl Options {
             mode: ModeName::Hovercraft,
             nodes: Some(self.nodes),
             service: "kv".to_owned(),
-            durability: DurabilityName::Memory,
+            preset: Some(PresetName::Paper),
+            durability: None,
             threads: Some(ThreadsName::Inline),
             idle: Some(IdleName::Sleep),
             wire: Some(self.wire),

@@ -4,7 +4,7 @@
 //! $XDG_RUNTIME_DIR/hovercraft-lab/NAME/    or /tmp/hovercraft-lab-UID/NAME/
 //!   lock           held by the command that works on the lab
 //!   state.json     processes and namespaces
-//!   cluster.ron cluster.key node-N.log network.log switch.log switch-N.sock …
+//!   cluster.ron *.key node-N.log network.log switch.log switch-N.sock …
 //! ```
 //!
 //! Invariants:
@@ -78,6 +78,9 @@ pub struct State {
     /// The program for every second node start, in a cluster of two releases.
     #[serde(default)]
     pub other_program: Option<PathBuf>,
+    /// The node programs of releases before 0.5, which need the earlier form of cluster.ron.
+    #[serde(default)]
+    pub(crate) earlier_programs: Vec<PathBuf>,
     /// Whether aggregators run in XDP.
     #[serde(default)]
     pub switch_in_kernel: bool,
@@ -107,6 +110,7 @@ impl State {
             small_tables: plan.small_log.is_some(),
             node_program: plan.node_program.clone(),
             other_program: plan.other_program.clone(),
+            earlier_programs: Vec::new(),
             switch_in_kernel: plan.in_kernel.contains(&crate::kernel::Part::Switch),
             switch_program: plan.switch_program.clone(),
             nics: Nics::default(),

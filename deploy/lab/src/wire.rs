@@ -152,11 +152,20 @@ fn dpdk_possible(program: &Path) -> anyhow::Result<()> {
 
 /// Runs a program as a probe. If it fails, the error is the first line of its standard error.
 fn ask(program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    ask_within(TIMEOUT, program, arguments)
+}
+
+/// Like [`ask`], with another timeout.
+pub(crate) fn ask_within(
+    timeout: Duration,
+    program: &Path,
+    arguments: &[&str],
+) -> anyhow::Result<()> {
     let mut asked = Command::new(program);
     asked.args(arguments).stdin(Stdio::null());
-    let asked = asked.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let asked = asked.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let mut asked = asked.with_context(|| format!("cannot run {}", program.display()))?;
-    if wait_for_exit(&mut asked, stretched(TIMEOUT), &|| false)?.is_none() {
+    if wait_for_exit(&mut asked, stretched(timeout), &|| false)?.is_none() {
         drop(Owned(asked));
         bail!("{} {} did not exit in time", program.display(), arguments.join(" "));
     }

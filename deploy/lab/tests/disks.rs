@@ -38,7 +38,7 @@ fn hc11d_a_run_cuts_the_power_of_all_and_nothing_is_lost() {
     let _alone = alone();
     let line = "run --durability disk --loopback --small-tables --seconds 4 --rate 500";
     let output = run_lab(&format!("--name {} {line}", lab_name("power"))).succeeds();
-    let output = output.says("cut the power of nodes 1, 2, 3").says("\npower cut: ");
+    let output = output.says("started nodes 1, 2, 3 again").says("they recovered from disk");
     output.says("linearizable: true").says("acknowledged and lost: 0, executed twice: 0");
 }
 

@@ -32,11 +32,13 @@ fn lines(commands: &str) -> Vec<String> {
 }
 
 /// A private runtime directory, because the documented commands use the default lab name. Dropping it stops the lab.
+///
+/// It is in memory, and also holds the nodes' data, so that `health` finds no slow disk on a busy machine.
 struct Apart(tempfile::TempDir);
 
 impl Apart {
     fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self(tempfile::tempdir_in("/dev/shm").unwrap())
     }
 
     /// What a shell says to these lines, each followed by its exit code.
@@ -49,6 +51,7 @@ impl Apart {
         let script = script.replace("$PWD/target/quickstart", &programs);
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1\n{script}")]).env("XDG_RUNTIME_DIR", self.0.path());
+        shell.env("TMPDIR", self.0.path());
         let text = run(shell.stdin(Stdio::null())).stdout;
         let mut said = vec![String::new()];
         let mut codes = Vec::new();
@@ -125,8 +128,7 @@ fn a_lab_starts_with_both_roles_of_a_switch() {
     let _alone = alone();
     let page = Page::read("docs/operations/switch.md");
     let mut commands = lines(page.commands("Run a middlebox", 1));
-    let write =
-        "target/release/hovercraft-lab exec -- kvctl --config cluster.ron put greeting hello";
+    let write = "target/release/hovercraft-lab exec -- kvctl put greeting hello";
     commands.insert(1, write.to_owned());
     let (said, all) = Apart::new().run(&commands);
     assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
@@ -155,8 +157,8 @@ fn the_readme_session_reads_its_key_after_the_leader_is_killed() {
     let commands = blocks.find(|block| block.concat().contains("kill --node leader")).unwrap();
     let (said, all) = Apart::new().run(&commands);
     assert!(said.iter().all(|(code, _)| *code == 0), "{all}");
-    let get = commands.iter().position(|line| line.contains(" get ")).unwrap();
-    assert_eq!(said[get].1, "hello\n", "{all}");
+    let reads = commands.iter().zip(&said).filter(|(line, _)| line.contains(" get "));
+    assert_eq!(Vec::from_iter(reads.map(|(_, (_, text))| text)), ["hello\n"; 2], "{all}");
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod memcached;
 mod operations;
 mod output;
 mod papers;
+mod presets;
 mod quickstart;
 mod redis;
 mod redis_migration;

@@ -39,8 +39,7 @@ fn the_history_is_linearizable_when_all_nodes_lose_power() {
     let _alone = alone();
     let run = "run --service memcached --durability disk --loopback --small-tables --seconds 4 --rate 300";
     let Some(text) = lab(run) else { return };
-    for line in ["cut the power of nodes 1, 2, 3", "linearizable: true", "acknowledged and lost: 0"]
-    {
+    for line in ["they recovered from disk", "linearizable: true", "acknowledged and lost: 0"] {
         assert!(text.contains(line), "{line}\n{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! The quickstart itself, with real nodes and real load: its leader is killed, and nothing that was acknowledged may be
+//! The quickstart itself, with real nodes and real load: its nodes are killed, and nothing that was acknowledged may be
 //! lost, nothing executed twice.
 //!
 //! One test, since each of these clusters wants the machine for itself.
@@ -57,7 +57,7 @@ fn names(json: &Value) -> (Vec<&str>, Vec<&str>) {
 }
 
 fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
-    let json = result(test, arguments);
+    let json = result(test, &format!("--preset paper {arguments}"));
     let (fields, phase_fields) = names(&json);
     assert_eq!((fields.len(), phase_fields.len()), (7, 8), "{json}");
     assert_eq!(json["wire"], wire, "{arguments}");
@@ -81,6 +81,24 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
     let timeout_ms = if wire == "inproc" { 300.0 } else { 0.0 };
     timely!(failover < timeout_ms + FAILOVER_MAX_MS, "{arguments}: {json}");
     assert!(json["operations"].as_u64().unwrap() > 2_000, "{arguments}: {json}");
+}
+
+fn kills_all_nodes_and_loses_nothing(arguments: &str) {
+    let name = support::lab_name("init");
+    let (output, json) = Report::of(&mut quickstart(&name, arguments));
+    let output = output.succeeds().says("all traffic is encrypted, and the logs are on disk");
+    output.says("killed nodes 1, 2, 3 with SIGKILL").says("they recovered from disk");
+    let phases = json["phases"].as_array().unwrap();
+    let phase_names = Vec::from_iter(phases.iter().map(|phase| phase["name"].as_str().unwrap()));
+    assert_eq!(phase_names, ["before", "leader killed", "restarted", "all killed", "after"]);
+    assert!(json["all_killed"]["writes_before"].as_u64() > Some(0), "{json}");
+    assert!(json["failover_ms"].is_number(), "{json}");
+    timely!(json["all_killed"]["gap_ms"].is_number(), "{json}");
+    for nothing in ["acknowledged_lost", "executed_twice"] {
+        assert_eq!(json[nothing], 0, "{json}");
+    }
+    assert_eq!(json["linearizable"], true, "{json}");
+    assert!(!support::directory(&name).exists(), "{arguments}: something is left");
 }
 
 fn one_server_has_no_leader_to_kill() {
@@ -149,6 +167,14 @@ fn every_cluster() -> Vec<(&'static str, String)> {
 
 #[test]
 fn the_quickstart() {
+    kills_all_nodes_and_loses_nothing("--seconds 5 --rate 300");
+    if support::in_full() {
+        for (_, arguments) in every_cluster() {
+            if arguments.starts_with(HOVERCRAFT) && !arguments.contains("inproc") {
+                kills_all_nodes_and_loses_nothing(&format!("{arguments} --seconds 5 --rate 750"));
+            }
+        }
+    }
     one_server_has_no_leader_to_kill();
     for (place, (wire, arguments)) in clusters().into_iter().enumerate() {
         let arguments = format!("{arguments} --seconds 4 --rate 750");

@@ -135,6 +135,15 @@ impl WhereName {
     }
 }
 
+/// A value of `--preset`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub enum PresetName {
+    /// What `hovercraft-ctl init` writes: client keys, encryption, and the log on disk.
+    Init,
+    /// The paper's mode: `authentication: off` and `durability: memory`.
+    Paper,
+}
+
 /// A value of `--durability`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum DurabilityName {

@@ -41,6 +41,12 @@ impl Lab {
             }
         }
         let directory = disks::real_directory()?;
+        if disks::are_in_memory() {
+            say(&format!(
+                "{} is held in memory, so a sync reaches no disk. Set TMPDIR to a directory on a disk",
+                directory.display()
+            ));
+        }
         // Create the link first. Cleanup after a crash finds the directory through it.
         symlink(&directory, self.directory.file(DATA))?;
         disks::make(&directory)

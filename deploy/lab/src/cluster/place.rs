@@ -114,7 +114,7 @@ impl Lab {
         let is_kept = |line: &&str| line.starts_with("server:") || line.starts_with("settings:");
         fs::write(
             &new,
-            super::releases::text_of(
+            super::file::text_of(
                 settings,
                 &self.view.state.nics,
                 old.lines().map(str::trim).filter(is_kept),

@@ -71,7 +71,8 @@ impl Lab {
     }
 
     fn start_node_with(&mut self, node: u8, environment: &[(&str, &str)]) -> anyhow::Result<()> {
-        let mut command = Command::new(self.view.state.next_program());
+        let program = self.view.state.next_program();
+        let mut command = Command::new(&program);
         command.envs(environment.iter().copied());
         if self.view.state.small_tables && std::env::var_os(ALLOCATOR).is_none() {
             command.env(ALLOCATOR, SMALL_THREAD_CACHES);
@@ -80,7 +81,7 @@ impl Lab {
         let threads = self.view.group().node.threads;
         let on_pci = self.view.state.nics.back_end(host, threads);
         command.args(on_pci.unwrap_or_else(|| network.back_end(threads)));
-        command.args(["--", "--config"]).arg(self.directory.file("cluster.ron"));
+        command.args(["--", "--config"]).arg(self.file_for(&program)?);
         command.args(["--id", &node.to_string()]);
         command.args(network.node_arguments(self.directory.path(), host)?);
         let namespaces = self.view.state.namespaces.as_ref();

@@ -6,7 +6,7 @@ use hovercraft_config::{
 };
 
 use super::{Plan, bmv2};
-use crate::disks::{DATA, Disks};
+use crate::disks::{self, DATA, Disks};
 use crate::memcached;
 use crate::network::{Network, Nics};
 use crate::slowdown::stretched;
@@ -49,6 +49,7 @@ impl Plan {
             threads: Name(self.threads.clone()),
             idle: Name(self.idle.clone()),
             audit: self.audit,
+            durability: "memory".into(),
             resources,
             limits,
             timing: timing.or_else(|| self.bmv2.then(bmv2::timing)).unwrap_or_default(),
@@ -59,7 +60,10 @@ impl Plan {
             time.0 = stretched(time.0);
         }
         if self.disks != Disks::None {
-            (group.durability, group.data_dir) = ("disk".into(), Some(format!("{DATA}/{{id}}")));
+            group.durability = "disk".into();
+            group.data_dir = Some(format!("{DATA}/{{id}}"));
+            // A lab does not outlive a reboot anyway.
+            group.allow_tmpfs = disks::are_in_memory();
             if self.small_log.is_some() {
                 group.snapshot_after = Size(2 << 20);
             }
@@ -68,6 +72,14 @@ impl Plan {
         let fabric = network.fabric(self.host_count());
         let key_file =
             (fabric.is_none() && self.in_kernel.is_empty()).then(|| "cluster.key".to_owned());
-        Settings { name: self.name.clone(), key_file, groups: vec![group], fabric }
+        let encryption = if nics.encryption { "required" } else { "off" };
+        Settings {
+            name: self.name.clone(),
+            authentication: (!nics.encryption).then(|| "off".into()),
+            encryption: key_file.is_some().then(|| encryption.into()),
+            key_file,
+            groups: vec![group],
+            fabric,
+        }
     }
 }

@@ -69,6 +69,7 @@ impl Lab {
             keep: true,
             ends_with_us: false,
             killed,
+            awaiting_bootstrap: Vec::new(),
             _reservation: None,
         })
     }

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use hovercraft_config::{Cluster, Group, Mode};
+use hovercraft_config::{Cluster, Durability, Group, Mode};
 
 use super::{View, tail};
 use crate::admin::{self, Answer, Status};
@@ -121,24 +121,37 @@ impl View {
         let us = std::env::current_exe().unwrap_or_else(|_| "hovercraft-lab".into());
         let us = us.display();
         let client = match self.group().service.as_str() {
-            "redis" => format!(
-                "hovercraft-redis --config cluster.ron &\n{:14}{us} exec{name} -- redis-cli set k v",
-                ""
-            ),
+            "redis" => format!("hovercraft-redis &\n{:14}{us} exec{name} -- redis-cli set k v", ""),
             memcached::SERVER => format!(
-                "hovercraft-proxy --config cluster.ron --listen 127.0.0.1:11211 &\n{:14}{us} exec{name} -- nc 127.0.0.1 11211",
+                "hovercraft-proxy --listen 127.0.0.1:11211 &\n{:14}{us} exec{name} -- nc 127.0.0.1 11211",
                 ""
             ),
-            _ => "kvctl --config cluster.ron put k v".to_owned(),
+            _ => "kvctl put k v".to_owned(),
         };
         format!(
             "the cluster is up on {}\n\
+             {}\n\
              use it:       {us} exec{name} -- {client}\n\
              show status:  {us} status{name}\n\
              kill a node:  {us} kill{name} --node leader\n\
              stop it:      {us} down{name}",
-            self.state.wire().1
+            self.state.wire().1,
+            self.protection()
         )
+    }
+
+    /// Says who may use the cluster, and where it keeps its data.
+    pub(crate) fn protection(&self) -> String {
+        let access = match self.state.nics.encryption {
+            true => "clients need a key, all traffic is encrypted",
+            false => "clients need no key, nothing is encrypted",
+        };
+        let logs = match self.group().durability {
+            Durability::Memory => "in memory",
+            Durability::Disk if self.has_simulated_disks() => "on simulated disks",
+            Durability::Disk => "on disk",
+        };
+        format!("{access}, and the logs are {logs}")
     }
 
     /// The last lines of a node's log.

@@ -40,7 +40,7 @@ pub struct Nics {
     #[arg(long, global = true, conflicts_with = "pci")]
     #[serde(default)]
     pub ipv6: bool,
-    /// With `up`, `run` and `chaos`: give the clients a key, and require encryption.
+    /// With `up`, `run` and `chaos`: give the clients keys, and require encryption, as --preset init does.
     #[arg(long, global = true)]
     #[serde(default)]
     pub encryption: bool,

@@ -216,7 +216,7 @@ fn drive(
         if run_until(step.at)?.is_some() {
             break;
         }
-        println!("{}", progress.take(lab, None, step, interrupted)?);
+        println!("{}", progress.take(plan, lab, None, step, interrupted)?);
     }
     let limit = plan.length + stretched(GRACE);
     let status = run_until(limit)?;

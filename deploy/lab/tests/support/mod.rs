@@ -16,8 +16,12 @@ use hovercraft_testkit::{PATIENCE, os};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A node that writes its arguments to its log and waits to be ended.
-const NODE: &str = "#!/bin/sh\necho \"$@\"\nexec sleep 600\n";
+/// A node that accepts any file, writes its arguments to its log and waits to be ended.
+const NODE: &str = r#"#!/bin/sh
+case "$*" in *--check-config) exit ;; esac
+echo "$@"
+exec sleep 600
+"#;
 
 /// A name that no other test's lab has.
 pub(crate) fn lab_name(test: &str) -> String {
