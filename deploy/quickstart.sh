@@ -1,24 +1,29 @@
 #!/usr/bin/env bash
-# Builds HovercRaft, starts a cluster on this machine, applies load, and kills the leader during the load. It prints the
-# clients' throughput and latency and whether the history is linearizable. It then stops the cluster and runs a short
-# benchmark, unless --json or --keep is given. Further options go to `hovercraft-lab run`.
+# Builds HovercRaft, and starts a cluster on this machine with the settings of `hovercraft-ctl init`: client keys,
+# encryption, and the log on disk. Under load, it kills and restarts first the leader and then all nodes at once. It
+# prints the clients' throughput and latency, whether an acknowledged write was lost, and whether the history is
+# linearizable. Further options go to `hovercraft-lab run`.
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7]
 #                        [--service kv|synthetic|redis|memcached] [--middlebox [LIMIT]] [--switch bmv2]
 #                        [--wire udp|xdp|af_packet|vhost|inproc|pci|rdma] [--ipv6] [--rate REQUESTS_PER_SECOND] [--seconds N]
-#                        [--no-restart] [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
-#                        [--nic MODEL] [--kernel NAME] [--release]
+#                        [--no-restart] [--preset paper] [--durability disk|memory] [--in-kernel tc,quorum,fast_ack]
+#                        [--keep] [--json FILE] [--nic MODEL] [--kernel NAME] [--release]
 #
 # As root, each node gets its own network namespace, and uses DPDK if that can be installed. Otherwise the nodes use
 # kernel UDP on loopback addresses. The script prints which wire it chose, and why.
 #
 # The script builds only the programs that its options need, in target/quickstart. It optimizes their request path, and
-# leaves out jemalloc. --release builds in target/release instead, with everything optimized.
+# leaves out jemalloc. --release builds in target/release instead, with everything optimized. Only then does
+# a short benchmark of the peak rate follow, unless --json or --keep is given.
 #
 # As root, the script installs missing Debian packages, including Redis or memcached for --service. It enables no system
 # service.
 #
-# With --durability disk, all nodes lose power during the load and are restarted.
+# --preset paper runs without client keys and with the log in memory, so only the leader is killed. --mode unreplicated,
+# --in-kernel, --switch bmv2 and --wire inproc imply it.
+#
+# With --durability disk, the disks are simulated, and lose their unsynced writes when all nodes are killed.
 #
 # With --wire pci, the nodes run on vfio-pci in a QEMU guest, which needs root. --nic is the model of their NICs: e1000,
 # e1000e (the default), igb, vmxnet3, virtio or virtio-mq. --kernel is 6.1 (the default) or 6.12. The guest is slow, so
@@ -36,9 +41,9 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 . "$here/packages.sh"
 
-wire='' service='' nic='' kernel='' nodes=3 json='' profile=quickstart given=() for_guest=()
+wire='' service='' nic='' kernel='' nodes=3 json='' profile=quickstart headline=() given=(--preset=init) for_guest=()
 for argument; do
-    if [ "$argument" = --release ]; then profile=release; else given+=("$argument"); fi
+    if [ "$argument" = --release ]; then profile=release headline=(--headline); else given+=("$argument"); fi
 done
 set -- "${given[@]}"
 while [ $# -gt 0 ]; do
@@ -80,7 +85,7 @@ run() {
     case $wire in
     pci) exec "${guest[@]}" -- "${in_guest[@]}" ;;
     rdma) need_rdma && exec "${guest[@]}" -- "$here/guest/soft-roce.sh" "$nodes" "${in_guest[@]}" ;;
-    *) exec "$1/hovercraft-lab" run --headline "${given[@]}" ;;
+    *) exec "$1/hovercraft-lab" run "${headline[@]}" "${given[@]}" ;;
     esac
 }
 

@@ -55,7 +55,7 @@ build_for() {
     # Other commands also use the programs in target/release, so those have all services.
     [ "$profile" = quickstart ] || features+=(hovercraft-node/{jemalloc,services} hovercraft-lab/default) needs+=(make)
     ! has_option 'service (redis|memcached[^ ]*|server)' || features+=(hovercraft-node/services)
-    ! has_option 'durability disk' || features+=(hovercraft-lab/simulated-disks)
+    ! has_option 'durability disk|faults|scenario' || features+=(hovercraft-lab/simulated-disks)
     ! has_option 'wire xdp|in-kernel' || features+=(hovercraft-node/xdp hovercraft-lab/xdp)
     ! has_option 'wire inproc' || features+=(hovercraft-lab/dpdk) needs+=(make)
     ! has_option 'wire pci' || crates+=(hovercraft-host) programs+=(hovercraft-host)
@@ -85,5 +85,5 @@ build_for() {
                 --features "${features[*]}" "${crates[@]/#/--package=}" "${programs[@]/#/--bin=}"
     ) || exit 1
     printf 'ready after %d s\n' "$((SECONDS - start))" >&2
-    [ "$profile" != quickstart ] || echo 'this build optimizes only the request path. Use --release to compare throughput' >&2
+    [ "$profile" != quickstart ] || echo 'this build optimizes only the request path. Use --release to measure the peak rate' >&2
 }

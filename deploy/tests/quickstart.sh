@@ -21,14 +21,14 @@ check() {
     [[ $output =~ $2 && ! $output =~ $3 ]] || fail "${*:4}"
 }
 
-check 0 'run --headline --wire udp.*--profile quickstart' 'dpdk|jemalloc|tools|/services|redis|disks|xdp' --wire udp
+check 0 'run --preset=init --wire udp.*--profile quickstart' 'headline|dpdk|jemalloc|tools|/services|redis|disks|xdp' --wire udp
 check 0 simulated-disks /services --loopback --durability=disk
-check 0 'profile release.*jemalloc' 'headline.*--release' --release --loopback
+check 0 'run --headline --preset=init.*profile release.*jemalloc' 'headline.*--release' --release --loopback
 check 0 'tools.*bin=hovercraft-switch' /services --loopback --mode=hovercraft++
 check 0 'bin=hovercraft-switch' /services deploy/lab/scenarios/power-cut.ron
 check 0 'bin=kvctl.*bin=hovercraft-ctl' proxy --loopback --keep
 check 0 'redis-service.opt-level=2.*/services.*bin=hovercraft-redis' proxy --loopback --service redis
 check 2 'needs one of udp' cargo --wire upd
 check 2 'needs one of kv' cargo --service
-MOCK_STATUS=101 check 1 'building failed' headline --loopback
+MOCK_STATUS=101 check 1 'building failed' preset --loopback
 echo 'each option selects its programs'
