@@ -285,6 +285,11 @@ impl<Q: Queue> Network<Q> {
         &self.replica
     }
 
+    /// Lets a node without state bootstrap, for callers without a control plane.
+    pub(crate) fn permit_bootstrap(&mut self) {
+        self.replica.permit_bootstrap();
+    }
+
     /// Blocks until the replica's writes are durable. Returns false if it waits for none.
     pub(crate) fn wait_for_disk(&self) -> bool {
         let awaited = self.disk.as_ref().zip(self.replica.awaited_write());

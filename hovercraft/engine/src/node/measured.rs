@@ -26,6 +26,8 @@ pub struct Measured<Q> {
 impl<Q: Queue> Measured<Q> {
     /// Builds a node on two queues, network half first. `settings` and `access` replace those of the plan.
     ///
+    /// A node on disk bootstraps without a request, because it has no admin port.
+    ///
     /// # Errors
     ///
     /// The reason why the node cannot start, such as an unusable data directory.
@@ -41,6 +43,7 @@ impl<Q: Queue> Measured<Q> {
         let make = Watched::factory(make, &plan.execution);
         let ends = Ends { network, application, wake_network: None, wake_application: None };
         let mut halves = halves(plan, make, ends).map_err(|failure| failure.to_string())?;
+        halves.network.permit_bootstrap();
         halves.network.set_apart(false);
         halves.application.set_apart(false);
         halves.application.ignore_cycle_counter();
