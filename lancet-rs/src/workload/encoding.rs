@@ -9,7 +9,7 @@ use kv::{Request, Response};
 
 use super::mix::Judgement;
 
-const INDEX: &[u8] = b"ycsb-index";
+const INDEX: &[u8] = b"lancet:index";
 const INSERT: &[u8] =
     b"redis.call('zadd',KEYS[1],0,KEYS[2]) return redis.call('set',KEYS[2],ARGV[1])";
 const SCAN: &[u8] =

@@ -1,19 +1,23 @@
 //! Generates keys and values.
 //!
 //! Invariants:
-//! - K1. Three of four keys hold text (`k…`), and one holds a number (`n…`). Increments use numbers, appends use text,
-//!   and scans see both.
+//! - K1. Three of four keys hold text (`lancet:k…`), and one holds a number (`lancet:n…`). Increments use numbers,
+//!   appends use text, and scans see both.
 //! - K2. Values of 24 bytes or more are unique across all threads. A value in a reply therefore identifies its write,
 //!   which strengthens the history check.
 //! - K3. The rest of a value is pseudorandom text with six bits per byte, so compression saves at most a quarter.
+//! - K4. The keys of all workloads begin with [`PREFIX`], so a run changes no key of an application.
 
 use core::fmt::Write as _;
 use std::io::Write as _;
 
 use rand::{Rng, RngExt};
 
+/// What every key begins with (K4).
+pub const PREFIX: &str = "lancet:";
+
 /// Longest name of a key, in bytes.
-pub const KEY_MAX: usize = 9;
+pub const KEY_MAX: usize = PREFIX.len() + 9;
 
 /// A key, by number and sort.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,7 +56,7 @@ impl Key {
         };
         name.clear();
         // Writing to a string cannot fail.
-        let _ = write!(name, "{letter}{:08}", self.number);
+        let _ = write!(name, "{PREFIX}{letter}{:08}", self.number);
     }
 }
 
@@ -95,7 +99,7 @@ mod tests {
             assert_eq!(names.len(), wanted);
         }
         Key { number: 7, sort: Sort::Number }.name(&mut name);
-        assert_eq!(name, "n00000007");
+        assert_eq!(name, "lancet:n00000007");
     }
 
     #[test]

@@ -186,8 +186,13 @@ impl Client {
 
 /// The key of a rank. The multiplication is a bijection, and spreads popular keys over the key order.
 fn name(rank: u32) -> [u8; KEY_LEN] {
-    let bytes = u64::from(rank).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
-    core::array::from_fn(|place| b'a' + (bytes[place / 2] >> (4 * (place % 2)) & 15))
+    let hash = rank.wrapping_mul(0x9e37_79b9);
+    let mut key = [b'r'; KEY_LEN];
+    key[..keys::PREFIX.len()].copy_from_slice(keys::PREFIX.as_bytes());
+    for (letter, place) in key.iter_mut().rev().zip(0..8) {
+        *letter = b'a' + (hash >> (4 * place) & 15) as u8;
+    }
+    key
 }
 
 fn encode(txn: Txn<'_>, body: &mut Vec<u8>) {

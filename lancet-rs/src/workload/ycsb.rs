@@ -18,8 +18,8 @@ use crate::job::Job;
 /// The length of a key.
 const KEY_LEN: u64 = 20;
 
-/// A key is this prefix and 16 hexadecimal digits.
-const KEY_PREFIX: &str = "user";
+/// A key is this prefix and 12 hexadecimal digits (keys.rs, K4).
+const KEY_PREFIX: &str = "lancet:u";
 
 /// The writes of a workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -182,8 +182,10 @@ impl Records {
 
     fn name(&mut self, record: u64) {
         self.key.clear();
-        // The multiplication is a bijection, so keys are distinct. Writing to a string cannot fail.
-        let _ = write!(self.key, "{KEY_PREFIX}{:016x}", record.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        // The multiplication is a bijection on 48 bits, so keys are distinct.
+        let hash = record.wrapping_mul(0x9e37_79b9_7f4b) % (1 << 48);
+        // Writing to a string cannot fail.
+        let _ = write!(self.key, "{KEY_PREFIX}{hash:012x}");
     }
 
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rank up to keys")]

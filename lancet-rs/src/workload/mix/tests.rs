@@ -114,6 +114,42 @@ fn another_experiment_inserts_other_records_and_another_step_continues() {
     assert_eq!(inserts(&first.with_load(None, first.phases.clone(), 2)), ours);
 }
 
+/// K4 of keys.rs. Retwis writes only after a reply, and reads the same keys first.
+#[test]
+fn every_workload_uses_only_keys_with_the_prefix() {
+    let ycsb = ["ycsb-a", "ycsb-d", "ycsb-e", "ycsb-f", "redis-ycsber"];
+    let mut used: Vec<Vec<u8>> = Vec::new();
+    for workload in ycsb.into_iter().chain(["kv", "retwis", "retwis-add-user"]) {
+        for (_, body, update) in requests(&job(workload).unwrap(), 0, 500) {
+            if let Ok(kv::Command::Txn(txn)) = kv::Command::parse(&body) {
+                for op in txn.then {
+                    let kv::Op::Get { key } = op else { panic!("{op:?}") };
+                    used.push(key.to_vec());
+                }
+            } else {
+                used.push(key(&body));
+                used.extend((!update.is_empty()).then(|| key(&update)));
+            }
+        }
+    }
+    for workload in ["kv --protocol memcached", "kv --protocol resp", "ycsb-e --protocol resp"] {
+        let job = job(&format!("{workload} --server 127.0.0.1:1")).unwrap();
+        for (_, body, _) in requests(&job, 0, 500) {
+            let text = String::from_utf8(body).unwrap();
+            let lines: Vec<_> = text.split("\r\n").collect();
+            let keys = match lines[..] {
+                [_, _, "EVAL" | "EVAL_RO", ..] => vec![lines[8], lines[10]],
+                [_, _, "GET" | "SET", ..] => vec![lines[4]],
+                _ => vec![lines[0].split(' ').nth(1).unwrap()],
+            };
+            used.extend(keys.into_iter().map(Vec::from));
+        }
+    }
+    for key in used {
+        assert!(key.starts_with(b"lancet:"), "{}", key.escape_ascii());
+    }
+}
+
 #[test]
 fn every_request_for_a_record_goes_to_the_same_server() {
     for workload in
@@ -123,7 +159,7 @@ fn every_request_for_a_record_goes_to_the_same_server() {
         let mut servers = BTreeMap::new();
         for (_, body, _) in requests(&job, 0, 600) {
             let text = String::from_utf8(body).unwrap();
-            let key = text.split_whitespace().find(|word| word.starts_with("user")).unwrap();
+            let key = text.split_whitespace().find(|word| word.starts_with("lancet:u")).unwrap();
             let server = crate::workload::ycsb::server_of(text.as_bytes(), 3);
             assert_eq!(*servers.entry(key.to_owned()).or_insert(server), server, "{text}");
         }
