@@ -220,6 +220,10 @@ pub trait Snapshot: Send {
     /// Called before the first read if the bytes will only be compared with those of other nodes, and never restored. A
     /// service whose equal states can have different snapshots must then produce a digest of its state instead.
     fn only_compared(&mut self) {}
+
+    /// Called before the first read if the bytes become a backup. No replica continues from a backup, and none is
+    /// compared with it, so it can omit data that users have deleted.
+    fn make_backup(&mut self) {}
 }
 
 /// A state that is serialized in chunks. [`Pieces`] turns it into a snapshot.

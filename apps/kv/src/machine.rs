@@ -198,6 +198,7 @@ impl Machine for Store {
 
     const VERSIONS: RangeInclusive<u16> = 0..=2;
     const TRACKS_CLIENTS_FROM: Option<u16> = None;
+    const HISTORY_STREAMS: &'static [u64] = &[WATCH_STREAM];
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         if !is_command(env, request) {

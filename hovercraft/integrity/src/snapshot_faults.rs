@@ -192,6 +192,10 @@ impl Snapshot for Reader {
         self.purpose = Purpose::Comparison;
         self.snapshot.only_compared();
     }
+
+    fn make_backup(&mut self) {
+        self.snapshot.make_backup();
+    }
 }
 
 #[cfg(test)]

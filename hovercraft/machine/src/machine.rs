@@ -39,6 +39,10 @@ pub trait Machine {
     /// text, check [`Caller::may_operate`] after parsing.
     const OPERATOR_REQUESTS: &'static [(u16, &'static [u8])] = &[];
 
+    /// The IDs of the streams that only record past changes. Backups omit their events, which can contain deleted data.
+    /// After a restore, a listener that starts before the last of those events gets a gap.
+    const HISTORY_STREAMS: &'static [u64] = &[];
+
     /// Executes a request that may change state, and writes its reply.
     fn execute(
         &mut self,

@@ -320,10 +320,7 @@ impl<M: Machine> Service for Runtime<M> {
         let machine = M::VERSIONS.contains(&version).then(|| self.machine.snapshot(version));
         match machine {
             Some(machine) if version == 0 => machine, // R4
-            machine => {
-                let front = (version, self.env.cluster, &*self.settings);
-                snapshot::write(front, &self.sessions, &self.env.timers, &self.env.streams, machine)
-            }
+            machine => snapshot::write::<M>(&self.env, &self.settings, &self.sessions, machine),
         }
     }
 

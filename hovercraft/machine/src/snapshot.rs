@@ -17,8 +17,8 @@ use r2p2::request_id::ClientAddress;
 use r2p2::service::events::{MACHINE_MAGIC as MAGIC, SETTINGS_MAX};
 use r2p2::service::{NextPiece, Pieces, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
 
-use crate::TIMERS_MAX;
 use crate::timers::{Position, Timers};
+use crate::{Env, Machine, TIMERS_MAX};
 
 /// A machine that has never used streams keeps the first format.
 const WITHOUT_STREAMS: u16 = 1;
@@ -46,13 +46,13 @@ impl Default for Header {
 }
 
 /// Captures the runtime's state. The reader's thread sorts and serializes it.
-pub(crate) fn write(
-    (version, cluster, settings): (u16, u64, &str),
+pub(crate) fn write<M: Machine>(
+    env: &Env<M::Settings>,
+    settings: &str,
     sessions: &CowMap<ClientAddress>,
-    timers: &Timers,
-    streams: &Streams,
     machine: Option<Box<dyn Snapshot>>,
 ) -> Box<dyn Snapshot> {
+    let Env { version, cluster, timers, streams, .. } = env;
     let mut front = MAGIC.to_vec();
     let streams = (!streams.is_unused()).then(|| streams.pieces());
     front.extend(if streams.is_some() { WITH_STREAMS } else { WITHOUT_STREAMS }.to_be_bytes());
@@ -66,7 +66,7 @@ pub(crate) fn write(
     let parts =
         Parts { unread: Some((front, sessions.clone(), timers)), timers: Vec::new(), streams };
     let machine = machine.unwrap_or_else(|| Box::new(SnapshotBytes::default()));
-    Box::new(Whole { header: Pieces::new(parts), machine })
+    Box::new(Whole { header: Pieces::new(parts), history_streams: M::HISTORY_STREAMS, machine })
 }
 
 struct Parts {
@@ -100,6 +100,7 @@ impl NextPiece for Parts {
 
 struct Whole {
     header: Pieces<Parts>,
+    history_streams: &'static [u64],
     machine: Box<dyn Snapshot>,
 }
 
@@ -113,6 +114,13 @@ impl Snapshot for Whole {
 
     fn only_compared(&mut self) {
         self.machine.only_compared();
+    }
+
+    fn make_backup(&mut self) {
+        if let Some(streams) = &mut self.header.source_mut().streams {
+            streams.omit_events(self.history_streams);
+        }
+        self.machine.make_backup();
     }
 }
 

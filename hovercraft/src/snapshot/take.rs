@@ -36,6 +36,8 @@ struct Parts {
     /// Released once it has been read, so that writes to the table no longer copy pages.
     table: Option<Frozen>,
     kept: KeptReplies,
+    /// A restore ends all sessions, so a backup needs no bytes of their replies.
+    is_backup: bool,
     /// Never locked. The mutex only makes the owner of an application half `Sync`.
     service: Mutex<Box<dyn Snapshot>>,
     stage: Stage,
@@ -75,6 +77,7 @@ impl Start {
             head,
             table: Some(table),
             kept,
+            is_backup: false,
             service: Mutex::new(service),
             stage: Stage::Front,
             hasher: SipHasher13::new(),
@@ -90,11 +93,15 @@ impl Taken {
         &self.pieces.source().head
     }
 
-    /// Leaves out the record of restores with its upload, which only a replica needs. Call it before the first read.
+    /// Leaves out what only a replica needs, because it can contain deleted data: the record of restores with its
+    /// upload, the bytes of stored replies, and the service's history. Call it before the first read.
     pub fn make_backup(&mut self) {
-        if let Some(table) = &mut self.pieces.source_mut().table {
+        let parts = self.pieces.source_mut();
+        if let Some(table) = &mut parts.table {
             *table.restores() = Restores::default();
         }
+        parts.is_backup = true;
+        parts.service.get_mut().unwrap_or_else(PoisonError::into_inner).make_backup();
     }
 }
 
@@ -151,7 +158,8 @@ impl Parts {
         let kept = kept.expect("P2: every entry up to the index was handed over before");
         // The limits may have been lowered since the reply was kept.
         let limits = &self.head.point.configuration.data.limits;
-        let (result, bytes) = if kept.bytes.len() as u64 <= kept_len_max(slot, limits) {
+        let len_max = if self.is_backup { 0 } else { kept_len_max(slot, limits) };
+        let (result, bytes) = if kept.bytes.len() as u64 <= len_max {
             (kept.result, &kept.bytes[..])
         } else {
             (KeptResult::NotKept, &[][..])

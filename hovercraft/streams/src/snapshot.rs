@@ -30,6 +30,15 @@ pub struct StreamPieces {
     rest: Vec<(u64, Arc<Stream>)>,
     /// The stream being written, and its next number.
     current: Option<(Arc<Stream>, u64)>,
+    /// The IDs of the streams that are written without events.
+    emptied: &'static [u64],
+}
+
+impl StreamPieces {
+    /// Writes these streams as if they had dropped all their events. Call it before the first piece.
+    pub fn omit_events(&mut self, ids: &'static [u64]) {
+        self.emptied = ids;
+    }
 }
 
 impl NextPiece for StreamPieces {
@@ -51,7 +60,11 @@ impl NextPiece for StreamPieces {
                 continue;
             }
             let Some((id, stream)) = self.rest.pop() else { break };
-            let Retained { first, next, dropped_index, .. } = stream.retained;
+            let Retained { mut first, next, mut dropped_index, .. } = stream.retained;
+            if self.emptied.contains(&id) {
+                first = next;
+                dropped_index = stream.last_index();
+            }
             let first = if Bug::SnapshotWithoutEvents.is_planted() { next } else { first };
             let StreamOptions { capacity, drops_oldest, listener } = stream.options;
             put_numbers(piece, &[id, stream.generation, capacity, drops_oldest.into(), listener]);
@@ -66,7 +79,7 @@ impl Streams {
     /// Captures the streams for a snapshot.
     #[must_use]
     pub fn pieces(&self) -> StreamPieces {
-        StreamPieces { unread: Some(self.clone()), rest: Vec::new(), current: None }
+        StreamPieces { unread: Some(self.clone()), rest: Vec::new(), current: None, emptied: &[] }
     }
 
     /// Reads what [`Self::pieces`] wrote. Memory grows only with the bytes that were read.

@@ -36,11 +36,9 @@ fn numbers_rise_across_restores_and_a_watch_cannot_continue_a_discarded_history(
         assert!([before, after].concat().is_sorted_by(|a, b| a < b), "{before:?} {after:?}");
         let mut watch = |from| Watch::key(&mut connection, b"key", Some(from)).unwrap();
         assert_matches!(watch(before[2] + 1).next(PATIENCE), Err(Error::Compacted { .. }));
-        let mut whole = watch(saved);
-        for revision in [saved, after[2]] {
-            let event = whole.next(PATIENCE).unwrap().unwrap();
-            assert_matches!(event, WatchEvent::Put(it) if it.mod_revision == revision);
-        }
+        let mut since_backup = watch(saved + 1);
+        let event = since_backup.next(PATIENCE).unwrap().unwrap();
+        assert_matches!(event, WatchEvent::Put(entry) if entry.mod_revision == after[2]);
         before = after;
     }
 }
@@ -115,4 +113,40 @@ fn a_restore_that_keeps_a_lease_but_not_its_lock_ends_the_lease() {
     site.ctl("snapshot restore backup --yes --skip-save").succeeds();
     let error = wait_for("the end of the listener", || lock.poll(PATIENCE).err());
     assert!(matches!(error, Error::LeaseLost { .. }) && lease.remaining().is_err(), "{error}");
+}
+
+#[test]
+fn a_backup_has_no_deleted_value_and_its_history_is_compacted() {
+    let site = nodes(3).on_disk().start();
+    let mut connection = connect(&site);
+    let first = put(&mut connection, "key", b"overwritten secret", 0);
+    put(&mut connection, "key", b"current value", 0);
+    put(&mut connection, "deleted", b"deleted secret", 0);
+    // The stored reply has the value too.
+    let take = [Op::Get { key: b"deleted" }, Op::Delete { key: b"deleted" }];
+    let last = connection.txn(Txn::new(&[], &take, &[])).unwrap().revision;
+    let saved = site.ctl("snapshot save backup --json").succeeds().json();
+    assert!(saved["restores"] == true && saved["states_equal"] != false, "{saved}");
+    let backup = String::from_utf8_lossy(&fs::read(site.path("backup")).unwrap()).into_owned();
+    assert!(backup.contains("current value") && !backup.contains("secret"));
+    let mut running = Watch::key(&mut connection, b"key", Some(first)).unwrap();
+    assert_matches!(running.next(PATIENCE), Ok(Some(_)), "the cluster keeps its history");
+
+    let check = || {
+        assert_eq!(run(&mut kvctl(&site, "scan")).succeeds().text(), "key\tcurrent value\n");
+        let mut connection = connect(&site);
+        let revision = put(&mut connection, "new", b"", 0);
+        (1..=3).for_each(|id| _ = site.wait_for_report(id, |report| report.applied >= revision));
+        let mut watch = |from| Watch::prefix(&mut connection, b"", Some(from)).unwrap();
+        assert_matches!(watch(last).next(PATIENCE), Err(Error::Compacted { .. }));
+        let mut since_backup = watch(last + 1);
+        let event = since_backup.next(PATIENCE).unwrap().unwrap();
+        assert_matches!(event, WatchEvent::Put(entry) if entry.mod_revision == revision);
+    };
+    site.ctl("snapshot restore backup --yes --skip-save").succeeds();
+    check();
+    site.kill_all();
+    (1..=3).for_each(|id| fs::remove_dir_all(site.path(format!("data/{id}"))).unwrap());
+    site.start_all_with("--restore backup");
+    check();
 }
