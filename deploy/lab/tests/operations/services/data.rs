@@ -59,6 +59,17 @@ impl Site {
         }
     }
 
+    /// Checks every batch in a cluster from a backup. Since release 0.5.0, a backup has no watch history.
+    pub(super) fn check_restored(&self) {
+        if self.service != "kv" {
+            return self.check();
+        }
+        let batches = self.kept("batches").parse().unwrap();
+        let changes = self.check_kv_state(batches);
+        let history = self.watch_history(batches);
+        assert!(history == changes || history.contains("are compacted"), "{history}");
+    }
+
     /// Sends write `n` of a continuous load. It fails if an earlier write was lost or repeated.
     pub(super) fn load(&self, n: u64) {
         match &*self.service {
@@ -126,6 +137,12 @@ impl Site {
     }
 
     fn check_kv(&self, batches: u64) {
+        let changes = self.check_kv_state(batches);
+        assert_eq!(self.watch_history(batches), changes, "the retained changes");
+    }
+
+    /// Returns the changes that have led to this state, as a watch prints them.
+    fn check_kv_state(&self, batches: u64) -> String {
         assert_eq!(number(self.kv("get counter")), batches);
         let mut changes = String::new();
         for n in 1..=batches {
@@ -145,12 +162,19 @@ impl Site {
             assert_eq!(self.transaction(&format!(r#"create("deleted/{n}") = "0""#)), "SUCCESS");
             changes += &format!("PUT\nkey/{n}\nfirst\nPUT\nkey/{n}\nvalue{n}\n");
         }
+        changes
+    }
+
+    /// The output of a watch from the start, up to the last batch or its failure.
+    fn watch_history(&self, batches: u64) -> String {
         self.shell("rm -f watch.log");
-        let watch =
+        let _watch =
             self.cluster.spawn("watch", &mut self.tool("kvctl", "watch key/ --prefix --rev 2"));
-        self.cluster.wait_for_log("watch", &format!("value{batches}"));
-        crash(watch);
-        assert_eq!(self.cluster.log("watch"), changes, "the retained changes");
+        wait_until("the history", || {
+            let log = self.cluster.log("watch");
+            log.contains(&format!("value{batches}\n")) || log.contains("are compacted")
+        });
+        self.cluster.log("watch")
     }
 
     /// The state is a count and a hash of all writes, which no request returns.

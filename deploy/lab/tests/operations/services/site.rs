@@ -278,7 +278,7 @@ impl Site {
                 &format!("--restore {backup} --restore-clients app --restore-users"),
             );
             self.use_clients(release);
-            self.check();
+            self.check_restored();
             self.crash_all();
         }
     }
