@@ -1,13 +1,15 @@
 //! Three node processes and a client that loses packets. The loss would reorder an ordinary session's requests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::thread;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use hovercraft_client::{Kind, Listener, Notification, Sources, Start};
 use hovercraft_sdk::client::Cluster;
 use hovercraft_sdk::typed::{Event, Request, Subscription};
 use hovercraft_testkit::TestCluster;
+use hovercraft_testkit::os::{Process, wait_until};
 use hovercraft_testkit::processes::{LossySocket, patient};
 use order_book::{Notice, Order, OrderBookRequest, Side};
 
@@ -85,4 +87,18 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     let expected: Vec<_> = fills.chain([Notice::Expired { id: ROUNDS, quantity: 10 }]).collect();
     assert_eq!(notices.join().unwrap(), expected);
     nodes.wait_for_metric(leader % 3 + 1, "service_trades_total", |it| it == f64::from(ROUNDS));
+}
+
+#[test]
+fn the_client_dumps_no_core() {
+    // The client stays alive while it waits for its configuration.
+    let mut command = Command::new(env!("CARGO_BIN_EXE_order-book-client"));
+    command.args(["--config", "/dev/stdin", "cancel", "1"]).stdin(Stdio::piped());
+    let client = Process::spawn(&mut command);
+    wait_until("the client's limit", || {
+        let limits = fs::read_to_string(format!("/proc/{}/limits", client.id())).unwrap();
+        let line = limits.lines().find_map(|line| line.strip_prefix("Max core file size"));
+        // The soft limit is 1, unless the hard limit is 0.
+        matches!(Vec::from_iter(line.unwrap().split_whitespace())[..], ["1", ..] | [_, "0", ..])
+    });
 }

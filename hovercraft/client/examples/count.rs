@@ -14,6 +14,7 @@ use hovercraft_client::{Client, Kind};
 use hovercraft_config::Cluster;
 
 fn main() -> Result<(), Box<dyn Error>> {
+    hovercraft_config::disable_core_dumps();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [config, number] = &arguments[..] else { return Err("count CLUSTER.RON NUMBER".into()) };
     block_on(count(Path::new(config), number.parse()?))

@@ -52,7 +52,7 @@ pub use hovercraft_client::{
     SessionEnd, Sources, Start, SubmitError, UnknownGroup,
 };
 pub use hovercraft_client::{InvalidCursor, Options, ReadIndexCounters, SessionOptions};
-pub use hovercraft_config::{Cluster, ConfigError, usual_cluster_file};
+pub use hovercraft_config::{Cluster, ConfigError, disable_core_dumps, usual_cluster_file};
 pub use r2p2::buffer::Body;
 pub use r2p2::client::{ClientCounters, ConfigError as OptionsError};
 pub use r2p2::drops::{DropCounters, DropReason};

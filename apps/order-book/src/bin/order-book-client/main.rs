@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand};
-use hovercraft_sdk::client::{Client, ClientBuilder, Cluster, Start};
+use hovercraft_sdk::client::{Client, ClientBuilder, Cluster, Start, disable_core_dumps};
 use hovercraft_sdk::typed::{Events, Subscription};
 use order_book::{Notice, Order, OrderBook, OrderBookClient, Side};
 
@@ -68,6 +68,7 @@ struct Place {
 }
 
 fn main() -> Result<()> {
+    disable_core_dumps();
     let Arguments { config, trader, command } = Arguments::parse();
     let config = config.or_else(|| std::env::var_os("HOVERCRAFT_CONFIG").map(PathBuf::from));
     let cluster = Cluster::load(&config.unwrap_or_else(|| "cluster.ron".into()))?;
