@@ -7,6 +7,8 @@ import random
 import struct
 import time
 import unittest
+from collections.abc import Awaitable, Callable
+from typing import Any
 from unittest import mock
 
 from kv_case import PATIENCE, TIMEOUTS, KvCase
@@ -45,12 +47,60 @@ class Keys(KvCase):
             prefix, start, end = name()[:2], chance.choice([b"", name()]), chance.choice([None, name()])
             wanted = [key for key in stored if key.startswith(prefix) and start <= key < (end or b"\xff")]
             limit = chance.choice([None, 1, len(wanted) or 1])
-            with mock.patch("hovercraft.kv._store._PAGE", chance.choice([1, 3])):
+            with mock.patch("hovercraft.kv._range._PAGE", chance.choice([1, 3])):
                 found = await self.store.get_prefix(prefix, start=start, end=end, limit=limit)
                 scanned = [entry.value async for entry in self.store.scan(prefix, start=start, end=end)]
             self.assertEqual((keys(found.entries), found.more), (wanted[:limit], wanted[:limit] != wanted))
             self.assertEqual(scanned, wanted)
         self.assertEqual(await self.store.delete_prefix("r"), len(stored))
+
+    async def read_during(self, change: Callable[[], Awaitable[object]], prefix: str, **options: Any) -> kv.Range:
+        """Reads pages of two keys, and runs `change` after each one."""
+        add_page = kv._range._Reader._add_page
+
+        async def add_page_and_change(reader: kv._range._Reader, count: int) -> None:
+            await add_page(reader, count)
+            await change()
+
+        with mock.patch("hovercraft.kv._range._PAGE", 2):
+            with mock.patch.object(kv._range._Reader, "_add_page", add_page_and_change):
+                return await self.store.get_prefix(prefix, **options)
+
+    async def test_a_range_of_several_pages_shows_one_revision(self) -> None:
+        chance = random.Random(2)
+        names = [f"moving/{number}" for number in range(10)]
+        states: dict[int, list[kv.KeyValue]] = {}
+
+        async def change() -> None:
+            deleted, *written = chance.sample(names, 4)
+            puts = [kv.Put(name, str(len(states))) for name in written]
+            result = await self.store.txn(then=[kv.Delete(deleted), *puts, kv.GetPrefix("moving/")])
+            state = result.results[-1]
+            assert isinstance(state, kv.Range)
+            states[result.revision] = state.entries
+
+        for limit in [None, 3, 5] * 5:
+            await change()
+            found = await self.read_during(change, "moving/", limit=limit)
+            state = states[found.revision]
+            self.assertEqual((found.entries, found.more), (state[:limit], state[:limit] != state))
+
+    async def test_a_range_survives_other_writes_but_not_the_loss_of_its_history(self) -> None:
+        async with self.store.lease(PATIENCE) as lease:
+            await self.store.txn(then=[kv.Put(f"still/{number}", "", lease) for number in range(3)])
+            found = await self.read_during(lambda: self.store.put("elsewhere", ""), "still/")
+            self.assertEqual(len(found.entries), 3)
+
+            async def change_and_compact() -> None:
+                revision = await self.store.put("still/0", "", lease=lease)
+                await self.raw(b"\x11" + struct.pack(">Q", revision + 1))
+                # Listeners see the compaction by the time that they see a later change.
+                async with self.store.watch("elsewhere") as watch:
+                    await self.store.put("elsewhere", "")
+                    await watch.__anext__()
+
+            with self.assertRaisesRegex(kv.Compacted, "at one revision"):
+                await self.read_during(change_and_compact, "still/")
 
     async def test_a_truncated_read_is_an_error(self) -> None:
         for number in range(8):

@@ -35,7 +35,8 @@ class Connection:
     ) -> None:
         # Each listener reads the file again, and the working directory can change.
         self._config, self._group = os.path.abspath(os.fsdecode(_path(config))), group
-        self._connect_timeout, self._request_timeout = connect_timeout, request_timeout
+        self._connect_timeout = connect_timeout
+        self.request_timeout = request_timeout
         self._pid = os.getpid()
         self._client: AsyncClient | None = None
         self._cursor: bytes | None = None
@@ -126,7 +127,7 @@ class Connection:
             self._config,
             group=self._group,
             connect_timeout=self._connect_timeout,
-            request_timeout=self._request_timeout,
+            request_timeout=self.request_timeout,
             keep_alive=True,
             prefer_read_index=True,
         )

@@ -55,7 +55,7 @@ class LockTimeout(StoreError, TimeoutError):
 
 
 class Compacted(StoreError):
-    """The store has dropped changes that the watch has not delivered, or a restore has discarded its revision."""
+    """The store has dropped changes that a watch or a long read needs, or a restore has discarded its revision."""
 
 
 class FutureRevision(StoreError):

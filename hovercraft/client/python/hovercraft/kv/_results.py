@@ -18,7 +18,7 @@ class KeyValue:
 
 @dataclass(frozen=True)
 class Range:
-    """Keys in ascending order. `more` says that the caller's `limit` has left out later ones.
+    """Keys of one revision, in ascending order. `more` says that the caller's `limit` has left out later ones.
 
     A watch from `revision + 1` gets every change that the entries lack.
     """

@@ -7,17 +7,14 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Optional, cast
 
 from .._common import NotExecuted
-from . import _wire
+from . import _range, _wire
 from ._connection import Connection
 from ._lease import Lease
 from ._lock import Lock
 from ._results import KeyValue, Range, TxnResult
-from ._txn import Compare, Delete, DeletePrefix, Get, GetPrefix, Op, Put, Txn
+from ._txn import Compare, Delete, DeletePrefix, Get, Op, Put, Txn
 from ._watch import Watch
 from ._wire import Data
-
-# The most keys that one request of a range asks for.
-_PAGE = 1000
 
 
 class Store:
@@ -109,39 +106,24 @@ class Store:
     ) -> Range:
         """Reads at most `limit` keys with a prefix, from `start` up to but excluding `end`.
 
-        It sends as many requests as needed, and each sees its own revision. The result has that of the first one.
+        All keys are those of one revision. If the store changes between two requests of the read, it follows the
+        changes as a watch does. It raises `Compacted` if the store drops them too fast in several attempts.
         """
-        # One more key shows whether the limit has left any out before `end`.
-        wanted = _wire.COUNT_MAX if limit is None else _wire.integer(limit, "limit", 1) + 1
-        pages = [page async for page in self._pages(prefix, start, end, wanted, keys_only)]
-        entries = [entry for page in pages for entry in page.entries]
-        return Range(entries[:limit], len(entries) == wanted, pages[0].revision)
+        query = _range.Query(
+            prefix=_wire.checked(prefix, "a prefix"),
+            start=_wire.checked(start, "a key"),
+            end=None if end is None else _wire.checked(end, "a key"),
+            limit=_wire.COUNT_MAX if limit is None else _wire.integer(limit, "limit", 1),
+            keys_only=keys_only,
+        )
+        return await _range.read(self._connected(), query)
 
     async def scan(
         self, prefix: Data, *, start: Data = b"", end: Data | None = None, keys_only: bool = False
     ) -> AsyncIterator[KeyValue]:
-        """Yields the keys that `get_prefix` would return, and holds only one page in memory."""
-        async for page in self._pages(prefix, start, end, _wire.COUNT_MAX, keys_only):
-            for entry in page.entries:
-                yield entry
-
-    async def _pages(
-        self, prefix: Data, start: Data, end: Data | None, wanted: int, keys_only: bool
-    ) -> AsyncIterator[Range]:
-        connection = self._connected()
-        bound = None if end is None else _wire.checked(end, "a key")
-        while True:
-            read = Txn(connection, then=[GetPrefix(prefix, start, min(wanted, _PAGE), keys_only)])
-            page = cast(Range, (await read.run()).results[0])
-            entries = [entry for entry in page.entries if bound is None or entry.key < bound]
-            wanted -= len(entries)
-            yield Range(entries, page.more, page.revision)
-            if not page.more or wanted == 0 or len(entries) < len(page.entries):
-                return
-            following = _wire.next_key(entries[-1].key)
-            if following is None:
-                return
-            start = following
+        """Yields the keys that `get_prefix` returns. It reads them all first, because the store keeps no old values."""
+        for entry in (await self.get_prefix(prefix, start=start, end=end, keys_only=keys_only)).entries:
+            yield entry
 
     def lease(self, ttl: float = 10.0) -> Lease:
         """A lease for `async with`, which is renewed after each third of `ttl`."""

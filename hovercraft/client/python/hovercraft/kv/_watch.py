@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .._common import NotExecuted
-from .._streams import AsyncListener, Event, Gap
+from .._streams import AsyncListener, Event, Progress
 from . import _wire
 from ._connection import WATCH_STREAM, Connection
 from ._errors import Compacted, FutureRevision
@@ -73,7 +73,14 @@ class Watch:
         return self
 
     async def __anext__(self) -> Change:
-        while not self._has_gap:
+        while True:
+            change = await self._next_change_or_progress()
+            if isinstance(change, Change):
+                return change
+
+    async def _next_change_or_progress(self) -> Change | int:
+        """An integer is a revision up to which all changes are delivered."""
+        if not self._has_gap:
             try:
                 notification = await self._started().__anext__()
             except StopAsyncIteration:
@@ -82,7 +89,9 @@ class Watch:
                 raise NotExecuted("the Store is closed") from None
             if isinstance(notification, Event):
                 return _change(notification)
-            self._has_gap = isinstance(notification, Gap)
+            if isinstance(notification, Progress):
+                return notification.index
+            self._has_gap = True
         raise Compacted(f"the next changes are compacted, or a restore has discarded their revision. {_REMEDY}")
 
     def _started(self) -> AsyncListener:

@@ -15,9 +15,11 @@ COUNT_MAX = (1 << 32) - 1
 
 # The first byte of a request.
 TXN, GRANT, KEEP_ALIVE, REVOKE, LOCK = b"\x08", b"\x09", b"\x0a", b"\x0b", b"\x0e"
+LEASE_LIST = b"\x0d"
 
 # The first byte of a reply.
 FAILED, TXN_REPLY, LEASE_REPLY, LOCK_REPLY, DONE_REPLY = 6, 7, 8, 10, 11
+LEASES_REPLY = 9
 
 _FAILURES = {
     1: (NeedsUpgrade, "the store runs version 0. Restart older nodes with this release, then `hovercraft-ctl upgrade`"),
