@@ -9,6 +9,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Subcommand, ValueEnum};
 use hovercraft_config::Span;
+use rustix::process::{Resource, Rlimit, getrlimit};
 
 use crate::arguments::{self, Arguments};
 
@@ -16,10 +17,12 @@ mod keys;
 mod leases;
 mod lock;
 mod output;
+mod processes;
 mod requests;
 mod run;
 mod script;
 mod signals;
+mod watchdog;
 
 const GROUPS: &[(&str, &[&str])] = &[
     ("Keys", &["get", "put", "del", "delete", "scan"]),
@@ -115,7 +118,7 @@ enum NewCommand {
         #[arg(long)]
         progress_notify: bool,
     },
-    /// Drop old changes from the history of watches, so that later backups lack deleted values.
+    /// Drop old changes from the history of watches, including their deleted values.
     #[command(alias = "compaction")]
     Compact {
         /// The oldest revision from which a watch can still start. Default: drop all changes so far.
@@ -188,6 +191,8 @@ struct Invocation {
     group: Option<String>,
     json: bool,
     timeout: Duration,
+    /// The core file limit with which kvctl was started. The command of `lock` gets it back.
+    core_limit: Rlimit,
     action: Action,
 }
 
@@ -234,6 +239,11 @@ pub fn command() -> clap::Command {
 /// Runs `kvctl` with the arguments of this process.
 pub fn main() -> ExitCode {
     let line: Vec<OsString> = std::env::args_os().collect();
+    if let [name, socket, program, arguments @ ..] = &line[..]
+        && name.as_encoded_bytes() == watchdog::NAME.to_bytes()
+    {
+        return watchdog::main(socket, program, arguments);
+    }
     let options: Vec<_> = line.iter().take_while(|word| *word != "--").collect();
     let is_format =
         |word: &OsString| ["-wjson", "-w=json", "--write-out=json"].iter().any(|it| word == it);
@@ -244,7 +254,10 @@ pub fn main() -> ExitCode {
             || options.iter().copied().any(is_format)
             || options.windows(2).any(is_pair),
     );
-    stdio::run(Invocation::read(&line), 2, |invocation| run::run(&invocation))
+    stdio::run(Invocation::read(&line), 2, |invocation| {
+        hovercraft_config::disable_core_dumps();
+        run::run(&invocation)
+    })
 }
 
 impl Invocation {
@@ -268,6 +281,7 @@ impl Invocation {
             group: matches.get_one("group").cloned(),
             json,
             timeout: matches.get_one("timeout").copied().unwrap_or_default(),
+            core_limit: getrlimit(Resource::Core),
             action,
         })
     }

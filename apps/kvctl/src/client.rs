@@ -1,5 +1,5 @@
-//! A client library for the store: transactions, leases with keep-alive, locks and watches. [`AsyncConnection`] offers
-//! them as futures.
+//! A client library for the store: transactions, range reads, leases with keep-alive, locks and watches.
+//! [`AsyncConnection`] offers them as futures.
 //!
 //! ```no_run
 //! # use std::time::Duration;
@@ -33,12 +33,14 @@ mod asynchronous;
 mod compat;
 mod lease;
 mod lock;
+mod range;
 mod renewer;
 mod watch;
 
 pub use asynchronous::{AsyncConnection, AsyncLease, AsyncWatch, Reply};
 pub use lease::Lease;
 pub use lock::Lock;
+pub use range::{Entry, Range, RangeQuery};
 use renewer::Renewer;
 pub use watch::Watch;
 
@@ -82,6 +84,11 @@ pub enum Error {
         /// The last revision that the watch has delivered completely.
         revision: u64,
     },
+    /// In each attempt of a range read, the store has dropped changes that were needed to show one revision.
+    #[error(
+        "the keys could not be read at one revision, because the store dropped its history during each attempt. Read fewer keys, or read them while fewer writes arrive"
+    )]
+    ReadCompacted,
     /// A watch would start at a revision that this cluster has not reached.
     #[error(
         "revision {revision} is in the future, so it may be from before a restore or an empty restart. Read the keys again, and watch from the revision after that read"
@@ -99,7 +106,7 @@ pub enum Error {
         /// Its ID.
         lease: u64,
     },
-    /// The thread that renews a lease did not start.
+    /// A thread for a lease or an asynchronous read did not start.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }

@@ -17,7 +17,7 @@
 //! | 1 | negative result: no such key, value mismatch, refused or failed |
 //! | 2 | invalid command line or configuration |
 //! | 3 | no reply: a write may have been applied, or may still be applied |
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 pub mod answer;
 pub mod arguments;

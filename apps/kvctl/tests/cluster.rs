@@ -20,10 +20,14 @@ use rustix::process::{Pid, kill_process};
 mod forms;
 #[path = "cluster/histories.rs"]
 mod histories;
+#[path = "cluster/ranges.rs"]
+mod ranges;
 #[path = "cluster/reads.rs"]
 mod reads;
 #[path = "cluster/waiters.rs"]
 mod waiters;
+#[path = "cluster/watchdog.rs"]
+mod watchdog;
 
 const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl");
 
@@ -248,8 +252,9 @@ fn a_locked_command_survives_a_hangup_under_nohup_and_leaves_no_zombies() {
 fn ctrl_c_reaches_a_locked_command_once() {
     testing::needs!("script");
     let site = nodes(1).start();
-    let job =
-        "trap 'echo interrupted' INT; trap 'exit 7' TERM; echo $PPID; while :; do sleep 0.1; done";
+    // It prints the parent of the watchdog.
+    let job = "trap 'echo interrupted' INT; trap 'exit 7' TERM; cut -d' ' -f4 /proc/$PPID/stat
+        while :; do sleep 0.1; done";
     fs::write(site.path("job"), job).unwrap();
     // The shell stays, because `script` would stop along with its child.
     let line = r#"trap : INT; "$KVCTL" --timeout 20 lock lock --ttl 1h -- sh job; exit $?"#;

@@ -129,6 +129,17 @@ fn a_scan_of_many_pages_is_one_list() {
 }
 
 #[test]
+fn version_0_refuses_a_scan_that_needs_several_replies() {
+    let store = Store::new(Mode::Raft);
+    for key in 0..9 {
+        assert!(fed(&store, &format!("put {key}"), &[b'v'; 200_000]).status.success());
+    }
+    let all = store.says("scan");
+    assert!(all.status == 1 && all.error.contains("hovercraft-ctl upgrade"), "{}", all.error);
+    assert_eq!(store.says("scan --limit 2").output.lines().count(), 2);
+}
+
+#[test]
 fn json_says_all_on_one_line() {
     let store = Store::new(Mode::Raft);
     assert!(store.says("put k v --json").output.contains(r#""ok":true"#));

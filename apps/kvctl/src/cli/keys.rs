@@ -8,11 +8,10 @@ use serde_json::{Value, json};
 use stdio::eprintln;
 
 use super::output::{add_entry, done, print};
-use super::requests::{self, PAGE};
 use super::script::{Script, Statement};
-use super::{Consistency, GetOptions};
+use super::{Consistency, GetOptions, requests};
 use crate::answer::{Outcome, Status, text, with_bytes};
-use crate::client::{Connection, Error, Watch};
+use crate::client::{Connection, Error, Range, RangeQuery, Watch};
 
 /// Runs one operation. Returns its result and the store's revision.
 fn single<'a>(
@@ -55,37 +54,22 @@ pub(super) fn get(
     Ok(outcome)
 }
 
-/// Reads as many pages as needed. It reports the first page's revision, so that a watch from there misses nothing.
 pub(super) fn get_prefix(
     connection: &mut Connection,
     prefix: &[u8],
     options: &GetOptions,
 ) -> Result<Outcome, Error> {
-    let (mut lines, mut pairs, mut first_revision) = (Vec::new(), Vec::new(), None);
-    let (mut from, mut left) = (Vec::new(), options.limit.filter(|&it| it > 0).unwrap_or(u32::MAX));
-    loop {
-        let keys_only = options.keys_only;
-        let op = Op::GetPrefix { prefix, from: &from, limit: left.min(PAGE), keys_only };
-        let (OpResult::Range { entries, more }, revision) =
-            single(connection, op, options.consistency)?
-        else {
-            return Err(Error::OtherService);
-        };
-        let revision = *first_revision.get_or_insert(revision);
-        for entry in entries {
-            pairs.push(add_entry(entry, keys_only, &mut lines));
-            left = left.saturating_sub(1);
-        }
-        match entries.iter().last().and_then(|last| kv::next_key(last.key)) {
-            Some(next) if more && left > 0 => from = next,
-            _ => {
-                return Ok(done(
-                    &lines,
-                    json!({"pairs": pairs, "more": more, "revision": revision}),
-                ));
-            }
-        }
-    }
+    let Range { entries, more, revision } = connection.get_range(&RangeQuery {
+        prefix: prefix.to_vec(),
+        from: Vec::new(),
+        limit: options.limit.filter(|&limit| limit > 0),
+        keys_only: options.keys_only,
+        is_stale: options.consistency == Consistency::Stale,
+    })?;
+    let mut lines = Vec::new();
+    let pairs: Vec<_> =
+        entries.into_iter().map(|entry| add_entry(entry, options.keys_only, &mut lines)).collect();
+    Ok(done(&lines, json!({"pairs": pairs, "more": more, "revision": revision})))
 }
 
 pub(super) fn put(

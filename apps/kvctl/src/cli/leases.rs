@@ -11,7 +11,7 @@ use stdio::eprintln;
 use super::LeaseCommand;
 use super::output::{done, print};
 use crate::answer::{Outcome, text, with_bytes};
-use crate::client::{Connection, Error, as_lease};
+use crate::client::{Connection, Error, RangeQuery, as_lease};
 
 pub(super) fn run(
     connection: &mut Connection,
@@ -50,23 +50,24 @@ fn time_to_live(
     lease: u64,
     with_keys: bool,
 ) -> Result<Outcome, Error> {
-    let (mut from, mut keys) = (with_keys.then(Vec::new), Vec::new());
-    loop {
-        let status = connection.lease(Command::LeaseTtl { lease, keys_from: from.as_deref() })?;
-        keys.extend(status.keys.iter().map(<[u8]>::to_vec));
-        from = keys.last().filter(|_| status.more).and_then(|last| kv::next_key(last));
-        if from.is_some() {
-            continue;
-        }
-        let (mut line, mut json) = describe(&status, "granted");
-        line += &format!(", remaining({})", seconds(status.remaining_ms));
-        if with_keys {
-            let names: Vec<_> = keys.iter().map(|key| text(key)).collect();
-            line += &format!(", attached keys([{}])", names.join(" "));
-            json["keys"] = keys.iter().map(|key| with_bytes(json!({}), "key", key)).collect();
-        }
-        return Ok(done(&[line], json));
+    let keys_from = with_keys.then_some(&[][..]);
+    let mut status = connection.lease(Command::LeaseTtl { lease, keys_from })?;
+    let mut keys: Vec<_> = status.keys.iter().map(<[u8]>::to_vec).collect();
+    if status.more {
+        // Further replies of this kind would show other revisions.
+        let all = connection.get_range(&RangeQuery { keys_only: true, ..RangeQuery::default() })?;
+        let attached = all.entries.into_iter().filter(|entry| entry.lease == lease);
+        keys = attached.map(|entry| entry.key).collect();
+        status = connection.lease(Command::LeaseTtl { lease, keys_from: None })?;
     }
+    let (mut line, mut json) = describe(&status, "granted");
+    line += &format!(", remaining({})", seconds(status.remaining_ms));
+    if with_keys {
+        let names: Vec<_> = keys.iter().map(|key| text(key)).collect();
+        line += &format!(", attached keys([{}])", names.join(" "));
+        json["keys"] = keys.iter().map(|key| with_bytes(json!({}), "key", key)).collect();
+    }
+    Ok(done(&[line], json))
 }
 
 /// Renews the lease after each third of its time to live, or more often. It keeps trying during an outage.

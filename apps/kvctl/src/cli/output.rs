@@ -1,12 +1,12 @@
 //! Converts the results and errors of commands to text, JSON and an exit status.
 
 use hovercraft_client::{CallError, ConnectError, ListenError};
-use kv::{CommandFailure, KeyValue};
+use kv::CommandFailure;
 use serde_json::{Value, json};
 use stdio::{eprintln, println};
 
 use crate::answer::{Outcome, Status, text, with_bytes};
-use crate::client::Error;
+use crate::client::{Entry, Error};
 
 /// Prints an outcome.
 pub(super) fn print(outcome: &Outcome, is_json: bool) {
@@ -27,8 +27,12 @@ pub(super) fn done(lines: &[String], mut json: Value) -> Outcome {
 }
 
 /// Adds a key to both forms of output.
-pub(super) fn add_entry(entry: KeyValue<'_>, keys_only: bool, lines: &mut Vec<String>) -> Value {
-    let KeyValue { key, value, create_revision, mod_revision, lease, .. } = entry;
+pub(super) fn add_entry(
+    entry: impl Into<Entry>,
+    keys_only: bool,
+    lines: &mut Vec<String>,
+) -> Value {
+    let Entry { key, value, create_revision, mod_revision, lease } = &entry.into();
     let json =
         json!({"create_revision": create_revision, "mod_revision": mod_revision, "lease": lease});
     let json = with_bytes(json, "key", key);
@@ -67,7 +71,7 @@ pub(super) fn failure(error: &Error) -> Outcome {
         }
         Error::Call { .. } => "refused",
         Error::NeedsUpgrade => "needs_upgrade",
-        Error::Compacted { .. } => "compacted",
+        Error::Compacted { .. } | Error::ReadCompacted => "compacted",
         Error::FutureRevision { .. } | Error::Failed(CommandFailure::FutureRevision) => {
             "future_revision"
         }

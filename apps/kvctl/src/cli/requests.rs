@@ -6,15 +6,18 @@ use kv::{Request, Response};
 use super::Consistency;
 use crate::answer::{Outcome, Status, collected};
 use crate::arguments::Command;
-use crate::client::Error;
+use crate::client::{Connection, Error, RangeQuery};
 
-/// Keys per request. This bounds the size of a reply.
-pub(super) const PAGE: u32 = 1_000;
-
-pub(super) fn run(client: &mut Client, command: &Command, value: &[u8]) -> Result<Outcome, Error> {
+pub(super) fn run(
+    connection: &mut Connection,
+    command: &Command,
+    value: &[u8],
+) -> Result<Outcome, Error> {
     match command {
-        Command::Scan { from, limit } => scan(client, from.as_bytes(), *limit),
-        _ => ask(client, &command.request_with(value), Consistency::Linearizable, false),
+        Command::Scan { from, limit } => scan(connection, from.as_bytes(), *limit),
+        _ => {
+            ask(connection.client(), &command.request_with(value), Consistency::Linearizable, false)
+        }
     }
 }
 
@@ -43,30 +46,28 @@ pub(super) fn ask(
     })
 }
 
-/// Scans with as many requests as needed. Each request reads the store at its own log index.
-fn scan(client: &mut Client, from: &[u8], limit: Option<u32>) -> Result<Outcome, Error> {
-    let (mut from, mut left) = (from.to_vec(), limit.unwrap_or(u32::MAX));
-    let (mut pairs, mut body) = (Vec::new(), Vec::new());
-    loop {
-        if let Err(error) = (Request::Scan { from: &from, limit: left.min(PAGE) }).encode(&mut body)
-        {
-            return Ok(Outcome::failed(Status::Usage, &error.to_string()));
-        }
-        let answer =
-            client.call(Kind::Read, &body).map_err(|error| Error::Call { error, is_read: true })?;
-        let Response::Pairs(page) = Response::parse(&answer.body)? else {
-            return Ok(Outcome::of_reply(&answer.body, answer.index)?);
-        };
-        pairs.extend(collected(page));
-        left -= page.len().min(left);
-        match pairs.last() {
-            Some((last, _)) if page.more() && left > 0 && !page.is_empty() => {
-                let Some(next) = kv::next_key(last) else {
-                    return Ok(Outcome::pairs(&pairs, false));
-                };
-                from = next;
-            }
-            _ => return Ok(Outcome::pairs(&pairs, page.more())),
-        }
+fn scan(connection: &mut Connection, from: &[u8], limit: Option<u32>) -> Result<Outcome, Error> {
+    let query = RangeQuery { from: from.to_vec(), limit, ..RangeQuery::default() };
+    let range = match connection.get_range(&query) {
+        Err(Error::NeedsUpgrade) => return scan_once(connection.client(), from, limit),
+        range => range?,
+    };
+    let pairs: Vec<_> = range.entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
+    Ok(Outcome::pairs(&pairs, range.more))
+}
+
+/// Version 0 has no revisions, so only a single reply is known to show one state.
+fn scan_once(client: &mut Client, from: &[u8], limit: Option<u32>) -> Result<Outcome, Error> {
+    let limit = limit.unwrap_or(u32::MAX);
+    let mut body = Vec::new();
+    if let Err(error) = (Request::Scan { from, limit }).encode(&mut body) {
+        return Ok(Outcome::failed(Status::Usage, &error.to_string()));
+    }
+    let answer =
+        client.call(Kind::Read, &body).map_err(|error| Error::Call { error, is_read: true })?;
+    match Response::parse(&answer.body)? {
+        Response::Pairs(page) if page.more() && page.len() < limit => Err(Error::NeedsUpgrade),
+        Response::Pairs(page) => Ok(Outcome::pairs(&collected(page), page.more())),
+        _ => Ok(Outcome::of_reply(&answer.body, answer.index)?),
     }
 }

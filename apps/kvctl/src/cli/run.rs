@@ -81,7 +81,7 @@ fn execute(
         Action::Basic { command: Command::Put { key, .. }, lease: Some(lease), .. } => {
             keys::put(connection, key.as_bytes(), &input.value, *lease)
         }
-        Action::Basic { command, .. } => requests::run(connection.client(), command, &input.value),
+        Action::Basic { command, .. } => requests::run(connection, command, &input.value),
         Action::New(NewCommand::Del { key, prefix }) => {
             keys::delete(connection, key.as_bytes(), *prefix)
         }
@@ -95,7 +95,9 @@ fn execute(
         Action::New(NewCommand::Lock(options)) if options.holder => {
             lock::holder(connection, &options.name)
         }
-        Action::New(NewCommand::Lock(options)) => return lock::run(connection, options, json),
+        Action::New(NewCommand::Lock(options)) => {
+            return lock::run(connection, options, invocation.core_limit, json);
+        }
     };
     outcome.map(finish)
 }

@@ -13,7 +13,7 @@ use kv::{Command, CommandResponse, Txn, TxnResponse, WatchEvent};
 
 use super::lease::Validity;
 use super::watch::{Position, filter};
-use super::{Connection, Error, Lease, Lock, as_txn, parse, with_read_index};
+use super::{Connection, Error, Lease, Lock, Range, RangeQuery, as_txn, parse, with_read_index};
 
 /// How often the thread of an [`AsyncLease`] checks the lease and its owner.
 const POLL: Duration = Duration::from_millis(10);
@@ -103,6 +103,25 @@ impl AsyncConnection {
     /// As for [`Connection::call`].
     pub async fn txn(&self, txn: Txn<'_>) -> Result<Reply, Error> {
         self.call(Command::Txn(txn)).await
+    }
+
+    /// As [`Connection::get_range`]. The read has its own thread and session.
+    ///
+    /// # Errors
+    ///
+    /// As there, or as for [`Connection::open`].
+    pub async fn get_range(&self, query: RangeQuery) -> Result<Range, Error> {
+        let builder = ClientBuilder::clone(&self.builder).lazy();
+        let (sender, range) = oneshot::channel();
+        let body = move || match Connection::open(&builder) {
+            Ok(mut connection) => {
+                drop(sender.send(connection.get_range(&query)));
+                connection.close(builder.get_request_timeout());
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        };
+        thread::Builder::new().name("kv-range".to_owned()).spawn(body).map_err(Error::Thread)?;
+        range.await.unwrap_or(Err(Error::Thread(std::io::ErrorKind::BrokenPipe.into())))
     }
 
     /// As [`Watch::key`](super::Watch::key).

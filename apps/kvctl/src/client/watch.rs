@@ -50,6 +50,16 @@ impl Watch {
         Self::start(connection, filter(prefix, true)?, from_revision)
     }
 
+    /// Watches a prefix from after a revision that the connection has read. This needs no further request.
+    pub(super) fn after(
+        connection: &Connection,
+        prefix: &[u8],
+        revision: u64,
+    ) -> Result<Self, Error> {
+        let position = Position { revision, has_gap: false, event: None };
+        Self::listen(connection, filter(prefix, true)?, position)
+    }
+
     fn start(
         connection: &mut Connection,
         listen: Listen,
@@ -58,6 +68,10 @@ impl Watch {
         // This read also rejects version 0 and other services, on which the listener would wait forever.
         let current = connection.txn(Txn::new(&[], &[], &[]))?.revision;
         let position = Position::new(current, connection.index(), from_revision)?;
+        Self::listen(connection, listen, position)
+    }
+
+    fn listen(connection: &Connection, listen: Listen, position: Position) -> Result<Self, Error> {
         let builder = connection.builder_in(connection.cluster_id());
         let listener = builder.listen(listen.start(position.start()), &Sources::default())?;
         Ok(Self { listener, position })

@@ -89,6 +89,23 @@ fn a_prefix_of_many_pages_is_one_list_and_an_expired_session_is_replaced() {
 }
 
 #[test]
+fn the_keys_of_a_lease_may_exceed_one_reply() {
+    let store = upgraded(Mode::Raft);
+    let builder = hovercraft_testkit::processes::patient(&store.server.cluster(&[]));
+    let mut connection = Connection::open(&builder).unwrap();
+    let lease = connection.lease(kv::Command::LeaseGrant { ttl_ms: 86_400_000 }).unwrap().id;
+    let keys: Vec<_> = (0..1_600).map(|number| format!("{number:01000}")).collect();
+    for keys in keys.chunks(100) {
+        let puts: Vec<_> =
+            keys.iter().map(|key| Op::Put { key: key.as_bytes(), value: b"", lease }).collect();
+        connection.txn(Txn::new(&[], &puts, &[])).unwrap();
+    }
+    store.says("put other v");
+    let status = json_of(&store, &format!("lease timetolive {lease} --keys --json"));
+    assert!(status["keys"].as_array().unwrap().iter().map(|entry| &entry["key"]).eq(&keys));
+}
+
+#[test]
 fn errors_name_their_remedy() {
     let store = Store::new(Mode::Raft);
     for (arguments, status, remedy) in [
