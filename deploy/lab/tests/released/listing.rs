@@ -1,4 +1,4 @@
-//! A file of released facts. Each subject is a line, and its facts are the indented lines that follow.
+//! A file of recorded facts. Each subject is a line, and its facts are the indented lines that follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,8 +7,8 @@ use std::{env, fs, thread};
 
 use hovercraft_testkit::PATIENCE;
 
-/// If this variable is set, a listing whose facts all hold gets the new facts.
-const RECORD: &str = "HOVERCRAFT_RECORD_RELEASE";
+/// If this variable is set, a listing gets the new facts, and loses those that no longer hold.
+const RECORD: &str = "HOVERCRAFT_RECORD_LISTINGS";
 
 /// A released fact that ends with this word holds with any word in its place.
 pub(super) const ANY: &str = "any";
@@ -25,8 +25,7 @@ pub(super) struct Listing {
 
 impl Listing {
     pub(super) fn open(name: &str) -> Self {
-        let directory =
-            Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("api/released/programs");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/listings");
         Self::read(directory.join(name).with_extension("txt"), env::var_os(RECORD).is_some())
     }
 
@@ -93,24 +92,32 @@ impl Listing {
         lines
     }
 
-    /// Fails the test if a released fact was not observed.
-    pub(super) fn finish(mut self) {
+    /// Fails the test if a listed fact was not observed, or records the listing again.
+    pub(super) fn finish(self) {
+        if self.is_recording {
+            return self.record();
+        }
         let problems = self.problems();
         assert!(
             problems.is_empty(),
-            "The programs differ from {}:\n\n{}\n\nReleased interfaces must not change. See docs/guide/compatibility.md.",
+            "The programs differ from {}:\n\n{}\n\nIf the change is intended, repeat this test with {RECORD}=1. See \
+             docs/reference/compatibility.md.",
             self.file.display(),
             problems.join("\n")
         );
-        if self.is_recording {
-            let mut text = String::new();
-            for (subject, mut facts) in self.observed {
-                facts.extend(self.released.remove(&subject).unwrap_or_default());
-                text.extend([&subject, "\n"]);
-                text.extend(facts.iter().flat_map(|fact| ["  ", fact, "\n"]));
-            }
-            fs::write(self.file, text).unwrap();
+    }
+
+    fn record(&self) {
+        let mut text = String::new();
+        for (subject, observed) in &self.observed {
+            let missing = self.missing(subject, observed);
+            let listed = self.released.get(subject).into_iter().flatten();
+            let facts =
+                BTreeSet::from_iter(listed.filter(|fact| !missing.contains(fact)).chain(observed));
+            text.extend([subject, "\n"]);
+            text.extend(facts.iter().flat_map(|fact| ["  ", fact, "\n"]));
         }
+        fs::write(&self.file, text).unwrap();
     }
 }
 
@@ -128,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_fails_and_is_never_recorded() {
+    fn a_change_fails() {
         let directory = tempfile::tempdir().unwrap();
         for (subject, facts, message) in [
             (
@@ -139,7 +146,7 @@ mod tests {
             ("get", ["exit 1", "json .leases any"], "removed or changed: json .lease any"),
             ("read", ["exit 1", "json .lease any"], "get\n  the command or case is gone"),
         ] {
-            let listing = observing(directory.path(), true, subject, &facts);
+            let listing = observing(directory.path(), false, subject, &facts);
             let panic = std::panic::catch_unwind(|| listing.finish()).unwrap_err();
             assert!(panic.downcast::<String>().unwrap().contains(message), "{message}");
             assert_eq!(fs::read_to_string(directory.path().join("listing")).unwrap(), RELEASED);
@@ -147,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_addition_passes_and_only_a_release_records_it() {
+    fn an_addition_passes_and_is_recorded_only_on_request() {
         let directory = tempfile::tempdir().unwrap();
         for (is_recording, added) in [(false, ""), (true, "  json .lease integer\n")] {
             observing(directory.path(), is_recording, "get", &["exit 1", "json .lease integer"])
@@ -155,5 +162,13 @@ mod tests {
             let text = fs::read_to_string(directory.path().join("listing")).unwrap();
             assert_eq!(text, [RELEASED, added].concat());
         }
+    }
+
+    #[test]
+    fn recording_replaces_a_changed_fact() {
+        let directory = tempfile::tempdir().unwrap();
+        observing(directory.path(), true, "get", &["exit 2", "json .lease any"]).finish();
+        let text = fs::read_to_string(directory.path().join("listing")).unwrap();
+        assert_eq!(text, "get\n  exit 2\n  json .lease any\n");
     }
 }

@@ -1,7 +1,7 @@
-//! Compares the programs with the listings in `deploy/api/released/programs`.
+//! Compares the programs with the listings in the directory `listings`.
 //!
 //! The tests run the programs as a script would, and turn what they see into facts: options, exit codes, JSON keys and
-//! metrics. A released fact that no longer holds fails its test. `deploy/api.sh --release` records the new facts.
+//! metrics. A listed fact that no longer holds fails its test. `HOVERCRAFT_RECORD_LISTINGS=1` records them again.
 
 mod cases;
 mod clients;
