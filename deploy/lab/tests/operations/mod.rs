@@ -46,6 +46,11 @@ fn is_on_disk() -> bool {
     }
 }
 
+/// Replaces the test kit's cluster.ron, which an earlier release may not be able to read.
+fn replace_config(cluster: &TestCluster, text: &str) {
+    cluster.edit(&std::fs::read_to_string(cluster.path("cluster.ron")).unwrap(), text);
+}
+
 fn nodes() -> Builder {
     TestCluster::processes(program("hovercraft-node"))
 }

@@ -23,7 +23,9 @@ impl Site {
             "kv" => self.write_kv(n),
             "synthetic" => self.write_synthetic(),
             "redis" => self.write_redis(n),
-            "server" => {
+            "server" => self
+                .keep(&format!("line{n}"), self.append_line(&format!("value{n}")).pop().unwrap()),
+            "memcached" => {
                 let value = format!("value{n}");
                 assert_eq!(
                     self.memcached(&format!("add key{n} {n} 0 {}\r\n{value}", value.len())),
@@ -48,7 +50,15 @@ impl Site {
             "kv" => self.check_kv(batches),
             "synthetic" => assert_eq!(self.synthetic_state(), self.kept("state")),
             "redis" => self.check_redis(batches),
-            "server" => (1..=batches).for_each(|n| {
+            "server" => {
+                let mut lines = self.append_line("");
+                lines.retain(|line| line.starts_with("value"));
+                assert_eq!(
+                    lines,
+                    Vec::from_iter((1..=batches).map(|n| self.kept(&format!("line{n}"))))
+                );
+            }
+            "memcached" => (1..=batches).for_each(|n| {
                 let value = format!("value{n}");
                 assert_eq!(
                     self.memcached(&format!("get key{n}")),
@@ -77,7 +87,11 @@ impl Site {
             // Its replies reveal no state, so only the comparison of the members checks these writes.
             "synthetic" => self.load_synthetic(),
             "redis" => assert_eq!(number(self.redis("incr load")), n),
-            "server" => assert_eq!(
+            "server" => {
+                let lines = self.append_line("load");
+                assert_eq!(lines.iter().filter(|line| line.starts_with("load")).count() as u64, n);
+            }
+            "memcached" => assert_eq!(
                 self.memcached("add load 0 0 1 noreply\r\n0\r\nincr load 1"),
                 n.to_string()
             ),
@@ -93,10 +107,10 @@ impl Site {
     }
 
     pub(super) fn does_proxy_answer(&self) -> bool {
-        if self.service == "redis" {
-            self.redis("ping").is_success()
-        } else {
-            !self.memcached("version").is_empty()
+        match &*self.service {
+            "redis" => self.redis("ping").is_success(),
+            "server" => !self.exchange("\n").is_empty(),
+            _ => !self.memcached("version").is_empty(),
         }
     }
 
@@ -117,6 +131,11 @@ impl Site {
     }
 
     fn write_kv(&self, n: u64) {
+        if self.is_basic {
+            self.kv(&format!("put key/{n} value{n}"));
+            self.kv("incr counter");
+            return;
+        }
         let granted = self.kv("lease grant 86400").stdout;
         let lease = granted.split(' ').nth(1).unwrap();
         self.keep(&format!("lease{n}"), lease);
@@ -144,10 +163,15 @@ impl Site {
     /// Returns the changes that have led to this state, as a watch prints them.
     fn check_kv_state(&self, batches: u64) -> String {
         assert_eq!(number(self.kv("get counter")), batches);
+        for n in 1..=batches {
+            assert_eq!(self.kv(&format!("get key/{n}")).stdout, format!("value{n}\n"));
+        }
+        if self.is_basic {
+            return;
+        }
         let mut changes = String::new();
         for n in 1..=batches {
             let kept = |name| self.kept(&format!("{name}{n}"));
-            assert_eq!(self.kv(&format!("get key/{n}")).stdout, format!("value{n}\n"));
             assert_eq!(self.revisions(n), kept("revisions"));
             let lease =
                 self.kv(&format!("lease timetolive {} --keys -w json", kept("lease"))).json();
@@ -202,13 +226,17 @@ impl Site {
     }
 
     fn write_redis(&self, n: u64) {
+        // The cluster's date follows the proxy's clock, so a sample's keys must outlive the project.
         let commands = format!(
-            "incr counter; set string{n} value{n} ex 86400; rpush list {n}; hset hash {n} value{n}; zadd ranking {n} {n};
-             sadd set member{n}; xadd stream {n}-1 field value{n}; acl setuser user{n} on >password{n} ~string{n} +get"
+            "incr counter; set string{n} value{n} ex 3000000000; rpush list {n}; hset hash {n} value{n}; zadd ranking {n} {n};
+             sadd set member{n}; xadd stream {n}-1 field value{n}"
         );
         commands.split(';').for_each(|command| drop(self.redis(command).succeeds()));
         self.keep(&format!("expiry{n}"), words(self.redis(&format!("pexpiretime string{n}"))));
         self.keep(&format!("script{n}"), words(self.redis(&format!("script load return({n})"))));
+        if !self.is_basic {
+            self.redis(&format!("acl setuser user{n} on >password{n} ~string{n} +get")).succeeds();
+        }
     }
 
     fn check_redis(&self, batches: u64) {
@@ -226,19 +254,36 @@ impl Site {
             is(&format!("sismember set member{n}"), "1");
             is(&format!("xrange stream {n} {n}"), &format!("{n}-1 field value{n}"));
             is(&format!("evalsha {} 0", self.kept(&format!("script{n}"))), &n.to_string());
-            is(&format!("auth user{n} password{n}"), "OK");
+            if !self.is_basic {
+                is(&format!("auth user{n} password{n}"), "OK");
+            }
         }
+    }
+
+    /// Sends a request to the proxy, and returns all that arrives until the connection ends.
+    fn exchange(&self, request: &str) -> String {
+        let mut replies = String::new();
+        let _ = TcpStream::connect(self.proxy_address()).and_then(|mut socket| {
+            socket.set_read_timeout(Some(Duration::from_secs(30)))?;
+            socket.write_all(request.as_bytes())?;
+            socket.read_to_string(&mut replies)
+        });
+        replies
     }
 
     /// memcached's replies on one line, which is empty if there are none.
     fn memcached(&self, request: &str) -> String {
-        let mut replies = String::new();
-        let _ = TcpStream::connect(self.proxy_address()).and_then(|mut socket| {
-            socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-            socket.write_all(format!("{request}\r\nquit\r\n").as_bytes())?;
-            socket.read_to_string(&mut replies)
-        });
-        Vec::from_iter(replies.lines()).join(" ")
+        Vec::from_iter(self.exchange(&format!("{request}\r\nquit\r\n")).lines()).join(" ")
+    }
+
+    /// Sends a line to server.c. Returns all its lines, which must be the same in its memory and in its file.
+    fn append_line(&self, line: &str) -> Vec<String> {
+        let reply = self.exchange(&format!("{line}\n"));
+        let mut lines = Vec::from_iter(reply.lines().map(str::to_owned));
+        assert_eq!(lines.pop().as_deref(), Some("end"), "{reply}");
+        let in_file = lines.split_off(lines.len() / 2);
+        assert_eq!(lines, in_file);
+        lines
     }
 
     #[track_caller]

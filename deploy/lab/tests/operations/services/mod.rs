@@ -5,30 +5,36 @@ mod site;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-use hovercraft_testkit::processes::OBSERVER;
 
 use self::site::Site;
 use super::*;
+use crate::support::has_namespaces;
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/upgrade/samples");
 
-/// The first version of the service `server` that runs images.
-const IMAGES_FROM: u64 = 4;
+/// The services that have samples. `orders` is a typed service.
+const SAMPLED: [&str; 6] = ["kv", "synthetic", "book", "orders", "redis", "server"];
+
+/// Whether a release's cluster on disk begins only with `hovercraft-ctl bootstrap`. That holds from 0.5.0 on.
+fn has_bootstrap(release: &Path) -> bool {
+    run(Command::new(release.join("hovercraft-ctl")).args(["bootstrap", "--help"])).is_success()
+}
+
+fn version(release: &Path) -> String {
+    let printed = run(Command::new(release.join("hovercraft-ctl")).arg("--version")).stdout;
+    printed.split_whitespace().nth(1).unwrap().to_owned()
+}
 
 /// Nodes, clients and observers of both releases serve in one cluster.
 fn roll(site: &mut Site, earlier: &Path, new: &Path) {
-    site.start_cluster(earlier, "--config outdated.ron");
+    site.start_cluster(earlier);
     site.start_observer(new);
     site.await_observer();
     site.replace_empty(1, new);
     site.serve(2, new);
     site.stop_observer();
-    // Release 0.2.0 cannot read a converted directory.
-    site.shell("rm -r stored/observer");
-    // Its observer also names no address, so the record would report this one as missing.
-    site.cluster.ctl(&format!("observers remove {}", site.cluster.admin(OBSERVER)));
     site.start_observer(earlier);
     site.replace(2, new);
     site.serve(1, earlier);
@@ -49,7 +55,7 @@ fn roll(site: &mut Site, earlier: &Path, new: &Path) {
 
 /// A client of the earlier release keeps writing.
 fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
-    site.start_cluster(earlier, "--config outdated.ron");
+    site.start_cluster(earlier);
     site.use_clients(earlier);
     let done = AtomicU64::new(0);
     let load = || {
@@ -78,21 +84,15 @@ fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
 
 /// Moves a running server of the earlier release to an image, as docs/reference/upgrade-notes.md describes.
 fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
-    site.start_cluster(earlier, "--config outdated.ron");
+    site.start_cluster(earlier);
     (1..=3).for_each(|id| site.replace(id, new));
     site.use_clients(new);
     site.cluster.variant("operator.ron", &[("may: write", "may: operate")]);
     site.ctl("--config operator.ron clients apply").succeeds();
     site.ctl("server image --output server.image --program memcached").succeeds();
-    // Release 0.2.0 does not know which files its server has written.
-    let restart = "server restart --yes --image server.image --discard /";
-    let service: Value = serde_json::from_str(&site.cluster.get(1, "/service")).unwrap();
-    if service["version"].as_u64().unwrap() < IMAGES_FROM {
-        site.ctl(restart).exits(1).warns("hovercraft-ctl upgrade");
-    }
     site.ctl("upgrade").succeeds();
     site.check();
-    site.ctl(restart).succeeds();
+    site.ctl("server restart --image server.image").succeeds();
     site.replace_empty(1, new);
     site.compare();
     assert!(site.ctl("server status --json").succeeds().json()[0]["image"].is_string());
@@ -109,7 +109,7 @@ fn with_an_earlier_release() {
         let mut site = Site::new(service, 3);
         site.store(earlier);
         site.shell("cp -a stored original");
-        if service == "server" {
+        if service == "memcached" {
             move_to_image(&mut site, earlier, new);
             site.shell("rm -r stored; cp -a original stored");
         }
@@ -124,33 +124,94 @@ fn with_an_earlier_release() {
     }
 }
 
-/// The data of `redis` and `server` depends on the installed server, so they have no samples.
+/// Releases before the last one need not serve beside this one, but their data must open.
+#[test]
+#[ignore = "deploy/tests/upgrade-stored.sh runs it"]
+fn stored_by_an_earlier_release() {
+    let earlier = &earlier();
+    let new = &programs();
+    for service in argument("SERVICES").split(' ') {
+        let mut site = Site::new(service, 3);
+        site.store(earlier);
+        site.shell("cp -a stored original");
+        site.open_stored(new);
+        site.shell("rm -r stored; mv original stored");
+        site.diverge_logs(earlier);
+        site.start_cluster(new);
+        site.use_clients(new);
+        site.check();
+        site.load(2);
+        site.compare();
+        site.crash_all();
+        println!("{service}: passed");
+    }
+}
+
+/// Such as `v=7.0.15`. A cluster's data belongs to one version of Redis.
+fn redis_version() -> String {
+    let printed = run(Command::new("redis-server").arg("--version")).succeeds().stdout;
+    printed.split(' ').find(|word| word.starts_with("v=")).unwrap().to_owned()
+}
+
+/// Whether this machine can open the site's sample. If not, this reports a skip.
+fn can_open(site: &Site) -> bool {
+    match &*site.service {
+        "redis" | "server" if !cfg!(target_arch = "x86_64") => {
+            testing::skip(format_args!("the sample of {} needs x86-64", site.service));
+            false
+        }
+        "redis" if !testing::has("redis-server") => false,
+        "redis" if redis_version() != site.kept("redis-version") => {
+            testing::skip(format_args!(
+                "a sample needs redis-server {}",
+                site.kept("redis-version")
+            ));
+            false
+        }
+        "server" => has_namespaces(),
+        _ => true,
+    }
+}
+
 #[test]
 #[ignore = "deploy/tests/upgrade-samples.sh runs it"]
 fn samples_are_opened() {
-    let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|it| it.unwrap().path());
-    let samples = Vec::from_iter(list(SAMPLES.as_ref()).flat_map(|release| list(&release)));
-    assert!(samples.len() >= 3, "{samples:?}");
-    for sample in samples {
-        println!("{}", sample.display());
-        let mut site = Site::new(sample.file_prefix().unwrap().to_str().unwrap(), 1);
-        run(site.cluster.command("tar", "--no-same-owner -xmf").arg(sample)).succeeds();
-        site.open_stored(&programs());
+    let list =
+        |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let releases = Vec::from_iter(list(SAMPLES.as_ref()));
+    for service in SAMPLED {
+        let samples = releases.iter().flat_map(|release| list(release));
+        let samples =
+            Vec::from_iter(samples.filter(|sample| sample.file_prefix().unwrap() == service));
+        assert!(!samples.is_empty(), "{service} has no sample");
+        for sample in samples {
+            println!("{}", sample.display());
+            let mut site = Site::new(service, 1);
+            run(site.cluster.command("tar", "--no-same-owner -xmf").arg(sample)).succeeds();
+            if can_open(&site) {
+                site.open_stored(&programs());
+            }
+        }
     }
 }
 
 #[test]
 #[ignore = "deploy/tests/upgrade-samples.sh runs it for a release"]
 fn samples_are_recorded() {
-    let version =
-        run(std::process::Command::new(program("hovercraft-ctl")).arg("--version")).stdout;
-    let directory = Path::new(SAMPLES).join(version.split_whitespace().nth(1).unwrap());
+    let directory = Path::new(SAMPLES).join(version(&programs()));
     fs::create_dir(&directory).expect("the samples of a release are written only once");
-    for service in ["kv", "synthetic", "book"] {
+    for service in SAMPLED {
         let mut site = Site::new(service, 1);
         site.store(&programs());
-        site.shell("tar --sort=name --owner=0 --group=0 --numeric-owner -cf sample stored; gzip -9n sample");
-        fs::copy(site.cluster.path("sample.gz"), directory.join(format!("{service}.tar.gz")))
+        if service == "redis" {
+            site.keep("redis-version", redis_version());
+            // These directories hold the nodes' copies of redis-server.
+            site.shell("rm -r stored/*/redis");
+        }
+        site.shell(
+            "tar --sort=name --owner=0 --group=0 --numeric-owner -cf sample stored; xz sample",
+        );
+        fs::copy(site.cluster.path("sample.xz"), directory.join(format!("{service}.tar.xz")))
             .unwrap();
     }
 }

@@ -1,21 +1,34 @@
 //! A durable cluster and an observer, whose programs can be of different releases. A release is a directory of programs.
 //!
 //! All data is in `stored`. outdated.ron lists a revoked key, so a node that starts with it knows the key `app` only from
-//! its data.
+//! its data. The files new-*.ron add the settings that nodes need from 0.5.0 on.
+//!
+//! The service `server` runs server.c on an image, and `memcached` is a server on the hosts' files.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
-use hovercraft_testkit::processes::OBSERVER;
+use hovercraft_testkit::processes::{OBSERVER, Program};
 use serde_json::{Value, json};
 
 use super::*;
+
+/// A stall of the machine is shorter than these timeouts.
+const STEADY: &str =
+    r#"timing: (heartbeat: "20ms", election_min: "1500ms", election_max: "2000ms")"#;
+
+/// Runs `$PROGRAM` with an empty /proc/cpuinfo. A server's data opens only on a CPU like the one that wrote it, so its
+/// sample would otherwise depend on the machine. server.c uses no optional instruction, and runs on any x86-64 CPU.
+const HIDE_CPU: &str = r#"#!/bin/sh
+exec unshare --mount sh -c 'mount --bind /dev/null /proc/cpuinfo && exec "$PROGRAM" "$@"' sh "$@"
+"#;
 
 pub(super) struct Site {
     proxy: Option<Process>,
     observer: Option<Process>,
     pub(super) cluster: TestCluster,
     pub(super) service: String,
+    /// Whether 0.1.0 has written the data. It has no observers, no leases or watches, and no Redis users.
+    pub(super) is_basic: bool,
     /// The release of the tools and the proxy.
     clients: PathBuf,
 }
@@ -28,31 +41,46 @@ pub(super) fn crash(mut process: Process) {
 
 impl Site {
     pub(super) fn new(service: &str, count: u8) -> Self {
-        let fields = match service {
-            "book" => r#"settings: "lot = 10""#,
-            "server" => {
-                r#"server: (command: ["sh", "-c", "echo kept >saved; echo >>starts; exec memcached -u root -t 1"], ports: [11211], needs_image: false, work_dir: "{directory}")"#
-            }
-            _ => "",
+        let (name, fields) = match service {
+            "book" | "orders" => (service, r#"settings: "lot = 10","#),
+            "server" => (
+                "server",
+                r#"server: (command: ["/server"], ports: [7000], needs_image: true, work_dir: "{directory}"),"#,
+            ),
+            "memcached" => (
+                "server",
+                r#"server: (command: ["sh", "-c", "echo kept >saved; echo >>starts; exec memcached -u root -t 1"], ports: [11211], work_dir: "{directory}"),"#,
+            ),
+            _ => (service, ""),
         };
-        let builder = nodes().nodes(count).service(service).config(fields);
-        let builder =
-            builder.config(r#"durability: disk, data_dir: "stored/{id}", snapshot_after: "1MiB""#);
-        let builder = builder.config("fan_out: unicast, resources: (log_entries: 32768)");
-        let cluster =
-            if count == 1 { builder.config("timing: ()") } else { builder.steady() }.create();
-        cluster.edit(
-            "groups:",
-            r#"clients: (keys: [(name: "app", may: write, file: "app.key")]), groups:"#,
+        let cluster = nodes().nodes(count).create();
+        let fields = fields.replace("{directory}", &cluster.path("").to_string_lossy());
+        let members = cluster.entries(&Vec::from_iter(1..=count));
+        let timing = if count == 1 { "" } else { STEADY };
+        replace_config(
+            &cluster,
+            &format!(
+                r#"(key_file: "cluster.key", clients: (keys: [(name: "app", may: write, file: "app.key")]),
+                    groups: [(members: [{members}], service: {name}, {fields} durability: disk, data_dir: "stored/{{id}}",
+                    snapshot_after: "1MiB", fan_out: unicast, resources: (log_entries: 32768), idle: sleep, {timing})])"#
+            ),
         );
-        cluster.variant("outdated.ron", &[("\"app", "\"revoked")]);
+        let outdated = ("\"app", "\"revoked");
+        let additions =
+            [("groups:", "encryption: off, groups:"), ("idle:", "allow_tmpfs: true, idle:")];
+        cluster.variant("outdated.ron", &[outdated]);
+        cluster.variant("new-cluster.ron", &additions);
+        cluster.variant("new-outdated.ron", &[&additions[..], &[outdated]].concat());
+        fs::write(cluster.path("hide-cpu"), HIDE_CPU).unwrap();
         let site = Self {
             proxy: None,
             observer: None,
             cluster,
             service: service.to_owned(),
+            is_basic: false,
             clients: programs(),
         };
+        site.shell("chmod +x hide-cpu");
         // The keys are fixed, because the samples contain them.
         site.shell("mkdir stored; umask 077; for key in cluster app revoked; do echo $key | sha256sum | cut -c-64 >$key.key; done");
         site
@@ -77,7 +105,12 @@ impl Site {
 
     /// A program of the clients' release.
     pub(super) fn tool(&self, name: &str, line: &str) -> Command {
-        self.cluster.command(self.clients.join(name), line)
+        if self.service != "server" {
+            return self.cluster.command(self.clients.join(name), line);
+        }
+        let mut command = self.cluster.command(self.cluster.path("hide-cpu"), line);
+        command.env("PROGRAM", self.clients.join(name));
+        command
     }
 
     pub(super) fn ctl(&self, line: &str) -> Output {
@@ -92,19 +125,35 @@ impl Site {
         self.cluster.group().members.iter().map(|it| it.id.number()).collect()
     }
 
-    fn install(&self, id: u8, release: &Path) {
-        let name = if self.service == "book" { "order-book" } else { "hovercraft-node" };
-        self.cluster.set_program(id, release.join(name));
+    /// Chooses a node's release. Returns the option that names the form of `file` for that release.
+    fn install(&self, id: u8, release: &Path, file: &str) -> String {
+        let node = release.join("hovercraft-node");
+        let program = match &*self.service {
+            "book" | "orders" => release.join("order-book").into(),
+            "server" => {
+                Program::from(self.cluster.path("hide-cpu")).env("PROGRAM", node.to_str().unwrap())
+            }
+            _ => node.into(),
+        };
+        self.cluster.set_program(id, program);
+        format!("--config {}{file}", if has_bootstrap(release) { "new-" } else { "" })
     }
 
     fn wait_for_health(&self) {
         wait_until("a healthy cluster", || self.ctl("health").is_success());
     }
 
-    pub(super) fn start_cluster(&mut self, release: &Path, arguments: &str) {
-        self.ids().into_iter().for_each(|id| self.install(id, release));
-        self.cluster.start_all_with(arguments);
+    fn start_members(&mut self, release: &Path, file: &str, arguments: &str) {
+        for id in self.ids() {
+            let config = self.install(id, release, file);
+            self.cluster.start_with(id, &format!("{config} {arguments}"));
+        }
         self.clients = release.to_owned();
+    }
+
+    /// Starts the members on their stored data.
+    pub(super) fn start_cluster(&mut self, release: &Path) {
+        self.start_members(release, "outdated.ron", "");
         self.wait_for_health();
     }
 
@@ -121,16 +170,14 @@ impl Site {
     fn replace_after(&self, id: u8, release: &Path, script: &str) {
         self.cluster.stop(id);
         self.shell(script);
-        self.install(id, release);
-        self.cluster.start_with(id, "--config outdated.ron");
+        self.cluster.start_with(id, &self.install(id, release, "outdated.ron"));
         self.wait_for_health();
     }
 
     pub(super) fn start_observer(&mut self, release: &Path) {
-        self.install(OBSERVER, release);
-        self.observer = Some(
-            self.cluster.spawn_node(OBSERVER, "--config outdated.ron --data-dir stored/observer"),
-        );
+        let config = self.install(OBSERVER, release, "outdated.ron");
+        let arguments = format!("{config} --data-dir stored/observer");
+        self.observer = Some(self.cluster.spawn_node(OBSERVER, &arguments));
     }
 
     pub(super) fn stop_observer(&mut self) {
@@ -144,10 +191,12 @@ impl Site {
         self.cluster.wait_for_metric(OBSERVER, "observer_applied_index", |it| it >= index);
     }
 
-    /// Waits until the observer has all committed entries.
+    /// Waits until the observer, if one runs, has all committed entries.
     pub(super) fn await_observer(&self) {
         self.keep("index", &self.compare()["index"]);
-        self.await_kept_index();
+        if self.observer.is_some() {
+            self.await_kept_index();
+        }
     }
 
     /// Asserts that all members have the same state, and returns the comparison.
@@ -160,7 +209,7 @@ impl Site {
         self.proxy.take().into_iter().for_each(crash);
         let name = match &*self.service {
             "redis" => "hovercraft-redis",
-            "server" => "hovercraft-proxy",
+            "server" | "memcached" => "hovercraft-proxy",
             _ => return,
         };
         let mut proxy = self.tool(name, &format!("--listen {}", self.proxy_address()));
@@ -216,18 +265,40 @@ impl Site {
         });
     }
 
+    /// Starts server.c. That needs an operator's key, which `clients apply` revokes afterwards.
+    fn start_server(&self) {
+        fs::write(self.cluster.path("server.c"), include_str!("server.c")).unwrap();
+        self.shell(
+            "mkdir root; cc -O1 -static -nostdlib -fno-stack-protector -s -o root/server server.c",
+        );
+        self.cluster.variant("operator.ron", &[("may: write", "may: operate")]);
+        self.ctl("--config operator.ron clients apply").succeeds();
+        self.ctl("server image --output server.image --from root").succeeds();
+        self.ctl("--config operator.ron server start --image server.image").succeeds();
+    }
+
     /// Fills `stored` with data directories and a backup. Batch 1 is in the snapshots, and batch 2 in the logs.
     pub(super) fn store(&mut self, release: &Path) {
-        self.start_cluster(release, "--config outdated.ron");
+        self.is_basic = version(release) == "0.1.0";
+        self.start_members(release, "outdated.ron", "");
+        if has_bootstrap(release) {
+            self.ctl("bootstrap").succeeds();
+        }
+        self.wait_for_health();
+        if self.service == "server" {
+            self.start_server();
+        }
         self.ctl("clients apply").succeeds();
         self.keep("clients", self.client_keys());
         self.use_clients(release);
         self.keep("batches", 0);
         self.write();
-        self.start_observer(release);
+        if !self.is_basic {
+            self.start_observer(release);
+        }
         self.await_observer();
-        // A server's node writes a snapshot at each start. The next one needs a log as large as the server's image.
-        if self.service != "server" {
+        // A server's node writes a snapshot at each start. The next one needs a log as large as memcached's memory.
+        if self.service != "memcached" {
             self.fill_log();
         }
         self.write();
@@ -237,18 +308,58 @@ impl Site {
         self.crash_all();
     }
 
-    /// The server's start has written `saved`. The runtime that exports it is the one in the backup.
+    /// Leaves three different logs. One follower lacks write 1 of the load, and only the leader has its last entry.
+    pub(super) fn diverge_logs(&mut self, release: &Path) {
+        self.start_cluster(release);
+        self.use_clients(release);
+        self.cluster.kill(self.cluster.followers()[0]);
+        self.load(1);
+        if self.service == "synthetic" {
+            let comparison = self.ctl("compare --json").json();
+            self.keep("state", comparison["states"][0]["state_hash"].as_str().unwrap());
+        }
+        wait_until("an entry that only the leader has", || self.try_to_isolate_entry());
+        self.crash_all();
+    }
+
+    /// Pauses the last follower while a client opens a session. Kills it if the leader has appended that entry. On a busy
+    /// machine the leader can step down first.
+    fn try_to_isolate_entry(&self) -> bool {
+        let leader = self.cluster.leader();
+        let follower = self.cluster.followers()[0];
+        let status = |id| self.cluster.wait_for_report(id, |_| true);
+        let shared = status(follower).last;
+        self.cluster.pause(follower);
+        let client =
+            self.cluster.spawn("client", &mut self.tool("lancet", "--open 1 --sessions 1"));
+        sleep(Duration::from_secs(2));
+        drop(client);
+        let status = status(leader);
+        let is_isolated = status.last > shared.max(status.commit);
+        if is_isolated {
+            self.cluster.kill(follower);
+        } else {
+            self.cluster.resume(follower);
+        }
+        is_isolated
+    }
+
+    /// Exports a server's files. The runtime that does so is the one in the backup.
     fn export_stored(&self) {
+        let check = match &*self.service {
+            "server" => "cat stored/line? | cmp - exported/lines",
+            "memcached" => r#"test "$(cat exported/saved)" = kept"#,
+            _ => return,
+        };
         for options in ["", "--signal INT"] {
             self.ctl(&format!("server export exported --from stored/backup {options}")).succeeds();
-            self.shell(r#"test "$(cat exported/saved)" = kept; rm -r exported"#);
+            self.shell(&format!("{check}; rm -r exported"));
         }
     }
 
-    /// Checks everything that [`Self::store`] wrote.
-    pub(super) fn open_stored(&mut self, release: &Path) {
+    /// Saves the observer's state as observer.backup.
+    fn save_observer(&mut self, release: &Path) {
         // No member runs, so the observer's state can only come from its directory.
-        self.clients = release.to_owned();
         self.start_observer(release);
         self.await_kept_index();
         self.shell("rm -f observer.backup");
@@ -257,11 +368,19 @@ impl Site {
             self.cluster.admin(OBSERVER)
         ))
         .succeeds();
-        if self.service == "server" {
-            self.export_stored();
-        }
+    }
 
-        self.start_cluster(release, "--config outdated.ron");
+    /// Checks everything that [`Self::store`] wrote.
+    pub(super) fn open_stored(&mut self, release: &Path) {
+        self.clients = release.to_owned();
+        let mut backups = vec!["stored/backup"];
+        if !self.is_basic {
+            self.save_observer(release);
+            backups.push("observer.backup");
+        }
+        self.export_stored();
+
+        self.start_cluster(release);
         assert_eq!(self.client_keys(), self.kept("clients"));
         let status = |key, line| run(self.tool("hovercraft-ctl", line).env("HOVERCRAFT_KEY", key));
         status("app", "--timeout 20s status").succeeds();
@@ -271,12 +390,10 @@ impl Site {
         self.await_observer();
         self.crash_all();
 
-        for backup in ["stored/backup", "observer.backup"] {
+        for backup in backups {
             self.ids().into_iter().for_each(|id| self.shell(&format!("rm -r stored/{id}")));
-            self.start_cluster(
-                release,
-                &format!("--restore {backup} --restore-clients app --restore-users"),
-            );
+            self.start_members(release, "cluster.ron", &format!("--restore {backup}"));
+            self.wait_for_health();
             self.use_clients(release);
             self.check_restored();
             self.crash_all();
