@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Upgrades a `kv` cluster node by node and rotates its key, while clients of both releases write:
+# Upgrades a `kv` cluster node by node from each old form of cluster.ron, while clients of both releases write:
 # upgrade.sh EARLIER [NEW [memory|disk]]
 # EARLIER and NEW are directories of programs. NEW is the release build by default. With `disk` it needs root and FUSE.
 set -euo pipefail
 earlier=$(realpath -e "${1:?the directory of the earlier programs is missing}")
-EARLIER=$earlier DURABILITY=${3:-memory} exec "$(dirname "$0")/operations.sh" "${2:-target/release}" upgrade::under_load
+[[ ${3:-memory} =~ ^(memory|disk)$ ]] || { echo "the durability is $3: must be memory or disk" >&2; exit 2; }
+EARLIER=$earlier exec "$(dirname "$0")/operations.sh" "${2:-target/release}" "upgrade::${3:-memory}_"
