@@ -26,6 +26,7 @@ jobs:
           - only: chaos-*
           - only: nics-*,debian13
           - only: rdma-*,server-guest
+          - only: stored-*
           - only: upgrade-*,mixed-*
           - only: dist-*
           - only: package-*

@@ -4,7 +4,7 @@ use super::machines::PACKAGE;
 use super::*;
 use crate::support::{earlier_programs, programs};
 
-/// The long step `upgrade-600be66-manual` starts from the previous release. Other runs reinstall this one.
+/// The long step `upgrade-da2adde-manual` starts from the previous release. Other runs reinstall this one.
 #[test]
 fn a_cluster_is_upgraded_rolled_back_and_upgraded_again() {
     let earlier = earlier_programs();

@@ -37,7 +37,8 @@ pub(super) const STEPS: &[Step] = &[
     ci("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup compile").lane(Lane::Build),
     tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND - $(short_filter)\""),
     tested("gate", "deploy/tests/gate.sh").only_with(&[DPDK, PYTHON]),
-    tested("stored-data", "nextest debug --run-ignored only -E 'test(operations::services::samples_are_opened)'"),
+    tested("stored-data", "nextest debug --run-ignored only -E 'test(operations::services::samples_are_opened)'")
+        .programs("redis-server xz:xz-utils"),
     tested("p4-bmv2", r#"nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'; deploy/p4-record.sh print bmv2 >"$TARGET/gate/$0.txt""#)
         .only_with(&[BMV2, ROOT]),
     tested("p4-tofino", r#"nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'; deploy/p4-record.sh print tofino >"$TARGET/gate/$0.txt""#)
@@ -176,40 +177,35 @@ pub(super) const STEPS: &[Step] = &[
     guest("rdma-chaos-3", r#"deploy/tests/rdma.sh "$RELEASE" chaos-3"#),
     guest("rdma-chaos-5", r#"deploy/tests/rdma.sh "$RELEASE" chaos-5"#),
 
-    // Earlier releases.
-    long("build-799bbda", "build_earlier 799bbda").programs("git"),
-    rooted("upgrade-799bbda-memory", r#"deploy/tests/upgrade.sh "$(earlier 799bbda)" "$RELEASE" memory"#).after("build-release build-799bbda"),
-    rooted("mixed-799bbda", "mixed 799bbda").after("build-release build-799bbda"),
-    long("build-6af5a31", "build_earlier 6af5a31").programs("git"),
-    rooted("upgrade-6af5a31-memory", r#"deploy/tests/upgrade.sh "$(earlier 6af5a31)" "$RELEASE" memory"#).after("build-release build-6af5a31"),
-    rooted("upgrade-6af5a31-disk", r#"deploy/tests/upgrade.sh "$(earlier 6af5a31)" "$RELEASE" disk"#).after("build-release build-6af5a31"),
-    rooted("mixed-6af5a31", "mixed 6af5a31").after("build-release build-6af5a31"),
+    // The stored data of 0.1.0, 0.2.0 and 0.3.0.
+    long("build-6af5a31", "build_earlier 6af5a31 lancet-rs hovercraft-redis").programs("git"),
+    release("stored-6af5a31", r#"deploy/tests/upgrade-stored.sh "$(earlier 6af5a31)" "$RELEASE" kv synthetic redis"#)
+        .after("build-release build-6af5a31").programs("redis-server"),
     long("build-4cce008", "build_earlier 4cce008 lancet-rs order-book hovercraft-redis hovercraft-proxy").programs("git"),
-    rooted("upgrade-4cce008-memory", r#"deploy/tests/upgrade.sh "$(earlier 4cce008)" "$RELEASE" memory"#).after("build-release build-4cce008"),
-    rooted("upgrade-4cce008-disk", r#"deploy/tests/upgrade.sh "$(earlier 4cce008)" "$RELEASE" disk"#).after("build-release build-4cce008"),
-    release("upgrade-4cce008-services", r#"deploy/tests/upgrade-services.sh "$(earlier 4cce008)" "$RELEASE""#)
-        .after("build-release build-4cce008").only_with(&[X86]).programs("curl jq redis-server memcached"),
-    rooted("mixed-4cce008", "mixed 4cce008").after("build-release build-4cce008"),
-    rooted("mixed-4cce008-disk", "mixed 4cce008 --durability disk").after("build-release build-4cce008"),
-    long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
-    long("upgrade-600be66-listings", "HOVERCRAFT_PROGRAMS=$(earlier 600be66) nextest debug -E 'test(/^released::/) - test(/dpdk|of_the_lab|help_pages/)'")
-        .after("build build-600be66").programs("redis-server"),
-    release("upgrade-600be66-manual", "EARLIER=$(earlier 600be66) HOVERCRAFT_PROGRAMS=$RELEASE nextest debug -E 'test(manual::upgrading::) | test(an_upgrade_is_rehearsed)'")
-        .after("build build-release build-600be66"),
-    rooted("upgrade-600be66-memory", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" memory"#).after("build-release build-600be66"),
-    rooted("upgrade-600be66-disk", r#"deploy/tests/upgrade.sh "$(earlier 600be66)" "$RELEASE" disk"#).after("build-release build-600be66"),
-    release("upgrade-600be66-services", r#"deploy/tests/upgrade-services.sh "$(earlier 600be66)" "$RELEASE""#)
-        .after("build-release build-600be66").only_with(&[X86]).programs("curl jq redis-server memcached"),
-    rooted("mixed-600be66", "mixed 600be66").after("build-release build-600be66"),
-    rooted("mixed-600be66-disk", "mixed 600be66 --durability disk").after("build-release build-600be66"),
+    release("stored-4cce008", r#"deploy/tests/upgrade-stored.sh "$(earlier 4cce008)" "$RELEASE" kv synthetic redis memcached book"#)
+        .after("build-release build-4cce008").only_with(&[X86]).programs("redis-server memcached"),
+    long("build-600be66", "build_earlier 600be66 lancet-rs order-book hovercraft-redis hovercraft-proxy").programs("git"),
+    release("stored-600be66", r#"deploy/tests/upgrade-stored.sh "$(earlier 600be66)" "$RELEASE" kv synthetic redis memcached book"#)
+        .after("build-release build-600be66").only_with(&[X86]).programs("redis-server memcached"),
+
+    // Rolling upgrades from 0.4.0 and 0.4.1.
     long("build-88ade87", "build_earlier 88ade87 lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
     rooted("upgrade-88ade87-memory", r#"deploy/tests/upgrade.sh "$(earlier 88ade87)" "$RELEASE" memory"#).after("build-release build-88ade87"),
     rooted("upgrade-88ade87-disk", r#"deploy/tests/upgrade.sh "$(earlier 88ade87)" "$RELEASE" disk"#).after("build-release build-88ade87"),
     release("upgrade-88ade87-services", r#"deploy/tests/upgrade-services.sh "$(earlier 88ade87)" "$RELEASE""#)
-        .after("build-release build-88ade87").only_with(&[X86]).programs("curl jq redis-server memcached"),
+        .after("build-release build-88ade87").only_with(&[ROOT, X86]).programs("curl jq redis-server memcached"),
     rooted("mixed-88ade87", "mixed 88ade87").after("build-release build-88ade87"),
     rooted("mixed-88ade87-disk", "mixed 88ade87 --durability disk").after("build-release build-88ade87"),
-    release("upgrade-samples", r#"deploy/tests/upgrade-samples.sh "$RELEASE""#).after("build-release"),
+    long("build-da2adde", "build_earlier da2adde lancet-rs order-book hovercraft-redis hovercraft-proxy hovercraft-host").programs("git"),
+    rooted("upgrade-da2adde-memory", r#"deploy/tests/upgrade.sh "$(earlier da2adde)" "$RELEASE" memory"#).after("build-release build-da2adde"),
+    rooted("upgrade-da2adde-disk", r#"deploy/tests/upgrade.sh "$(earlier da2adde)" "$RELEASE" disk"#).after("build-release build-da2adde"),
+    release("upgrade-da2adde-services", r#"deploy/tests/upgrade-services.sh "$(earlier da2adde)" "$RELEASE""#)
+        .after("build-release build-da2adde").only_with(&[ROOT, X86]).programs("curl jq redis-server memcached"),
+    rooted("mixed-da2adde", "mixed da2adde").after("build-release build-da2adde"),
+    rooted("mixed-da2adde-disk", "mixed da2adde --durability disk").after("build-release build-da2adde"),
+    release("upgrade-da2adde-manual", "EARLIER=$(earlier da2adde) HOVERCRAFT_PROGRAMS=$RELEASE nextest debug -E 'test(manual::upgrading::) | test(an_upgrade_is_rehearsed)'")
+        .after("build build-release build-da2adde"),
+    release("upgrade-samples", r#"deploy/tests/upgrade-samples.sh "$RELEASE""#).programs("redis-server xz:xz-utils"),
 
     // Builds with link-time optimization.
     long("dist-build", r#"cargo build --locked --profile dist --features "$FEATURES" --bin hovercraft-bench"#),
