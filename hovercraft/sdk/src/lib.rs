@@ -47,7 +47,9 @@
 //!
 //! # Compatibility
 //!
-//! A program that uses this crate keeps compiling with every later release.
+//! What this documentation and the manual show keeps working. A release breaks it only where users gain, and its
+//! changelog then gives the upgrade step. Everything else, such as hidden items and the other crates, can change in any
+//! release. The stored data of every release opens, and a rolling upgrade from the last release works.
 #![forbid(unsafe_code)]
 
 pub mod client;
