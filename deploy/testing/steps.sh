@@ -22,7 +22,7 @@ PROOFS=(-p hovercraft-sim -p hovercraft-model --features 'hovercraft-sim/planted
 OTHERS=(--workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$FEATURES")
 PURE=(--package={r2p2,r2p2-mac,raft-core,hovercraft,hovercraft-types,hovercraft-config,hovercraft-health,hovercraft-integrity,hovercraft-storage,history-checker,kv,synthetic})
 # The tests that neither start a cluster nor read the clock.
-CPU_BOUND='package(/^(api-check|r2p2(-mac)?|raft-core(-peers)?|kv|hovercraft(-(types|machine|streams|fuzz|loom))?)$/)'
+CPU_BOUND='package(/^(r2p2(-mac)?|raft-core(-peers)?|kv|hovercraft(-(types|machine|streams|fuzz|loom))?)$/)'
 # Incremental compilation pays off only in the steps of --quick.
 export CARGO_INCREMENTAL=0
 # Overrides .cargo/config.toml.

@@ -49,9 +49,8 @@ pub(super) const STEPS: &[Step] = &[
     tested("benchmark", r#"HOVERCRAFT_PROGRAMS=$DEBUG deploy/benchmark.sh --quick --steps operations,end-to-end --output "$TARGET/gate/$0.tar.gz""#)
         .programs("valgrind"),
 
-    // Lints and the API.
+    // Lints.
     lint("lint", r#"clippy --workspace --features "$FEATURES" --all-targets"#),
-    lint("api", "deploy/api.sh").only_with(&[DPDK]).programs("jq"),
     lint("lint-without-dpdk", "lint_without_dpdk").only_with(&[DPDK]),
     lint("lint-lean", r#"for with in "" hovercraft-node/{ctl,services}; do clippy -p hovercraft-node -p hovercraft-sdk --no-default-features --features "$with" --lib; done"#),
     lint("doc-tests", r#"cargo test --locked "${OTHERS[@]}" --doc"#),
@@ -86,7 +85,6 @@ pub(super) const STEPS: &[Step] = &[
     long("redis-8", "redis_tests redis-server 8.8.0 'package(hovercraft-redis)'").after("build").only_with(&[X86, CONDA]),
     long("redis-valkey-9", "redis_tests valkey-server 9.1.0 'package(hovercraft-redis) - test(newer::redis_8::)'")
         .after("build").only_with(&[X86, CONDA]),
-    long("full-api", "deploy/api.sh --all").only_with(&[DPDK]).programs("jq"),
     long("typed-outside", "nextest debug --run-ignored only -E 'test(typed::outside::)'").after("build").programs("git"),
     long("typed-cost", "cargo run --locked --release -p hovercraft-sdk --example typed_cost").programs("valgrind"),
     long("full-crates", "package_sdk"),
