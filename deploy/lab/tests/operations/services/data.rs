@@ -71,7 +71,7 @@ impl Site {
 
     /// Checks every batch in a cluster from a backup. Since release 0.5.0, a backup has no watch history.
     pub(super) fn check_restored(&self) {
-        if self.service != "kv" {
+        if self.service != "kv" || self.is_basic {
             return self.check();
         }
         let batches = self.kept("batches").parse().unwrap();
@@ -157,7 +157,9 @@ impl Site {
 
     fn check_kv(&self, batches: u64) {
         let changes = self.check_kv_state(batches);
-        assert_eq!(self.watch_history(batches), changes, "the retained changes");
+        if !self.is_basic {
+            assert_eq!(self.watch_history(batches), changes, "the retained changes");
+        }
     }
 
     /// Returns the changes that have led to this state, as a watch prints them.
@@ -166,10 +168,10 @@ impl Site {
         for n in 1..=batches {
             assert_eq!(self.kv(&format!("get key/{n}")).stdout, format!("value{n}\n"));
         }
-        if self.is_basic {
-            return;
-        }
         let mut changes = String::new();
+        if self.is_basic {
+            return changes;
+        }
         for n in 1..=batches {
             let kept = |name| self.kept(&format!("{name}{n}"));
             assert_eq!(self.revisions(n), kept("revisions"));

@@ -92,7 +92,7 @@ fn move_to_image(site: &mut Site, earlier: &Path, new: &Path) {
     site.ctl("server image --output server.image --program memcached").succeeds();
     site.ctl("upgrade").succeeds();
     site.check();
-    site.ctl("server restart --image server.image").succeeds();
+    site.ctl("server restart --yes --image server.image").succeeds();
     site.replace_empty(1, new);
     site.compare();
     assert!(site.ctl("server status --json").succeeds().json()[0]["image"].is_string());

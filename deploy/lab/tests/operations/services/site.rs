@@ -66,8 +66,11 @@ impl Site {
             ),
         );
         let outdated = ("\"app", "\"revoked");
-        let additions =
-            [("groups:", "encryption: off, groups:"), ("idle:", "allow_tmpfs: true, idle:")];
+        let mut additions =
+            vec![("groups:", "encryption: off, groups:"), ("idle:", "allow_tmpfs: true, idle:")];
+        if service == "memcached" {
+            additions.push(("ports:", "needs_image: false, ports:"));
+        }
         cluster.variant("outdated.ron", &[outdated]);
         cluster.variant("new-cluster.ron", &additions);
         cluster.variant("new-outdated.ron", &[&additions[..], &[outdated]].concat());
@@ -392,7 +395,8 @@ impl Site {
 
         for backup in backups {
             self.ids().into_iter().for_each(|id| self.shell(&format!("rm -r stored/{id}")));
-            self.start_members(release, "cluster.ron", &format!("--restore {backup}"));
+            let restore = format!("--restore {backup} --restore-clients app --restore-users");
+            self.start_members(release, "cluster.ron", &restore);
             self.wait_for_health();
             self.use_clients(release);
             self.check_restored();
