@@ -250,6 +250,8 @@ impl Machine for Store {
     fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
         report(Metric::gauge("keys", "Keys in the store", self.keys.len() as f64));
         report(Metric::gauge("bytes", "Size of all keys and values", self.bytes as f64));
+        report(Metric::gauge("capacity_keys", "Limit on the keys", self.capacity.keys as f64));
+        report(Metric::gauge("capacity_bytes", "Limit on their size", self.capacity.bytes as f64));
         report(Metric::gauge("leases", "Leases", self.leases.len() as f64));
         report(Metric::gauge(
             "lock_waiters",
