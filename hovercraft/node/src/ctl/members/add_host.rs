@@ -23,8 +23,8 @@ use crate::report::Members;
 /// The default timeout, which includes the operator's work on the host and the transfer of the state.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
-const UPDATE_FILES: &str = "no other node needs a restart. Add the new member to their files before a restore, or \
-                            before all members of an old file can lose their state";
+const UPDATE_FILES: &str = "no other node needs a restart. Add the new member to their files. `health` reports a \
+                            file that lists no majority of the voters";
 
 /// Exit code and reason.
 type Failure = (u8, String);
