@@ -437,3 +437,30 @@ tests:
               summary: The certificate of one:9000 of hovercraft has expired, or expires within 14 days.
               description: Replace the files of `admin_tls`, and run `hovercraft-ctl reload`. An observer needs SIGHUP.
               docs: docs/operations/admin-tls.md
+
+  - name: One store runs out of keys, and another out of bytes
+    interval: 1m
+    input_series:
+      - series: 'hovercraft_service_keys{job="small", instance="one:9000"}'
+        values: '79x10 80x20'
+      - series: 'hovercraft_service_capacity_keys{job="small", instance="one:9000"}'
+        values: '100x31'
+      - series: 'hovercraft_service_bytes{job="large", instance="one:9000"}'
+        values: '79x10 100x20'
+      - series: 'hovercraft_service_capacity_bytes{job="large", instance="one:9000"}'
+        values: '100x31'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: HovercraftStoreFilling}
+      - eval_time: 20m
+        alertname: HovercraftStoreFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, job: small}
+            exp_annotations:
+              summary: The store of small uses 80% of its capacity.
+              description: A write that would exceed it fails. Delete keys, or move some to another cluster.
+              docs: docs/reference/health.md, check capacity
+          - exp_labels: {severity: warning, job: large}
+            exp_annotations:
+              summary: The store of large uses 100% of its capacity.
+              description: A write that would exceed it fails. Delete keys, or move some to another cluster.
+              docs: docs/reference/health.md, check capacity

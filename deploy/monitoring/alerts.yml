@@ -232,6 +232,18 @@ groups:
             requests in flight than `limits.session_window` allows.
           docs: docs/reference/health.md, check sessions
 
+      - alert: HovercraftStoreFilling
+        expr: |
+          max by (job) (hovercraft_service_keys / hovercraft_service_capacity_keys) >= 0.8
+          or max by (job) (hovercraft_service_bytes / hovercraft_service_capacity_bytes) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The store of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its capacity.
+          description: A write that would exceed it fails. Delete keys, or move some to another cluster.
+          docs: docs/reference/health.md, check capacity
+
       - alert: HovercraftPacketsLost
         # Packets are lost in the kernel's buffers or in the network. Network loss makes a member fetch requests from
         # other nodes. Three other causes of fetches are excluded: mode raft, an overloaded member that dropped the

@@ -12,6 +12,7 @@ use crate::check::Check;
 use crate::facts::{Denial, Failure};
 use crate::known_observers::KnownObserver;
 use crate::noticed::{Namesake, Problem};
+use crate::paths::Ends;
 use crate::probe::ProbeError;
 use crate::progress::ProgressReport;
 use crate::readiness::Fault;
@@ -110,6 +111,13 @@ pub enum Cause {
         wait: Duration,
         report: Box<Result<ProgressReport, ProbeError>>,
     },
+    PathsCut(Vec<Ends>),
+    /// The file of this member lists no majority of the voters.
+    OutdatedMemberList {
+        node: u8,
+        /// The voters that it lacks.
+        unlisted: Vec<u8>,
+    },
     StatesDiffer {
         seconds_ago: u64,
         states: Box<Comparison>,
@@ -132,6 +140,10 @@ pub enum Cause {
     ObserverGone(Box<KnownObserver>),
     /// It is missing, and no member accepts a key that it last reported.
     ObserverRefused(Box<KnownObserver>),
+    ObserverDiverged {
+        address: SocketAddr,
+        index: u64,
+    },
     ObserverSnapshotFails {
         address: SocketAddr,
         fault: String,
@@ -244,6 +256,9 @@ impl Cause {
             Self::NoMajority { .. } => Check::Quorum,
             Self::BlockingEntry { .. } => Check::Entry,
             Self::Stall { .. } => Check::Stall,
+            Self::PathsCut(_) => Check::Paths,
+            Self::OutdatedMemberList { .. } => Check::MemberList,
+            Self::ObserverDiverged { .. } => Check::ObserverDiverged,
             Self::StatesDiffer { .. } => Check::States,
             Self::SessionsFull { .. } => Check::Sessions,
             Self::Namesake(_) => Check::Number,

@@ -102,6 +102,12 @@ checks! {
             cause: "The data directory belongs to an incarnation that was replaced.",
             remedy: "See [A volume was not mounted](data-directories.md#a-volume-was-not-mounted).",
         }
+        OtherCluster = "other-cluster" {
+            cause: "The node follows or leads one cluster, but [another one lists it as a \
+                voter](membership.md#outdated-files).",
+            remedy: "Stop the node if the other cluster has your data. Give it that cluster's cluster.ron and an [empty \
+                directory](../operations/recovery.md#replace-one-nodes-directory). Otherwise stop the other cluster.",
+        }
         Born = "born" {
             cause: "The node has not [bootstrapped](membership.md#bootstrapping-a-cluster) or joined a cluster yet.",
             remedy: "If the nodes had data on disk, mount their volumes. For a new cluster, start all members in the \
@@ -238,6 +244,15 @@ checks! {
             remedy: "Follow the other findings first. Check the voters' disks and the network between them. If only the \
                 leader is at fault and there is another voter, run `transfer`.",
         }
+        Paths = "paths" {
+            cause: "Two followers [do not reach each other](#paths-between-followers), so an election may fail.",
+            remedy: "Let UDP pass in both directions between their data addresses. Keep the leader running until then.",
+        }
+        MemberList = "member-list" {
+            cause: "A member's cluster.ron lists no majority of the voters, so it could [bootstrap a second \
+                cluster](membership.md#outdated-files).",
+            remedy: "Write the current members into that file. The node needs no restart.",
+        }
         Observer = "observer" {
             cause: "An observer has reported to a member that it is [stale](observers.md#status).",
             remedy: "Read the reason in the finding, and the observer's log. Stop and remove an observer that is no \
@@ -247,6 +262,11 @@ checks! {
             cause: "A [known observer](observers.md#the-record-of-observers) has not reported for 30 s. It is stopped \
                 or cut off, or the members refuse its key.",
             remedy: "Start it, or give it the current cluster key. If it is no longer needed, run `observers remove`.",
+        }
+        ObserverDiverged = "observer-diverged" {
+            cause: "An observer's state [differs from the members'](state-comparison.md#observers).",
+            remedy: "Do not use its backups. Start it with the members' program and an empty data directory, and run \
+                `compare`.",
         }
         Entry = "entry" {
             cause: "No majority serves, and the service has been executing one entry for over a second.",
@@ -258,6 +278,11 @@ checks! {
                 starting, or keeps crashing.",
             remedy: "Wait if it is starting. Otherwise read its log in `server status`, correct the cause, and run \
                 `server restart`.",
+        }
+        Capacity = "capacity" {
+            cause: "The [key-value store](key-value-store.md) uses 80 % or more of its capacity in keys or in bytes. A \
+                write that would exceed it fails with `store full`.",
+            remedy: "Delete keys that are no longer needed, or move some to another cluster.",
         }
         Memory = "memory" {
             cause: "Redis data that cannot be evicted uses 80 % of [`maxmemory`](redis-memory.md) or more. Above 100 \

@@ -9,6 +9,7 @@ use hovercraft::wire::MemberAddress;
 
 use crate::check::Check;
 use crate::noticed::{DiskReport, Noticed};
+use crate::paths::Paths;
 use crate::probe::Measurement;
 use crate::readiness::Fault;
 use crate::report::NodeStatus;
@@ -23,6 +24,8 @@ pub struct Facts {
     pub members: Vec<MemberFacts>,
     /// `None` if no probe was sent. It is newer than the members' own reports.
     pub probe: Option<Measurement>,
+    /// Empty if no test has run.
+    pub paths: Paths,
     /// The text of `/metrics` of the member that has applied the most, if the service's checks need it.
     pub metrics: String,
 }
@@ -30,7 +33,7 @@ pub struct Facts {
 impl Facts {
     pub fn new(file: ClusterFile, views: Views<Failure>, members: Vec<MemberFacts>) -> Self {
         assert!(members.is_sorted_by_key(|member| member.id), "the members are ordered by ID");
-        Self { file, views, members, probe: None, metrics: String::new() }
+        Self { file, views, members, probe: None, paths: Paths::default(), metrics: String::new() }
     }
 
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &NodeStatus> + Clone {

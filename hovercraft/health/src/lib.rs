@@ -8,6 +8,7 @@
 //!                       │
 //!   tool:   responses ──┴─► Facts ─► diagnose ─► Finding { Cause, Remedy } ─► text, JSON
 //!                             ├────► Probe, whose result is one more fact
+//!                             ├────► PathTest, likewise
 //!                             └────► Drain
 //!
 //!   node:     a signal, and the replica's status ─► Shutdown
@@ -51,7 +52,11 @@ pub mod noticed;
 #[doc(hidden)]
 pub mod observer;
 #[doc(hidden)]
+pub mod observer_states;
+#[doc(hidden)]
 pub mod of_replica;
+#[doc(hidden)]
+pub mod paths;
 #[doc(hidden)]
 pub mod probe;
 #[doc(hidden)]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::Check;
 use crate::known_observers::KnownObserver;
 use crate::limits::Values;
+use crate::observer_states::ObserverVerdict;
 
 /// The response to `GET /noticed`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -96,6 +97,22 @@ pub struct Noticed {
     /// What `keys rotate` has left on this node. Earlier releases do not send it.
     #[serde(default)]
     pub rotation: RotationRecord,
+    /// The usage of a key-value store. Release 0.4.1 sends none of the fields from here on.
+    pub store: Option<StoreReport>,
+    /// The last verdict that it has received on each observer.
+    #[serde(default)]
+    pub observer_verdicts: Vec<ObserverVerdict>,
+    /// The IDs in the cluster.ron that its next start would read.
+    pub listed_members: Option<Vec<u8>>,
+}
+
+/// The metrics of a key-value store that `health` uses.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct StoreReport {
+    pub keys: u64,
+    pub bytes: u64,
+    pub capacity_keys: u64,
+    pub capacity_bytes: u64,
 }
 
 /// A node's record of key rotations. It names keys by their check values.

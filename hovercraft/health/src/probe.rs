@@ -17,8 +17,8 @@ use crate::progress::ProgressReport;
 use crate::report::Members;
 
 /// The pause between two queries doubles from the first of these values to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(2);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// One query uses up at most this much of the wait. A pause of this process or of the leader thus blames no voter.
 pub const CHARGED_MAX: Duration = Duration::from_millis(100);

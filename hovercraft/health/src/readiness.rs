@@ -1,6 +1,7 @@
 //! A node's checks of itself. They use only what its threads publish, so they also detect a stuck thread.
 
 use core::fmt;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use hovercraft::replica::{Gauges, Role, Stall};
@@ -14,7 +15,7 @@ use crate::milliseconds;
 pub const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// The checks of `/readyz`, in the order of its response.
-const READY: [Check; 17] = [
+const READY: [Check; 18] = [
     Check::NetworkThread,
     Check::ApplicationThread,
     Check::InlineThread,
@@ -32,6 +33,7 @@ const READY: [Check; 17] = [
     Check::Diverged,
     Check::History,
     Check::DiskRoom,
+    Check::OtherCluster,
 ];
 
 /// The checks of `/livez`. The application thread is excluded: all members execute a slow request together, and
@@ -107,6 +109,8 @@ pub struct Vitals {
     pub has_disk: bool,
     pub is_disk_full: bool,
     pub has_log_conflict: bool,
+    /// The admin address of another cluster's leader that has recently claimed this node as a voter.
+    pub claimed_by: Option<SocketAddr>,
 }
 
 /// What the service is doing.
@@ -168,6 +172,9 @@ pub enum Fault {
     Diverged,
     LogConflict,
     DiskFull,
+    Claimed {
+        leader: SocketAddr,
+    },
     /// A fault that a node of another release has described in words. `entry` is the one that its service executes.
     Described {
         check: String,
@@ -253,6 +260,9 @@ impl Vitals {
             Check::Diverged => self.has_diverged.then_some(Fault::Diverged),
             Check::History => self.has_log_conflict.then_some(Fault::LogConflict),
             Check::DiskRoom => self.is_disk_full.then_some(Fault::DiskFull),
+            // A node without a leader of its own serves no second cluster.
+            Check::OtherCluster if !knows_leader => None,
+            Check::OtherCluster => self.claimed_by.map(|leader| Fault::Claimed { leader }),
             _ => unreachable!("{check:?} is no check of /readyz"),
         }
     }
@@ -288,6 +298,7 @@ impl Fault {
             Self::Diverged => Check::Diverged,
             Self::LogConflict => Check::History,
             Self::DiskFull => Check::DiskRoom,
+            Self::Claimed { .. } => Check::OtherCluster,
             Self::Described { check, .. } => Check::named(check),
         }
     }
@@ -394,6 +405,10 @@ impl fmt::Display for Fault {
                  was rolled back to an older state",
             ),
             Self::DiskFull => f.write_str("the disk is full"),
+            Self::Claimed { leader } => write!(
+                f,
+                "the cluster has split: the leader at {leader} lists this node as a voter, but has another cluster ID"
+            ),
             Self::Described { ref trouble, .. } => f.write_str(trouble),
         }
     }
@@ -435,6 +450,7 @@ mod tests {
         let nodes = [
             broken(Role::Joining, true, Stall::Behind),
             broken(Role::Silent, false, Stall::Uncounted),
+            Vitals { claimed_by: Some(crate::testing::admin(2)), ..ready(Role::Leader) },
         ];
         for check in READY {
             let fault = nodes.iter().find_map(|node| node.fault(check));

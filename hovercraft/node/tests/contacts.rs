@@ -26,11 +26,15 @@ fn finds_everybody(cluster: &TestCluster) {
         let id = |one: &Value| one.get("id").or(one.get("node"))?.as_u64();
         list.get("members").unwrap_or(&list).as_array().unwrap().iter().map(id).collect()
     };
-    for line in ["members list --json", "status --json", "health --json", "top --json --every 50ms"]
-    {
+    for line in ["members list --json", "status --json", "top --json --every 50ms"] {
         // The last change may have moved the lead.
         cluster.ctl_until(line, |it| it.is_success() && Some(vec![3, 4, 5]) == members(it.json()));
     }
+    // Node 3 would start with that file again.
+    cluster.ctl_until("health --json", |output| {
+        Some(vec![3, 4, 5]) == members(output.json())
+            && output.stdout.contains("the cluster.ron of node 3 lacks nodes 4, 5")
+    });
     cluster
         .ctl_until("trace --last 1", |it| it.is_success() && !it.stdout.is_empty())
         .prints("node");

@@ -21,6 +21,7 @@
 //! | `/output-hash?index=I` | `StateHash` with the service's output hash at a recent index. 404: the service has none |
 //! | `/noticed` | `Noticed`: a recent bootstrap, the last state comparison, and other observations |
 //! | `/progress[?through=I&probe]` | `ProgressReport`. With `probe`, an idle leader appends a no-op to reach index I |
+//! | `/paths` | `Echoes` of the earlier probes to the other voters. The node sends each another one |
 //! | `/metrics` | counters, gauges and histograms for Prometheus |
 //! | `/challenge` | [`crate::admin_client::responses::IssuedChallenge`] |
 //! | `/limits` | the limits in force |
@@ -36,6 +37,8 @@
 //! retried later, or sent to the leader. Status 409 means that it was refused.
 //!
 //! - `POST /transfer[?to=N]` starts a leadership transfer, and returns [`crate::report::TransferStarted`].
+//! - `POST /claim?claim=HEX` tells a node that the sender's cluster lists it as a voter (`claims.rs`).
+//! - `POST /observers/compared?verdict=HEX` records whether an observer has the members' state.
 //! - `POST /upgrade` activates the rules of this release. The leader returns [`crate::report::Upgraded`], or 409 if a
 //!   member runs an earlier release.
 //! - `POST /reload` reloads the key file and the certificate. It returns [`crate::report::KeysReloaded`], or 409 with
@@ -83,6 +86,7 @@ mod abort;
 pub(crate) mod auth;
 pub(crate) mod challenges;
 mod checker;
+mod claims;
 mod clients;
 mod dns;
 mod gateway_host;
@@ -92,6 +96,7 @@ mod joining;
 pub(crate) mod keys;
 pub(crate) mod log;
 mod log_source;
+mod member_list;
 mod members;
 mod metric_names;
 mod metrics;

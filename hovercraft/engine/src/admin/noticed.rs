@@ -2,7 +2,8 @@
 //! cluster and, on a leader, state comparisons and duplicate node IDs. A node that is waiting to join logs its
 //! observations instead.
 //!
-//! A background thread polls once per second. On a leader, it compares all members' states by a [`Schedule`].
+//! A background thread polls once per second. On a leader, it compares the states of all members and observers
+//! by a [`Schedule`].
 
 use core::time::Duration;
 use std::io;
@@ -13,6 +14,7 @@ use std::time::Instant;
 use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use hovercraft::snapshot::Beginning;
+use hovercraft_health::known_observers::KnownObserver;
 use hovercraft_health::of_replica;
 use hovercraft_integrity::schedule::Schedule;
 use raft_core::ids::NodeId;
@@ -21,6 +23,7 @@ use tracing::info;
 use super::checker;
 use super::dns::Resolver;
 use super::joining::JoinDiagnosis;
+use super::member_list::MemberList;
 use super::neighbours::Neighbours;
 use super::upkeep::Upkeep;
 use crate::admin_client::compare::{Comparison, compare};
@@ -43,6 +46,7 @@ struct Notes {
     /// Why the last comparison failed.
     failure: Option<(Instant, String)>,
     neighbours: Vec<Problem>,
+    listed_members: Option<Vec<u8>>,
 }
 
 /// The endpoint's handle to the background thread. Dropping it stops the thread.
@@ -54,15 +58,18 @@ pub(super) struct Notices {
 
 impl Notices {
     /// Starts the background thread.
-    pub(super) fn start(handle: Handle) -> io::Result<Self> {
+    pub(super) fn start(handle: Handle, shipping: Arc<Shipping>) -> io::Result<Self> {
         let notes = Arc::default();
         let (end, ended) = channel::bounded(0);
         if handle.boards().divergence.repairs_itself() {
             checker::start(handle.clone(), ended.clone())?;
         }
         super::snapshot_probe::start(handle.clone(), ended.clone())?;
+        super::claims::start(handle.clone(), ended.clone())?;
         let monitor = Monitor {
+            member_list: MemberList::new(handle.plan()),
             handle,
+            shipping,
             notes: Arc::clone(&notes),
             births: 0,
             started: Instant::now(),
@@ -117,6 +124,8 @@ impl Notices {
         noticed.narrow_paths = progress.narrow_paths.iter().map(NodeId::number).collect();
         noticed.stale_observers = shipping.stale_observers.list();
         noticed.observers = shipping.observers.record().observers;
+        noticed.observer_verdicts = shipping.observers.verdicts().values().cloned().collect();
+        noticed.listed_members = notes.listed_members.clone();
         noticed.encryption =
             Some(encryption_word(handle.plan().credentials.encryption()).to_owned());
         noticed.is_encryption_overruled = handle.plan().credentials.is_overruled();
@@ -155,6 +164,8 @@ fn unrequested_bootstrap(handle: &Handle, view: &View, seconds_ago: u64) -> Opti
 /// The state of the background thread.
 struct Monitor {
     handle: Handle,
+    shipping: Arc<Shipping>,
+    member_list: MemberList,
     notes: Arc<Mutex<Notes>>,
     births: u64,
     /// The zero of the schedule's clock.
@@ -182,6 +193,8 @@ impl Monitor {
             }
             let problems = self.neighbours.poll(&self.handle);
             self.note().neighbours = problems;
+            let listed_members = self.member_list.poll(self.handle.plan());
+            self.note().listed_members = Some(listed_members);
             self.upkeep.poll(&self.handle);
             self.handle.plan().credentials.warn_if_overruled();
             self.handle.plan().credentials.warn_if_expiring();
@@ -231,7 +244,11 @@ impl Monitor {
     fn compare(&self) -> Result<Comparison, String> {
         let members = self.handle.members().map_err(|error| error.to_string())?.members;
         let (own, keys) = (self.handle.plan().member.admin, self.handle.keys_in_force());
-        compare(own, &members, "&background&paced", (TIMEOUT, HASHING_MAX), keys.as_ref())
+        let mut observers = self.shipping.observers.record().observers;
+        observers.retain(KnownObserver::is_connected);
+        let timeouts = (TIMEOUT, HASHING_MAX);
+        compare(own, &members, &observers, "&background&paced", timeouts, keys.as_ref())
+            .map(|report| report.members)
             .map_err(|error| format!("the leader cannot read its own status: {error}"))
     }
 }

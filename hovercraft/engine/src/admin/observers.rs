@@ -9,8 +9,10 @@ use std::{fs, io, thread};
 
 use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft_health::known_observers::{KnownObserver, REPORT_EVERY};
+use hovercraft_health::observer_states::ObserverVerdict;
 use tracing::{info, warn};
 
+use super::reconfigure::decode;
 use super::routes::Routes;
 use crate::admin_client::ask_each;
 use crate::admin_client::auth::command;
@@ -130,6 +132,20 @@ impl Routes {
             self.shipping.observers.register().merge(entry);
         }
         Ok(Answer::text(Status::Ok, "merged"))
+    }
+
+    pub(super) fn on_verdict(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        let verdict: ObserverVerdict = decode(request, "verdict")?;
+        let previous = self.shipping.observers.verdicts().insert(verdict.address, verdict.clone());
+        if !verdict.is_equal && previous.is_none_or(|previous| previous.is_equal) {
+            warn!(
+                address = %verdict.address,
+                index = verdict.index,
+                "an observer's state differs from the members'. Run `hovercraft-ctl health`"
+            );
+        }
+        Ok(Answer::text(Status::Ok, "recorded"))
     }
 
     pub(super) fn remove_observer(&self, request: &Request<'_>) -> Result<Answer, Answer> {

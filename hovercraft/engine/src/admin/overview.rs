@@ -129,7 +129,8 @@ impl Overview {
             _ => {}
         }
         let (group, profile) = (&handle.plan().group, handle.plan().profile);
-        let facts = health::gather(group, HEALTH_TIMEOUT, &mut survey(group, HEALTH_TIMEOUT));
+        let facts =
+            health::gather_with_paths(group, HEALTH_TIMEOUT, &mut survey(group, HEALTH_TIMEOUT));
         let response = json(&health::report(group, &facts, profile.health));
         *last() = Some((Instant::now(), response.body.clone()));
         response

@@ -13,7 +13,7 @@ use crate::data_path::questions::NetworkQuestion;
 use crate::http::{Answer, Request, Status, json};
 
 /// A field of the query that holds JSON in hexadecimal digits.
-fn decode<T: DeserializeOwned>(request: &Request<'_>, name: &str) -> Result<T, Answer> {
+pub(super) fn decode<T: DeserializeOwned>(request: &Request<'_>, name: &str) -> Result<T, Answer> {
     let value = request
         .field(name)
         .and_then(hex::parse)

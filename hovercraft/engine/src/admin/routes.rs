@@ -10,6 +10,7 @@ use evidence::lines::Line as _;
 use evidence::state::{NodeState, Scan};
 use hovercraft::access::Right;
 use hovercraft_health::of_replica::ProgressQuery;
+use hovercraft_health::paths::Echoes;
 use r2p2::request_id::RequestId;
 use raft_core::ids::{LogIndex, NodeId};
 
@@ -36,7 +37,7 @@ use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, writ
 use crate::shipping::Shipping;
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 24] = [
+const QUERIES: [&str; 25] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -61,10 +62,11 @@ const QUERIES: [&str; 24] = [
     "/limits",
     "/service",
     "/progress",
+    "/paths",
 ];
 
 /// Paths of commands, apart from those below `/members/` and `/restore/`.
-const COMMANDS: [&str; 18] = [
+const COMMANDS: [&str; 20] = [
     "/bootstrap",
     "/transfer",
     "/reload",
@@ -80,6 +82,8 @@ const COMMANDS: [&str; 18] = [
     "/service/abort",
     "/compared",
     "/log",
+    "/claim",
+    "/observers/compared",
     "/observers/merge",
     "/observers/remove",
     "/rdma",
@@ -149,6 +153,8 @@ impl Respond for Routes {
             "/status" => self.handle.status().map_or_else(unavailable, |status| json(&status)),
             "/state" => from_snapshot(|| self.state(request)),
             "/progress" => self.progress(request).unwrap_or_else(|refused| refused),
+            "/paths" => self.paths(),
+            "/claim" => self.on_claim(request).unwrap_or_else(|refused| refused),
             "/config" => self.config(request),
             "/limits" => self.limits(),
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
@@ -168,6 +174,7 @@ impl Respond for Routes {
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),
             "/observers" => json(&self.shipping.observers.record()),
+            "/observers/compared" => self.on_verdict(request).unwrap_or_else(|refused| refused),
             "/observers/merge" => self.merge_observers(request).unwrap_or_else(|refused| refused),
             "/observers/remove" => self.remove_observer(request).unwrap_or_else(|refused| refused),
             "/bootstrap" => self.bootstrap(request).unwrap_or_else(|refused| refused),
@@ -193,10 +200,10 @@ impl Respond for Routes {
 impl Routes {
     pub(super) fn new(handle: Handle) -> io::Result<Self> {
         let (challenges, hashing) = (Challenges::default(), Hashing::default());
-        let notices = Notices::start(handle.clone())?;
         let gateway =
             Gateway::new(MemberHost::new(handle.clone()), Arc::clone(&handle.boards().gateway));
         let shipping = Shipping::new(MemberSource::new(handle.clone()));
+        let notices = Notices::start(handle.clone(), Arc::clone(&shipping))?;
         let keeper = RecordKeeper::start(handle.clone(), Arc::clone(&shipping))?;
         let overview = Overview::default();
         Ok(Self {
@@ -272,6 +279,13 @@ impl Routes {
         let query = ProgressQuery::new(through, sends_probe);
         let report = self.handle.ask_network(|to| NetworkQuestion::Progress(query, to));
         Ok(json(&report.map_err(unavailable)?))
+    }
+
+    fn paths(&self) -> Answer {
+        self.handle.ask_network(NetworkQuestion::Paths).map_or_else(unavailable, |counts| {
+            let echoes = counts.into_iter().map(|(id, count)| (id.number(), count)).collect();
+            json(&Echoes { echoes })
+        })
     }
 
     fn state(&self, request: &Request<'_>) -> Result<Answer, Answer> {

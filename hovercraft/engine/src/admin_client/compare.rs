@@ -1,5 +1,5 @@
-//! Compares the states of all members at one log index. `hovercraft-ctl compare` does this on demand. The leader also
-//! does it periodically (`admin/noticed.rs`), and `health` reports the result.
+//! Compares the states of all members and observers at one log index. `hovercraft-ctl compare` does this on demand. The
+//! leader also does it periodically (`admin/noticed.rs`), and `health` reports the result.
 //!
 //! The leader also compares a service's output hash every second (`admin/checker.rs`). This file sends the requests, and
 //! a [`Round`] makes the decisions.
@@ -12,6 +12,8 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft::wire::ClusterKeys;
+use hovercraft_health::known_observers::KnownObserver;
+use hovercraft_health::observer_states::ObserverVerdict;
 pub(crate) use hovercraft_integrity::comparison::STALL_SHARE;
 pub use hovercraft_integrity::comparison::{Comparison, Missing, SharedState, Verdict};
 use hovercraft_integrity::round::{Answer, Obstacle, Outcome, Round, Step};
@@ -46,8 +48,39 @@ fn addresses(members: &[MemberReport]) -> Vec<(u8, SocketAddr)> {
     Vec::from_iter(BTreeSet::from_iter(members.iter().map(|it| (it.id, it.admin))))
 }
 
-/// Compares the members' states, and sends them the result if `keys` have the right to operate. `more` is appended to
-/// the query string.
+/// The result of [`compare`].
+#[derive(Debug)]
+pub struct Report {
+    pub members: Comparison,
+    pub observers: Vec<ObserverResult>,
+}
+
+#[derive(Debug)]
+pub struct ObserverResult {
+    pub address: SocketAddr,
+    pub verdict: Result<ObserverVerdict, NotCompared>,
+}
+
+/// Why there is no verdict on an observer.
+#[derive(Debug)]
+pub struct NotCompared {
+    pub why: String,
+    /// Whether it was busy with another comparison, or had already passed the index.
+    pub may_retry: bool,
+}
+
+impl NotCompared {
+    fn of(error: &AdminError) -> Self {
+        let may_retry = match error {
+            AdminError::Refused { status, text } => *status == 409 || text.contains(BUSY),
+            _ => false,
+        };
+        Self { why: error.to_string(), may_retry }
+    }
+}
+
+/// Compares the states of the members and observers, and sends the members the result if `keys` have the right to
+/// operate. `more` is appended to the query string.
 ///
 /// # Errors
 ///
@@ -55,14 +88,37 @@ fn addresses(members: &[MemberReport]) -> Vec<(u8, SocketAddr)> {
 pub fn compare(
     leader: SocketAddr,
     members: &[MemberReport],
+    observers: &[KnownObserver],
     more: &str,
     (timeout, hashing): (Duration, Duration),
     keys: Option<&ClusterKeys>,
-) -> Result<Comparison, AdminError> {
-    let (voters, members) = (voters(members), addresses(members));
-    let (outcome, cluster_id) = collect(leader, &members, voters, more, (timeout, hashing))?;
+) -> Result<Report, AdminError> {
+    let voters = voters(members);
+    let members = addresses(members);
+    let Collected { outcome, cluster_id, observer_hashes } =
+        collect(leader, &members, observers, voters.clone(), more, (timeout, hashing))?;
     send_result(&outcome, &cluster_id, &members, timeout, keys);
-    Ok(outcome.comparison)
+    let judge = |(observer, hash): (&KnownObserver, Result<StateHash, AdminError>)| {
+        let verdict = hash.map_err(|error| NotCompared::of(&error)).and_then(|hash| {
+            ObserverVerdict::judge(observer, &hash, &outcome.comparison, &voters).ok_or_else(|| {
+                let why = "the members differ, or no majority provided a state".to_owned();
+                NotCompared { why, may_retry: false }
+            })
+        });
+        ObserverResult { address: observer.address, verdict }
+    };
+    let results = Vec::from_iter(observers.iter().zip(observer_hashes).map(judge));
+    let verdicts = Vec::from_iter(results.iter().filter_map(|result| result.verdict.as_ref().ok()));
+    // An earlier release refuses these, which needs no action.
+    ask_each(&outcome.recipients, |&place| {
+        let (_, admin) = members[place];
+        verdicts.iter().try_for_each(|verdict| {
+            let digits = hex::digits(&serde_json::to_vec(verdict).unwrap_or_default());
+            command(admin, timeout, keys, &format!("/observers/compared?verdict={digits}"))
+                .map(drop)
+        })
+    });
+    Ok(Report { members: outcome.comparison, observers: results })
 }
 
 /// Compares an observer's state with those of the members. They do not get the result.
@@ -78,41 +134,52 @@ pub fn compare_observer(
 ) -> Result<Comparison, AdminError> {
     let mut nodes = addresses(members);
     nodes.push((OBSERVER, observer));
-    collect(leader, &nodes, voters(members), "", timeouts).map(|(outcome, _)| outcome.comparison)
+    Ok(collect(leader, &nodes, &[], voters(members), "", timeouts)?.outcome.comparison)
 }
 
-/// Asks for the hashes at one index. Also returns the leader's cluster ID.
+struct Collected {
+    outcome: Outcome,
+    /// The leader's.
+    cluster_id: String,
+    observer_hashes: Vec<Result<StateHash, AdminError>>,
+}
+
+/// Asks for the hashes at one index. The observers do not affect its choice.
 fn collect(
     leader: SocketAddr,
     members: &[(u8, SocketAddr)],
+    observers: &[KnownObserver],
     voters: Vec<u8>,
     more: &str,
     (timeout, hashing): (Duration, Duration),
-) -> Result<(Outcome, String), AdminError> {
+) -> Result<Collected, AdminError> {
     let status = || -> Result<NodeStatus, AdminError> {
         serde_json::from_slice(&get(leader, "/status", timeout)?)
             .map_err(|_| AdminError::Strange("the status has an unknown format"))
     };
     let committed = || status().map(|status| status.commit);
     // Find unreachable members first, so that the long hashing timeout does not apply to them.
-    let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
+    let observers = observers.iter().map(|observer| (OBSERVER, observer.address));
+    let nodes = Vec::from_iter(members.iter().copied().chain(observers));
+    let silent = ask_each(&nodes, |&(_, admin)| match get(admin, "/livez", timeout) {
         Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
         _ => Ok(None),
     });
     let silent: Vec<Option<ErrorKind>> = silent.into_iter().map(|one| one.ok().flatten()).collect();
-    let asked: Vec<_> = members.iter().zip(silent).collect();
+    let asked: Vec<_> = nodes.iter().zip(silent).collect();
     let (cluster_id, start) = (status()?.cluster_id, Instant::now());
     let ask = |index| {
         let path = format!("/hash?index={index}{more}");
-        let responses = ask_each(&asked, |&(&(_, admin), silent)| match silent {
+        let mut responses = ask_each(&asked, |&(&(_, admin), silent)| match silent {
             Some(kind) => Err(AdminError::Silent(kind.into())),
             None => ask_hash(admin, &path, &cluster_id, hashing),
         });
+        let observer_hashes = responses.split_off(members.len());
         let answers = asked.iter().zip(responses);
-        Vec::from_iter(
-            answers.map(|(&(&(node, _), silent), it)| answer(node, it, silent.is_some())),
-        )
+        let answers = answers.map(|(&(&(node, _), silent), it)| answer(node, it, silent.is_some()));
+        (Vec::from_iter(answers), observer_hashes)
     };
+    let mut observer_hashes = Vec::new();
     let (mut round, mut step) = (Round::new(voters), Round::FIRST_STEP);
     loop {
         step = match step {
@@ -121,8 +188,12 @@ fn collect(
                 let commit = committed()?;
                 round.on_commit(start.elapsed(), commit)
             }
-            Step::Ask { index } => round.on_answers(&ask(index), || committed().ok()),
-            Step::Finish(outcome) => return Ok((outcome, cluster_id)),
+            Step::Ask { index } => {
+                let answers;
+                (answers, observer_hashes) = ask(index);
+                round.on_answers(&answers, || committed().ok())
+            }
+            Step::Finish(outcome) => return Ok(Collected { outcome, cluster_id, observer_hashes }),
             other => unreachable!("{other:?} is not implemented"),
         };
     }

@@ -11,6 +11,7 @@ use hovercraft_config::{Durability, Group, Member};
 use hovercraft_health::diagnosis::{Health, ServiceCheck, diagnose};
 use hovercraft_health::facts::{ClusterFile, Facts, MemberFacts};
 use hovercraft_health::failed_checks;
+use hovercraft_health::paths::{PathTest, Paths, Response};
 use hovercraft_health::probe::{CHARGED_MAX, Measurement, Probe};
 use hovercraft_health::readiness::Fault;
 use hovercraft_health::survey::RequestError as _;
@@ -38,6 +39,15 @@ pub fn gather(group: &Group, timeout: Duration, seen: &mut Survey) -> Facts {
     let source = facts.newest(|member| member.noticed.as_ref()?.redis.map(|_| member.admin));
     let metrics = source.and_then(|admin| get(admin, "/metrics", timeout).ok());
     facts.metrics = String::from_utf8_lossy(&metrics.unwrap_or_default()).into();
+    facts
+}
+
+/// Like [`gather`], and also tests the paths between the followers.
+pub fn gather_with_paths(group: &Group, timeout: Duration, seen: &mut Survey) -> Facts {
+    let mut facts = gather(group, timeout, seen);
+    if let Some(test) = PathTest::new(&facts, timeout) {
+        facts.paths = test_paths(test, timeout);
+    }
     facts
 }
 
@@ -105,6 +115,26 @@ fn measure(mut probe: Probe, timeout: Duration) -> Measurement {
         match probe.on_response(asked, response.map_err(|error| error.failure()), is_running) {
             ControlFlow::Continue(pause) => thread::sleep(pause),
             ControlFlow::Break(measurement) => return measurement,
+        }
+    }
+}
+
+/// `timeout` applies to each request.
+fn test_paths(mut test: PathTest, timeout: Duration) -> Paths {
+    let ask = |admin| match get_json(admin, "/paths", timeout) {
+        Ok(echoes) => Response::Echoes(echoes),
+        Err(AdminError::Refused { status: 404, .. }) if get(admin, "/members", timeout).is_ok() => {
+            Response::EarlierRelease
+        }
+        Err(_) => Response::Failed,
+    };
+    let began = Instant::now();
+    loop {
+        let elapsed = began.elapsed();
+        let responses = ask_each(&test.followers(), |&(id, admin)| Ok((id, ask(admin))));
+        match test.on_round(elapsed, &responses.into_iter().flatten().collect()) {
+            ControlFlow::Continue(pause) => thread::sleep(pause),
+            ControlFlow::Break(paths) => return paths,
         }
     }
 }

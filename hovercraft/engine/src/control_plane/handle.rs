@@ -76,6 +76,8 @@ pub(crate) struct Boards {
     pub(crate) is_leader_watched: AtomicBool,
     /// Whether the members' states differ.
     pub(crate) divergence: Divergences,
+    /// Whether another cluster lists this node as a voter.
+    pub(crate) claim: super::health::LastClaim,
     /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
     /// Held during the trial of a new version or new settings.

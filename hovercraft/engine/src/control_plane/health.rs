@@ -1,7 +1,10 @@
 //! Collects what a node's threads publish about their state. `hovercraft-health` derives liveness and readiness from it.
 
+use core::net::SocketAddr;
 use core::time::Duration;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 use hovercraft::replica::Gauges;
 use hovercraft::replica::Progress;
@@ -13,6 +16,25 @@ use super::handle::Handle;
 use crate::data_path::board::{Board, Numbers};
 use crate::data_path::progress;
 use crate::os::aborts;
+
+/// This bridges an election in the other cluster.
+const CLAIM_LASTS: Duration = Duration::from_secs(15);
+
+/// When the leader of another cluster last claimed this node as a voter, and that leader's admin address.
+#[derive(Debug, Default)]
+pub(crate) struct LastClaim(Mutex<Option<(Instant, SocketAddr)>>);
+
+impl LastClaim {
+    pub(crate) fn record(&self, leader: SocketAddr) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), leader));
+    }
+
+    /// `None` once the claim has expired.
+    pub(crate) fn leader(&self) -> Option<SocketAddr> {
+        let claim = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        claim.filter(|(at, _)| at.elapsed() < CLAIM_LASTS).map(|(_, leader)| leader)
+    }
+}
 
 impl Handle {
     /// Whether this node is ready to serve clients. `GET /readyz` reports the same.
@@ -56,6 +78,7 @@ impl Handle {
         vitals.has_disk = boards.disk.is_some();
         vitals.is_disk_full = boards.disk.as_ref().is_some_and(|disk| disk.report().full != 0);
         vitals.has_log_conflict = board.get("log_conflicts") != 0;
+        vitals.claimed_by = boards.claim.leader();
         vitals
     }
 

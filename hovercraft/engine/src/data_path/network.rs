@@ -354,6 +354,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
     match question {
         NetworkQuestion::View(to) => _ = to.try_send(View::of(replica, now)),
         NetworkQuestion::Progress(it, to) => _ = to.try_send(answer_progress(replica, now, it)),
+        NetworkQuestion::Paths(to) => _ = to.try_send(replica.probe_voters(now)),
         NetworkQuestion::Totals(to) => {
             let totals = replica.totals().collect();
             let _ = to.try_send(HalfTotals::new(totals, queue));

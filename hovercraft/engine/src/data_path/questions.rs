@@ -41,6 +41,8 @@ pub(crate) enum NetworkQuestion {
     View(Sender<View>),
     /// The progress of this node and of its cluster.
     Progress(ProgressQuery, Sender<ProgressReport>),
+    /// Probe the paths to the other voters. Replies with the echoes so far.
+    Paths(Sender<Vec<(NodeId, u32)>>),
     /// The members, for the gateway. It also says whether it has listeners.
     Listeners(bool, Sender<MembersView>),
     /// The counters. This also queries the kernel, so it is too expensive for every poll.

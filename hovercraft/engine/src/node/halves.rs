@@ -16,6 +16,7 @@ use tracing::info;
 use crate::access::Signing;
 use crate::control_plane::divergence::Divergences;
 use crate::control_plane::handle::{Boards, Handle};
+use crate::control_plane::health::LastClaim;
 use crate::control_plane::nic::Problems;
 use crate::control_plane::provenance::StoredProvenance;
 use crate::control_plane::stored_alarms::StoredAlarms;
@@ -106,6 +107,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         shared.set_apart(true);
     }
     let boards = Boards {
+        claim: LastClaim::default(),
         network: network.board(),
         application: application.board(),
         traces,

@@ -1,11 +1,13 @@
-//! `GET /hash?index=I` on an observer, so that a backup from it can be compared with the members.
+//! `GET /hash?index=I` on an observer, so that it can be compared with the members.
+
+use std::sync::TryLockError;
 
 use crossbeam_channel::{self as channel, RecvTimeoutError};
 use hovercraft_integrity::checksum::Checksums;
 
 use super::{NO_STATE, Observer, QUERY_TIMEOUT, Query};
 use crate::admin::hashes::index_of;
-use crate::admin_client::compare::NOT_REACHED;
+use crate::admin_client::compare::{BUSY, NOT_REACHED};
 use crate::admin_client::responses::StateHash;
 use crate::http::{Answer, Request, Status, json};
 use crate::os::ffi;
@@ -14,7 +16,11 @@ pub(super) fn answer(observer: &Observer, request: &Request<'_>) -> Result<Answe
     let later = |text: &str| Answer::text(Status::ServiceUnavailable, text);
     let index = index_of(request)?.to_wire();
     let cluster_id = observer.state().cluster_id.ok_or_else(|| later(NO_STATE))?;
-    let _only = observer.lock_snapshots().map_err(|why| later(&why))?;
+    let _only = match observer.hashing.try_lock() {
+        Ok(only) => only,
+        Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+        Err(TryLockError::WouldBlock) => return Err(later(BUSY)),
+    };
     let (to, taken) = channel::bounded(1);
     let sent = observer.queries.try_send(Query::State(index, to));
     sent.map_err(|_| later("the observer is busy"))?;

@@ -78,6 +78,8 @@ pub(crate) struct Observer {
     queries: Sender<Query>,
     /// Held while a snapshot is being sent.
     saving: Mutex<()>,
+    /// Held while a state is being hashed. The leader's periodic comparison must not make a backup fail.
+    hashing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]

@@ -129,6 +129,7 @@ pub(crate) fn run<S: Service + Send + 'static>(
         state: Mutex::default(),
         finder: Mutex::new(MemberFinder::new(&plan.cluster, admin_addresses)),
         saving: Mutex::new(()),
+        hashing: Mutex::new(()),
         queries,
         options,
         plan,

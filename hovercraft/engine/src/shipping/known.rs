@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use hovercraft_health::known_observers::{KnownObserver, MISSING_MS, Register};
+use hovercraft_health::observer_states::ObserverVerdict;
 
 use crate::admin_client::hex;
 use crate::admin_client::observers::Record;
@@ -20,11 +21,18 @@ pub(crate) struct KnownObservers {
     register: Mutex<Register>,
     /// When an observer of an earlier release last used each cluster key.
     earlier: Mutex<BTreeMap<String, Instant>>,
+    /// The last comparison of each observer with the members.
+    verdicts: Mutex<BTreeMap<SocketAddr, ObserverVerdict>>,
 }
 
 impl KnownObservers {
     pub(super) fn new() -> Self {
-        Self { began: Instant::now(), register: Mutex::default(), earlier: Mutex::default() }
+        Self {
+            began: Instant::now(),
+            register: Mutex::default(),
+            earlier: Mutex::default(),
+            verdicts: Mutex::default(),
+        }
     }
 
     pub(crate) fn register(&self) -> MutexGuard<'_, Register> {
@@ -47,6 +55,13 @@ impl KnownObservers {
     pub(crate) fn record(&self) -> Record {
         let observers = self.register().entries().to_vec();
         Record { observers, keys_of_earlier_releases: self.earlier().keys().cloned().collect() }
+    }
+
+    /// Those of removed observers are dropped, so the register bounds their number.
+    pub(crate) fn verdicts(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, ObserverVerdict>> {
+        let mut verdicts = self.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
+        verdicts.retain(|&address, _| self.is_at(address));
+        verdicts
     }
 
     pub(crate) fn is_at(&self, address: SocketAddr) -> bool {

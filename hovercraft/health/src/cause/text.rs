@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Formatter};
 use super::{Cause, DiskTrouble, Shortfall};
 use crate::probe::ProbeError;
 use crate::progress::ProgressReport;
-use crate::{advice, names, size, span};
+use crate::{advice, names, paths, size, span};
 
 impl Display for Cause {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -155,6 +155,9 @@ impl Cause {
             Self::ObserverSnapshotFails { address, fault } => {
                 write!(f, "the observer at {address}: {fault}")
             }
+            Self::ObserverDiverged { address, index } => {
+                write!(f, "the observer at {address} differs from the members at index {index}")
+            }
             Self::SnapshotFails { node, fault } => write!(f, "node {node}: {fault}"),
             Self::ReplayReordered { node, index } => {
                 write!(f, "node {node}: {}, at index {index}", advice::REORDERED)
@@ -164,7 +167,7 @@ impl Cause {
         }
     }
 
-    /// The cluster's causes that concern disks, addresses, certificates, programs and switches.
+    /// The cluster's causes that concern disks, networks, files, certificates, programs and switches.
     fn describe_setup(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk { node, directory, trouble } => {
@@ -174,6 +177,17 @@ impl Cause {
                 f,
                 "node {receiver} ignores packets of node {sender} from {from}, because that address is in neither its \
                  log nor its cluster file"
+            ),
+            Self::PathsCut(cut) => write!(
+                f,
+                "no packets pass between {}, so an election may fail after a failure of the leader",
+                paths::describe(cut)
+            ),
+            Self::OutdatedMemberList { node, unlisted } => write!(
+                f,
+                "the cluster.ron of node {node} lacks {}, and lists no majority of the voters. If the nodes in that \
+                 file lose their state, they can bootstrap a second, empty cluster",
+                names(unlisted)
             ),
             Self::CertificateUnusable { node, why } => {
                 write!(f, "node {node} has no certificate: {why}")

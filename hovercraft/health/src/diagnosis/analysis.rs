@@ -138,7 +138,36 @@ impl<'a> Analysis<'a> {
         let tolerated = self.facts.probe.as_ref()?.report.as_ref().ok()?.tolerated_failures?;
         let counted = self.members.iter().filter(|it| it.counts == Some(true) && it.status.is_ok());
         let stopped = counted.filter(|member| !member.is_serving() && !member.is_stuck()).count();
-        tolerated.checked_sub(u8::try_from(stopped).ok()?)
+        let tolerated = tolerated.checked_sub(u8::try_from(stopped).ok()?)?;
+        Some(self.tolerated_by_paths().map_or(tolerated, |most| most.min(tolerated)))
+    }
+
+    /// The tolerated failures if the leader is among them. `None` if no path is cut.
+    fn tolerated_by_paths(&self) -> Option<u8> {
+        self.facts.paths.cut.first()?;
+        let followers = self.ids(|member| {
+            member.counts == Some(true) && member.is_available() && Some(member.id) != self.leader()
+        });
+        let mut subsets = vec![Vec::new()];
+        for &id in &followers {
+            subsets.extend(subsets.clone().into_iter().map(|subset| [subset, vec![id]].concat()));
+        }
+        let stuck = subsets.into_iter().filter(|survivors| !self.can_elect(survivors.clone()));
+        u8::try_from(followers.len() - stuck.map(|survivors| survivors.len()).max()?).ok()
+    }
+
+    /// Whether these voters elect a leader, whichever has the longest log. A voter that reaches no majority cannot win,
+    /// and may refuse its vote to all others.
+    fn can_elect(&self, mut voters: Vec<u8>) -> bool {
+        let reaches_majority = |id: u8, voters: &[u8]| {
+            self.has_majority(None, |other| {
+                voters.contains(&other.id) && !self.facts.paths.is_cut(id, other.id)
+            })
+        };
+        while let Some(place) = voters.iter().position(|&id| !reaches_majority(id, &voters)) {
+            voters.remove(place);
+        }
+        !voters.is_empty()
     }
 
     /// The IDs of the members for which `is_it` holds.

@@ -15,7 +15,7 @@ use crate::noticed::{DiskReport, Problem};
 use crate::probe::{Measurement, ProbeError};
 use crate::readiness::Fault;
 use crate::report::Members;
-use crate::{compat, switch_failures};
+use crate::{compat, observer_states, switch_failures};
 
 /// A disk is filling when its free space is below this multiple of what the next snapshot and its log need.
 const FILLING: u64 = 3;
@@ -40,8 +40,11 @@ pub(super) fn causes(analysis: &Analysis<'_>, of_service: Vec<Problem>) -> Vec<C
     }
     if serves {
         causes.extend(facts.probe.as_ref().and_then(stall));
+        causes.extend(cut_paths(facts));
+        causes.extend(outdated_member_lists(analysis));
         causes.extend(observers(facts));
         causes.extend(missing_observers(facts));
+        causes.extend(diverged_observers(facts));
     } else {
         causes.extend(blocking_entry(facts));
     }
@@ -88,6 +91,34 @@ fn stall(probe: &Measurement) -> Option<Cause> {
     let is_measured = probe.report != Err(ProbeError::EarlierRelease);
     (is_measured && probe.committed().is_none())
         .then(|| Cause::Stall { wait: probe.wait, report: Box::new(probe.report.clone()) })
+}
+
+fn cut_paths(facts: &Facts) -> Option<Cause> {
+    (!facts.paths.cut.is_empty()).then(|| Cause::PathsCut(facts.paths.cut.clone()))
+}
+
+/// A bootstrap needs all members of one file. If those are no majority, the other voters can serve beside them.
+fn outdated_member_lists(analysis: &Analysis<'_>) -> Vec<Cause> {
+    let Some(view) = analysis.facts.views.best().filter(|view| view.is_settled()) else {
+        return Vec::new();
+    };
+    let voters = view.members.iter().filter(|member| member.votes());
+    let voters = Vec::from_iter(voters.map(|member| member.id));
+    let outdated = |member: &Member<'_>| {
+        member.standing?;
+        let listed = member.noticed.as_ref()?.listed_members.as_ref()?;
+        let unlisted = Vec::from_iter(voters.iter().copied().filter(|id| !listed.contains(id)));
+        (2 * unlisted.len() >= voters.len())
+            .then_some(Cause::OutdatedMemberList { node: member.id, unlisted })
+    };
+    analysis.members.iter().filter_map(outdated).collect()
+}
+
+fn diverged_observers(facts: &Facts) -> impl Iterator<Item = Cause> {
+    observer_states::newest(facts).into_iter().filter_map(|(address, verdict)| {
+        let index = verdict.filter(|verdict| !verdict.is_equal)?.index;
+        Some(Cause::ObserverDiverged { address, index })
+    })
 }
 
 fn different_states(facts: &Facts) -> Option<Cause> {

@@ -7,7 +7,7 @@ use crate::check::Check;
 use crate::facts::{Facts, MemberFacts};
 use crate::noticed::{Compared, Repairs};
 use crate::probe::ProbeError;
-use crate::{names, size, span};
+use crate::{names, observer_states, paths, size, span};
 
 /// How long a bootstrap is reported, in seconds.
 const BOOTSTRAP_NOTE_SECONDS: u64 = 24 * 3_600;
@@ -33,7 +33,18 @@ pub(super) fn all(analysis: &Analysis<'_>) -> Vec<String> {
     notes.extend(facts.noticed().find_map(|(_, noticed)| noticed.changed_backup.clone()));
     notes.extend(encryption::notes(facts));
     notes.extend(key_rotation(facts));
+    notes.extend(untested_paths(facts));
     notes
+}
+
+fn untested_paths(facts: &Facts) -> Option<String> {
+    (!facts.paths.untested.is_empty()).then(|| {
+        format!(
+            "the tolerated failures assume that packets pass between {}. That was not tested, because a node did not \
+             respond in time, or both run an earlier release",
+            paths::describe(&facts.paths.untested)
+        )
+    })
 }
 
 /// An unfinished rotation, or else the key files that a finished one has outdated.
@@ -171,8 +182,20 @@ pub(super) fn last_comparison(facts: &Facts) -> Option<&Compared> {
     known.filter(|it| it.comparison.has_compared_states()).min_by_key(|it| it.seconds_ago)
 }
 
-/// Says when the states were last compared, and why a later attempt failed.
+/// Says when the states of the members and of each observer were last compared.
 pub(super) fn comparison(facts: &Facts) -> Option<String> {
+    let of_observers = observer_states::newest(facts).into_iter().map(|(address, verdict)| {
+        let when = verdict.map_or("has not been compared yet".to_owned(), |verdict| {
+            format!("was compared at index {}", verdict.index)
+        });
+        format!("the observer at {address} {when}")
+    });
+    let parts = Vec::from_iter(comparison_of_members(facts).into_iter().chain(of_observers));
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+/// Also says why a later attempt failed.
+fn comparison_of_members(facts: &Facts) -> Option<String> {
     facts.members.iter().filter(|it| it.status.is_ok() && !it.is_alone()).nth(1)?;
     let mut text = match last_comparison(facts) {
         Some(Compared { seconds_ago, comparison }) => {

@@ -104,6 +104,7 @@ impl<'a> Situation<'a> {
                 Remedy::SeeCluster(Check::Stall)
             }
             Check::Progress | Check::Counted => self.of_lost_contact(member),
+            Check::OtherCluster if self.has(Check::Cluster) => Remedy::SeeCluster(Check::Cluster),
             Check::Diverged if self.has(Check::States) => Remedy::SeeCluster(Check::States),
             Check::Diverged => Remedy::CompareStates,
             check => Remedy::Standard(check),

@@ -10,6 +10,8 @@ use crate::remedy::Action;
 use crate::report::{KeysStatus, RulesStatus};
 use crate::testing::*;
 
+mod risks;
+
 fn health(facts: &Facts) -> Health {
     let health = diagnose(facts, |_, _| ServiceHealth::default());
     // Every finding has a text, and refers only to a finding of the report.

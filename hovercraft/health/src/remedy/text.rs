@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::{Remedy, Survivors};
 use crate::check::Check;
 use crate::noticed::{Namesake, SlowEntry};
-use crate::{advice, names};
+use crate::{advice, names, observer_states};
 
 const HOLDS_DATA: &str = "Its memory holds your data, and no majority is serving that could restore it, so do not \
     restart it now";
@@ -203,6 +203,11 @@ fn standard(check: Check) -> &'static str {
              leader. It recovers automatically"
         }
         Check::History => advice::HISTORY,
+        Check::OtherCluster => {
+            "Decide which cluster has your data. If it is the other one, stop this node, and give it a cluster.ron that \
+             lists all members of that cluster. Move its data directory aside if it has one, and start it. Otherwise \
+             stop the nodes of the other cluster"
+        }
         Check::CaughtUp => "Wait. If it does not catch up, check its machine and network",
         Check::Lag => {
             "Check its machine and network. `hovercraft-ctl top` shows whether it is catching up"
@@ -261,6 +266,13 @@ fn standard_of_cluster(check: Check) -> &'static str {
             "Its state and its backups are out of date. Its log shows whether it lacks a source or does not keep up \
              (docs/operations/observers.md). If it is no longer needed, stop it and run `hovercraft-ctl observers \
              remove`"
+        }
+        Check::ObserverDiverged => observer_states::REMEDY,
+        Check::Paths => {
+            "Let UDP pass in both directions between their data addresses. Keep the leader running until then"
+        }
+        Check::MemberList => {
+            "Write the members that `hovercraft-ctl members list` shows into that file. The node needs no restart"
         }
         Check::Snapshot => advice::SNAPSHOT,
         Check::ReplayOrder => advice::REORDERED_REMEDY,

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl compare`: checks that all members have the same state at one log index.
+//! `hovercraft-ctl compare`: checks that all members and observers have the same state at one log index.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -7,9 +7,14 @@ use std::time::Instant;
 
 use clap::Args;
 use hovercraft_config::Durability;
-use hovercraft_engine::admin_client::compare::{BUSY, Comparison, compare, compare_observer};
-use hovercraft_engine::admin_client::survey::survey;
+use hovercraft_engine::admin_client::compare::{
+    BUSY, Comparison, ObserverResult, Report, compare, compare_observer,
+};
+use hovercraft_engine::admin_client::observers::{self, KnownObserver};
+use hovercraft_engine::admin_client::survey::{Survey, survey};
 use hovercraft_engine::storage::backup::Failure;
+use hovercraft_health::observer_states::REMEDY;
+use serde::Serialize;
 
 use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, fail, no_leader, say};
 
@@ -21,7 +26,7 @@ pub(super) struct CompareArgs {
     /// The default timeout for hashing the states is one minute
     #[command(flatten)]
     patience: Timeouts,
-    /// Print one JSON object: verdict, index, states, missing
+    /// Print one JSON object: verdict, index, states, missing, observers
     #[arg(long)]
     json: bool,
 }
@@ -32,9 +37,16 @@ impl CompareArgs {
     }
 }
 
+/// An observer that has stopped refuses each attempt in the same way as one that is ahead of the index.
+const OBSERVER_ATTEMPTS: u32 = 6;
+
 /// Whether a member was busy, for example with the leader's periodic comparison. A difference is always final.
 fn was_blocked(compared: &Comparison) -> bool {
     compared.states.len() <= 1 && compared.missing.iter().any(|member| member.why.contains(BUSY))
+}
+
+fn may_retry(observer: &ObserverResult) -> bool {
+    observer.verdict.as_ref().is_err_and(|missing| missing.may_retry)
 }
 
 /// Compares the states of the members, and of this observer. `hashing` is the timeout for hashing them.
@@ -43,47 +55,103 @@ pub(super) fn now(
     observer: Option<SocketAddr>,
     hashing: Duration,
 ) -> Result<Comparison, Failure> {
-    let seen = survey(cli.group, cli.timeout);
+    Ok(with_retries(cli, &survey(cli.group, cli.timeout), observer, &[], hashing)?.members)
+}
+
+/// `source` is an observer that takes part like a member. Each of `observers` gets a verdict of its own.
+fn with_retries(
+    cli: &Context<'_>,
+    seen: &Survey,
+    source: Option<SocketAddr>,
+    observers: &[KnownObserver],
+    hashing: Duration,
+) -> Result<Report, Failure> {
     let (Some((leader, _)), Some(best)) = (seen.leader(), seen.best()) else {
-        return Err(no_leader(&seen));
+        return Err(no_leader(seen));
     };
     let started = Instant::now();
+    let mut attempts = 0;
     loop {
         let attempt = Instant::now();
         let timeouts = (cli.timeout, hashing);
-        let result = match observer {
-            Some(observer) => compare_observer(leader, &best.members, observer, timeouts),
-            None => compare(leader, &best.members, "", timeouts, cli.keys.as_ref()),
+        let result = match source {
+            Some(source) => compare_observer(leader, &best.members, source, timeouts)
+                .map(|members| Report { members, observers: Vec::new() }),
+            None => compare(leader, &best.members, observers, "", timeouts, cli.keys.as_ref()),
         };
-        match result {
-            // The pause is random, so that two commands do not keep blocking each other.
-            Ok(compared) if was_blocked(&compared) && started.elapsed() < hashing => {
-                thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
-            }
-            Ok(compared) => return Ok(compared),
-            Err(error) => {
-                let why = format!("cannot get the commit index from the leader: {error}");
-                return Err((NO_LEADER, why));
-            }
+        let report = result.map_err(|error| {
+            (NO_LEADER, format!("cannot get the commit index from the leader: {error}"))
+        })?;
+        attempts += 1;
+        let awaits_observer =
+            attempts < OBSERVER_ATTEMPTS && report.observers.iter().any(may_retry);
+        if !(was_blocked(&report.members) || awaits_observer) || started.elapsed() >= hashing {
+            return Ok(report);
         }
+        // The pause is random, so that two commands do not keep blocking each other.
+        thread::sleep(attempt.elapsed().mul_f64(rand::random_range(0.5..2.0)));
+    }
+}
+
+#[derive(Serialize)]
+struct Output<'a> {
+    #[serde(flatten)]
+    members: &'a Comparison,
+    observers: Vec<ObserverOutput<'a>>,
+}
+
+#[derive(Serialize)]
+struct ObserverOutput<'a> {
+    address: SocketAddr,
+    /// `None` if it was not compared.
+    equal: Option<bool>,
+    why: Option<&'a str>,
+}
+
+impl<'a> ObserverOutput<'a> {
+    fn of(ObserverResult { address, verdict }: &'a ObserverResult) -> Self {
+        Self {
+            address: *address,
+            equal: verdict.as_ref().ok().map(|verdict| verdict.is_equal),
+            why: verdict.as_ref().err().map(|missing| missing.why.as_str()),
+        }
+    }
+
+    fn text(&self) -> String {
+        let result = match self.equal {
+            Some(true) => "equal".to_owned(),
+            Some(false) => format!("DIFFERENT from the members\n    {REMEDY}"),
+            None => format!("not compared: {}", self.why.unwrap_or_default()),
+        };
+        format!("observer {}: {result}\n", self.address)
     }
 }
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
-    let compared = match now(cli, None, args.time()) {
-        Ok(compared) => compared,
+    let seen = survey(cli.group, cli.timeout);
+    let mut members = seen.group(cli.group).members;
+    members.retain(|member| seen.error_at(member.admin).is_none());
+    // `health` reports the others as missing.
+    let mut connected = observers::list(&members, cli.timeout).known;
+    connected.retain(KnownObserver::is_connected);
+    let report = match with_retries(cli, &seen, None, &connected, args.time()) {
+        Ok(report) => report,
         Err(failure) => return fail(failure),
     };
+    let observers = report.observers.iter().map(ObserverOutput::of).collect();
+    let output = Output { members: &report.members, observers };
     if args.json {
-        let text = serde_json::to_string(&compared).unwrap_or_else(|error| error.to_string());
+        let text = serde_json::to_string(&output).unwrap_or_else(|error| error.to_string());
         say(&format!("{text}\n"));
     } else {
-        say(&compared.text(cli.group.durability == Durability::Disk));
+        say(&report.members.text(cli.group.durability == Durability::Disk));
+        say(&String::from_iter(output.observers.iter().map(ObserverOutput::text)));
     }
-    if compared.is_finding() {
+    let any_observer = |equal| output.observers.iter().any(|observer| observer.equal == equal);
+    if report.members.is_finding() || any_observer(Some(false)) {
         REFUSED
-    } else if compared.missing.is_empty() {
+    } else if report.members.missing.is_empty() && !any_observer(None) {
         0
     } else {
         SOME_SILENT

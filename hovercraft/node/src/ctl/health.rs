@@ -13,7 +13,7 @@ use crate::profiles;
 /// Checks the cluster, and compares its list of clients and its encryption with those of the file.
 fn check(cli: &Context<'_>, seen: &mut Survey) -> Health {
     let profile = profiles::of(&cli.group.service);
-    let facts = health::gather(cli.group, cli.timeout, seen);
+    let facts = health::gather_with_paths(cli.group, cli.timeout, seen);
     let mut health = health::report(cli.group, &facts, profile.health);
     health.notes.extend(clients::notes(cli, seen));
     if let Ok(file) = Cluster::load(&cli.cluster.file) {

@@ -7,6 +7,7 @@ mod memory;
 mod redis;
 mod redis_program;
 mod server;
+mod store;
 
 use hovercraft_engine::admin_client::responses::Noticed;
 use hovercraft_engine::service::profile::{Counts, Profile, TrialRestores};
@@ -15,6 +16,7 @@ use hovercraft_engine::service::profile::{Counts, Profile, TrialRestores};
 pub(crate) fn of(service: &str) -> Profile {
     let mut profile = Profile::default();
     profile.report = report;
+    profile.health = store::health;
     profile.has_complete_snapshot = matches!(service, "kv" | "redis" | "server");
     profile.trial_restores = match service {
         "kv" => TrialRestores::Sampled,
@@ -45,4 +47,5 @@ fn report(count: Counts<'_>, noticed: &mut Noticed) {
     noticed.redis = redis::report(count);
     noticed.redis_program = noticed.redis.and_then(|_| redis_program::report());
     noticed.server = server::report(count);
+    noticed.store = store::report(count);
 }

@@ -70,6 +70,28 @@ fn a_backup_from_an_observer_is_compared_with_the_members() {
 }
 
 #[test]
+fn a_diverged_observer_is_a_finding_until_it_starts_empty() {
+    let site = drifting().on_disk().observers(1).start();
+    let observer = format!("observer {}", site.admin(OBSERVER));
+    site.wait_until_ready(OBSERVER);
+    skew(&site, &[OBSERVER]);
+    site.write("add").unwrap();
+    // The leader's periodic comparison finds it, and the members keep serving.
+    await_ctl(&site, 1, "health", "cluster: observer-diverged");
+    await_ctl(&site, 1, "compare", &format!("nodes 1, 2, 3\nequal\n{observer}: DIFFERENT"));
+    site.ctl_until("transfer", Output::is_success);
+    await_ctl(&site, 1, "health", "move its data directory aside");
+
+    site.kill(OBSERVER);
+    await_ctl(&site, 3, "compare", &format!("{observer}: not compared"));
+    fs::rename(site.path("data/observer"), site.path("aside")).unwrap();
+    site.start(OBSERVER);
+    let compared = await_ctl(&site, 0, "compare --json", "equal").json();
+    assert_eq!(compared["observers"][0]["equal"], true, "{compared}");
+    await_ctl(&site, 0, "health", &format!("at {} was compared at index", site.admin(OBSERVER)));
+}
+
+#[test]
 fn hc18d_a_diverged_node_stays_silent_after_a_restart_of_all_nodes() {
     let site = drifting().on_disk().start();
     // The node cannot save its state, so it is not repaired.

@@ -9,8 +9,11 @@ use crate::support::*;
 
 mod advice;
 mod blocked;
+mod capacity;
 mod drain;
 mod late;
+mod paths;
+mod split;
 mod stuck;
 mod voters;
 

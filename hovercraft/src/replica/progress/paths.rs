@@ -17,6 +17,8 @@
 //!   Those probes are younger than an election timeout, so a voter that has died meanwhile still counts for the leader.
 //! - M6. A leader accepts such an offer if blocked paths leave it no majority, at most once in [`TRANSFER_EVERY`] election
 //!   timeouts.
+//! - M7. Followers otherwise exchange no packets, so a tool can ask for short probes to all voters. Their echoes are only
+//!   counted, and affect no decision.
 
 use planted::Bug;
 use r2p2::Instant;
@@ -40,6 +42,9 @@ const UNUSED_EVERY: u32 = 2 * SAMPLES;
 
 /// A report holds for this many samples.
 const VALID_FOR: u32 = 2 * SAMPLES;
+
+/// The number of the probes that a tool asks for (M7). It is below that of any sample.
+const ON_REQUEST: u64 = 0;
 
 /// The state of the paths to all members.
 #[derive(Clone, Debug)]
@@ -69,6 +74,8 @@ struct Path {
     split_misses: u32,
     /// For how many more samples the member's report holds that its path to this node is blocked.
     reported_blocked: u32,
+    /// M7.
+    requested_echoes: u32,
 }
 
 impl Path {
@@ -179,6 +186,18 @@ impl Replica {
         self.offer_to_lead(now);
     }
 
+    /// Sends a short probe to each other voter (M7). Returns how many earlier ones each has echoed, as a wrapping count.
+    pub fn probe_voters(&mut self, now: Instant) -> Vec<(NodeId, u32)> {
+        let voters = self.core.configuration().electorate();
+        let others = voters.without(NodeSet::only(self.settings.me));
+        let able = self.membership.that_understand(PROGRESS, others);
+        for id in able.iter() {
+            let probe = Notice::Probe { number: ON_REQUEST, is_long: false, is_narrow: false };
+            self.send_notice(now, id, probe);
+        }
+        able.iter().map(|id| (id, self.monitor.paths.to[id.place()].requested_echoes)).collect()
+    }
+
     /// The members that this node probes as if it had sent them long packets.
     fn paths_in_demand(&self, is_stuck: bool) -> NodeSet {
         let (paths, voters) = (&self.monitor.paths, self.core.configuration().electorate());
@@ -280,6 +299,8 @@ impl Replica {
             (path.split_confirmed, path.split_misses) = (path.probed, 0);
         }
         if number <= path.confirmed || number > path.probed {
+            path.requested_echoes =
+                path.requested_echoes.wrapping_add((number == ON_REQUEST).into());
             return;
         }
         if is_long {

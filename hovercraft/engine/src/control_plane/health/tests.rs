@@ -148,6 +148,7 @@ fn who_is_in_no_cluster_is_not_ready_and_says_why() {
             "[+]progress ok",
             "[+]counted ok",
             "[+]diverged ok",
+            "[+]other-cluster ok",
             "readyz check failed"
         ]
     );
