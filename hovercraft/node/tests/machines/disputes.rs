@@ -84,7 +84,7 @@ fn a_diverged_observer_is_a_finding_until_it_starts_empty() {
 
     site.kill(OBSERVER);
     await_ctl(&site, 3, "compare", &format!("{observer}: not compared"));
-    fs::rename(site.path("data/observer"), site.path("aside")).unwrap();
+    fs::rename(site.path(format!("data/{OBSERVER}")), site.path("aside")).unwrap();
     site.start(OBSERVER);
     let compared = await_ctl(&site, 0, "compare --json", "equal").json();
     assert_eq!(compared["observers"][0]["equal"], true, "{compared}");
