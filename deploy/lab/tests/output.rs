@@ -16,7 +16,7 @@ const APART: [&str; 12] = [
     "hovercraft-node --version",
     "hovercraft-node doctor",
     "hovercraft-node doctor --json",
-    "hovercraft-node --udp -- --config ROOT/deploy/clusters/local-3.ron --check-config",
+    "hovercraft-node --udp -- --config DIRECTORY/cluster.ron --check-config",
     "hovercraft-switch --help",
     "kvctl --help",
     "lancet --help",
@@ -80,9 +80,12 @@ fn is_printed_with_care(line: &str) {
 
 #[test]
 fn what_needs_no_cluster_is_printed_with_care() {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path().to_str().unwrap();
+    let init = format!("hovercraft-ctl init --directory {directory} 127.0.0.1");
+    assert_eq!(ends(&init, Stdio::null(), Stdio::inherit()).0, Some(0));
     for line in APART {
-        is_printed_with_care(&line.replace("ROOT", root));
+        is_printed_with_care(&line.replace("DIRECTORY", directory));
     }
 }
 

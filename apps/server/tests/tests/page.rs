@@ -63,7 +63,7 @@ impl Machine {
         self.run(&format!("cd {:?}; {init}", nodes.path(""))).succeeds();
         // The nodes share a busy machine.
         let timing = r#"timing: (heartbeat: "50ms", election_min: "2s", election_max: "3s")"#;
-        nodes.edit("durability:", &format!("{timing}, durability:"));
+        nodes.edit("durability:", &format!("{timing}, allow_tmpfs: true, durability:"));
         nodes.edit("ports:", &format!("work_dir: {:?}, ports:", nodes.path("")));
         for (node, mounts) in (1..).zip(HOSTS) {
             let (script, program) = (nodes.path(format!("host{node}")), built("hovercraft-node"));
