@@ -40,7 +40,6 @@ fn listings(page: &str, language: &str) -> Vec<String> {
 fn the_listings_are_the_files_of_this_crate() {
     let rust = listings(PAGE, "rust");
     assert_eq!(rust[..3], ["src/lib.rs", "src/main.rs", "src/bin/tickets-client.rs"].map(read));
-    assert_eq!(listings(PAGE, "ron"), [read("cluster.ron")]);
 }
 
 #[test]
@@ -103,17 +102,11 @@ impl Terminal {
         fs::create_dir_all(directory.path().join("target")).unwrap();
         symlink(programs, directory.path().join("target/debug")).unwrap();
         symlink(programs, directory.path().join("target/bin")).unwrap();
-        let [second, third] = reserve_network();
-        let config = read("cluster.ron").replace("127.0.0.1", &format!("127.{second}.{third}.1"));
-        // The page's commands expect no election but the ones that they cause, even if this machine stalls.
-        let steady = r#"timing: (election_min: "1500ms", election_max: "2s"), members:"#;
-        fs::write(directory.path().join("cluster.ron"), config.replace("members:", steady))
-            .unwrap();
         Self { directory, process_group: None }
     }
 
     /// Runs the blocks in one shell, and returns the standard output of each. Every command must succeed.
-    fn run(&mut self, blocks: &[&str]) -> Vec<String> {
+    fn run(&mut self, blocks: &[String]) -> Vec<String> {
         const END: &str = "=== end of block";
         let script: Vec<String> = blocks.iter().map(|text| format!("{text}echo {END}\n")).collect();
         let output = self.directory.path().join("output");
@@ -158,13 +151,27 @@ fn is_shown(output: &str, shown: &str) -> bool {
     output.char_indices().any(|(at, _)| is_shown(&output[at..], rest))
 }
 
+/// Adapts a block to a machine that other tests use too.
+fn on_a_shared_machine(block: &str) -> String {
+    if !block.contains("hovercraft-ctl init") {
+        return block.to_owned();
+    }
+    let [second, third] = reserve_network();
+    let init = block.replace("127.0.0.1", &format!("127.{second}.{third}.1"));
+    // The page's commands expect no election but the ones that they cause, even if this machine stalls.
+    let timing = r#"timing: (election_min: "1500ms", election_max: "2s")"#;
+    format!(
+        "{init}sed -i 's/durability:/{timing}, idle: sleep, allow_tmpfs: true, &/' cluster.ron\n"
+    )
+}
+
 #[test]
 fn the_commands_print_what_the_page_shows() {
     let blocks = blocks(PAGE);
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for (language, text) in &blocks {
         match language.as_str() {
-            "sh" if !text.contains("cargo ") => commands.push(text.as_str()),
+            "sh" if !text.contains("cargo ") => commands.push(on_a_shared_machine(text)),
             "text" => expected.push((commands.len() - 1, text)),
             _ => {}
         }

@@ -23,6 +23,7 @@ fn three_machines_serve_a_client() {
     let printed = machines.init();
     assert_prints_commands(&printed, page.commands(section, 1));
     assert_prints_commands(&printed, page.commands(section, 3));
+    assert_prints_commands(&printed, page.commands(section, 4));
     machines.bootstrap().prints("hello\n").prints("tolerates 1 more failure");
     page.leave_out("Installing the packages", 0, "`Machines::new` has run it");
     page.leave_out(section, 0, "`Machines::init` has run it");
@@ -35,9 +36,12 @@ fn three_machines_serve_a_client() {
     machines.follow(SPARE, "rm cluster.ron *.key");
     let printed = machines.follow(SPARE, page.commands("DPDK", 2));
     assert_prints_commands(&printed, page.commands("DPDK", 3));
+    assert_prints_commands(&printed, page.commands("DPDK", 4));
     page.leave_out("DPDK", 1, GUEST);
     page.leave_out("DPDK", 0, "takes hours. The long steps package-* run its stages");
     page.leave_out("Building the packages", 0, "as for DPDK");
-    page.leave_out("Running in containers", 0, "needs a Kubernetes cluster");
+    for place in [0, 1] {
+        page.leave_out("Running in containers", place, "needs a Kubernetes cluster");
+    }
     page.assert_covered();
 }

@@ -43,15 +43,17 @@ pub(super) struct Machines {
     holders: BTreeMap<u8, Process>,
     /// Its nodes never start. It provides the network, and ends all processes with the test.
     pub(super) kit: TestCluster,
+    /// Whether the first programs have `bootstrap` and `allow_tmpfs`, which releases before 0.5.0 lack.
+    has_bootstrap: bool,
 }
 
-/// Makes a script that ends at the first command that fails. Like an operator, it repeats `health` and `drain` until
-/// they pass, and a question while a node or the leader is missing.
+/// Makes a script that ends at the first command that fails. Like an operator, it repeats `bootstrap`, `health`
+/// and `drain` until they pass, and a question while a node or the leader is missing.
 fn checked(commands: &str) -> String {
     let joined = commands.replace("\\\n", "").replace("&&\n", "&& ");
     let check = |command: &str| {
         let runs = |name: &str| command.contains(&format!("hovercraft-ctl {name}"));
-        if runs("health") || runs("drain") {
+        if runs("bootstrap") || runs("health") || runs("drain") {
             let (repeated, rest) = command.split_once(" && ").unwrap_or((command, ":"));
             format!("until {repeated}\ndo sleep 0.2; done; {{ {rest}\n}} || exit\n")
         } else if QUESTIONS.into_iter().any(runs) {
@@ -98,7 +100,8 @@ impl Machines {
             let ready = holder.stdout.as_mut().unwrap().read_exact(&mut [0]);
             ready.map_err(|_| testing::skip("cannot mount an overlay file system")).ok()?;
         }
-        let machines = Self { holders, kit };
+        let help = run(Command::new(directory.join("hovercraft-ctl")).args(["help", "bootstrap"]));
+        let machines = Self { holders, kit, has_bootstrap: help.is_success() };
         let install = page("installing").commands("Installing the packages", 0).to_owned();
         on_each(&hosts, |host| {
             let address =
@@ -128,7 +131,9 @@ impl Machines {
     /// Installs the files that `init` has written on machine 1. The client gets only its two, in its home directory.
     pub(super) fn install_files(&self) {
         let written = self.read(1, "cluster.ron");
-        let steady = substitute(&written, GROUP, &format!("{GROUP}{TIMING}\n"));
+        // A machine keeps its files in memory.
+        let tmpfs = if self.has_bootstrap { "allow_tmpfs: true," } else { "" };
+        let steady = substitute(&written, GROUP, &format!("{GROUP}{TIMING}{tmpfs}\n"));
         fs::write(self.path(1, "cluster.ron"), steady).unwrap();
         let install = page("installing").commands(BOOTSTRAP, 1).to_owned();
         for file in ["cluster.ron", "cluster.key", "app.key", "operator.key"] {
@@ -144,8 +149,11 @@ impl Machines {
         let installing = page("installing");
         let start = installing.commands(BOOTSTRAP, 2);
         on_each(&MEMBERS, |id| drop(self.follow(id, &for_member(start, id))));
+        if self.has_bootstrap {
+            self.follow(1, installing.commands(BOOTSTRAP, 3));
+        }
         self.healthy();
-        self.follow(1, installing.commands(BOOTSTRAP, 3))
+        self.follow(1, installing.commands(BOOTSTRAP, 4))
     }
 
     /// The path under which the test reaches a machine's file. A relative name is in the home directory.

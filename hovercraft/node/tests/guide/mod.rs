@@ -123,10 +123,11 @@ impl Terminal {
         // Nodes that poll would slow down other tests.
         let sleeps = self.read("cluster.ron").contains("idle: sleep");
         let idle = if sleeps { "" } else { "idle: sleep, " };
-        self.cluster.edit("durability:", &format!("{SHARED_MACHINE}, {idle}durability:"));
+        let settings = format!("{SHARED_MACHINE}, {idle}allow_tmpfs: true, durability:");
+        self.cluster.edit("durability:", &settings);
     }
 
-    /// Starts the nodes, and waits until they serve.
+    /// Starts the nodes, bootstraps their cluster, and waits until they serve.
     #[track_caller]
     fn start_nodes(&self) {
         self.cluster.start_all();

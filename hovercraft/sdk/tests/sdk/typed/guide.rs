@@ -103,7 +103,7 @@ fn the_commands_start_a_bank_that_the_clients_call() {
            chmod +x target/release/bank
            PATH=$1:$PATH
            {init}
-           sed -i 's/durability:/idle: sleep, timing: (election_min: "1500ms", election_max: "2s"), &/' \
+           sed -i 's/durability:/idle: sleep, allow_tmpfs: true, timing: (election_min: "1500ms", election_max: "2s"), &/' \
                ../bank-cluster/cluster.ron
            {start}"#
     );
