@@ -160,7 +160,7 @@ stage() {
     put 644 deploy/package/server.conf "$root/usr/share/hovercraft/server.conf"
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
-    put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
+    command install -d -m 755 "$root/etc/hovercraft"
     put 644 "$target/copyright" "$root/usr/share/doc/hovercraft/copyright"
     # The same layout as in the repository, so that links and the paths in error messages are valid.
     for page in ./*.md LICENSE-MIT LICENSE-APACHE docs/*.md docs/results.* docs/*/*.md; do
@@ -196,7 +196,6 @@ tar -C "$target/root" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@
     gzip -9n >"$output/hovercraft-$version-linux-$machine.tar.gz"
 
 command install -D -m 755 -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
-echo /etc/hovercraft/cluster.ron.example >"$root/DEBIAN/conffiles"
 # Debian's zsh has a separate directory for packaged completions.
 mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 pack "$root" "Package: hovercraft

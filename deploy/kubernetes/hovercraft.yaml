@@ -1,7 +1,8 @@
 # Three members on separate machines: kubectl apply -f deploy/kubernetes/hovercraft.yaml
 #
 # The cluster authenticates its clients, encrypts its traffic and keeps its log on disk. Create the Secret with its keys
-# first. docs/operations/installing.md has the commands. For an older cluster, see docs/reference/upgrade-notes.md.
+# first, and run `hovercraft-ctl bootstrap` once when the pods are running. docs/operations/installing.md has the
+# commands. For an older cluster, see docs/reference/upgrade-notes.md.
 #
 # Clients in the same namespace use the ConfigMap's cluster.ron. If a pod restarts with another address, the cluster
 # finds it by name and adopts the new address.
@@ -38,7 +39,7 @@ metadata:
   labels: { app: hovercraft }
 spec:
   clusterIP: None
-  # Members must resolve each other's names before any pod is ready.
+  # Members and `hovercraft-ctl bootstrap` must resolve these names before any pod is ready.
   publishNotReadyAddresses: true
   selector: { app: hovercraft }
   ports:
@@ -114,6 +115,7 @@ spec:
       volumes:
         - name: config
           configMap: { name: hovercraft-cluster }
+        # Programs refuse a key that all users can read, as with the default mode. `fsGroup` admits the node.
         - name: key
           secret: { secretName: hovercraft-keys, defaultMode: 0440 }
   volumeClaimTemplates:

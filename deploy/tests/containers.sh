@@ -30,21 +30,30 @@ docker image inspect "$base" >/dev/null 2>&1 || docker pull --quiet "$base" >/de
 
 project=test-$$
 HOVERCRAFT_PROGRAMS=$programs deploy/image.sh >/dev/null
-compose+=(-p "$project" -f deploy/containers/3.yml)
-clean_up() { "${compose[@]}" down --timeout 1 >/dev/null 2>&1; }
-"${compose[@]}" up --detach node1 node2 node3 >/dev/null 2>&1
+benchmark=("${compose[@]}" -p "$project-rates" -f deploy/containers/3.yml)
+compose+=(-p "$project" -f deploy/containers/compose.yml)
+clean_up() {
+    "${benchmark[@]}" down --timeout 1 || true
+    "${compose[@]}" down --volumes --timeout 1
+} >/dev/null 2>&1
+succeeds "${benchmark[@]}" up --exit-code-from rates
+grep -qE ' 256 +[1-9]' "$work/said" || fail 'the benchmark has no rate for 256 requests in flight'
+succeeds "${compose[@]}" run --rm -T prepare
+succeeds "${compose[@]}" up --detach
 
 # client PROGRAM ARGUMENT...: runs a program in a container on the nodes' network.
 client() {
     local program=$1
     shift
-    docker run --rm --network "${project}_default" --volume "$PWD/deploy/containers/3.ron:/cluster.ron:ro" \
-        --entrypoint "$program" hovercraft --config /cluster.ron "$@"
+    docker run --rm --network "${project}_default" --volume "${project}_keys:/etc/hovercraft-key:ro" \
+        --volume "$PWD/deploy/containers/cluster.ron:/etc/hovercraft/cluster.ron:ro" --entrypoint "$program" hovercraft "$@"
 }
 container() { docker ps --all --quiet --filter "label=com.docker.compose.project=$project" --filter "label=com.docker.compose.service=node$1"; }
 address() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$(container "$1")"; }
 leader() { client hovercraft-ctl status --json | grep -o '"leader":[0-9]' | head -1 | grep -o '[0-9]$'; }
 
+fails client hovercraft-ctl health
+succeeds "${compose[@]}" exec -T node1 hovercraft-ctl bootstrap
 eventually client hovercraft-ctl health
 client kvctl put place here >/dev/null
 for fault in kill 'network disconnect --force'; do
@@ -69,4 +78,9 @@ for fault in kill 'network disconnect --force'; do
     [ "$(client kvctl get fault)" = "$fault" ]
 done
 docker ps --quiet --filter "label=$project" | xargs docker kill >/dev/null
+
+# New containers find the data in the volumes, and need no bootstrap.
+succeeds "${compose[@]}" up --detach --force-recreate
+eventually client kvctl get place
+said here
 echo 'containers: nothing was lost'

@@ -6,7 +6,8 @@ set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
 . "$here/../packages.sh"
-. "$here/../testing/checks.sh"
+# The nodes refuse a data directory on tmpfs, which /tmp can be.
+TMPDIR=/var/tmp . "$here/../testing/checks.sh"
 PATH=$(realpath "${1:-$(target_directory)/debug}"):$PATH
 cd "$here/../.."
 tools=${CARGO_TARGET_DIR:-target}/tools/kubernetes
@@ -53,8 +54,21 @@ has_the_value() {
     said original
 }
 
+# New pods wait for the bootstrap, and do so again if all their volumes are empty.
+cp current.ron cluster.ron
+for _ in first again; do
+    start_pods
+    fails kvctl --timeout 3s put place early
+    succeeds hovercraft-ctl bootstrap
+    exits_with 1 kvctl get place
+    succeeds kvctl put place first
+    crash 0 1 2
+    rm -r 1 2 3
+done
+
 # The move from the settings of release 0.3.0, as in docs/reference/upgrade-notes.md.
-sed '/clients:/,/encryption:/d; /durability:/d; /data_dir:/d' current.ron | tee open.ron >cluster.ron
+sed '/clients:/,/]),/d; s/encryption: required/authentication: off, encryption: off/; s/: disk/: memory/; /data_dir:/d' current.ron |
+    tee open.ron >cluster.ron
 start_pods
 eventually kvctl --config open.ron put place original
 succeeds hovercraft-ctl snapshot save saved.snap

@@ -138,7 +138,10 @@ succeeds guest 'dpkg -i hovercraft.deb hovercraft-dpdk.deb; systemctl start netw
 passed 'the guest has installed the packages'
 succeeds guest 'hovercraft-ctl init --dpdk 10.1.0.1=10.0.0.1/24,10.0.0.254'
 cp "$work/said" "$work/steps"
-succeeds guest "$(printed '^sudo' | grep -v health)"
+succeeds guest "$(printed '^sudo' | grep -vE 'bootstrap|health')"
+fails guest "$(printed health)"
+# The emulated guest can take longer than the command waits.
+eventually guest "$(printed bootstrap)"
 eventually guest "$(printed health)"
 succeeds guest "cp cluster.ron app.key $share; hovercraft-ctl status; ls /var/lib/hovercraft/1/*"
 said 'encryption required'

@@ -11,7 +11,8 @@
 # supported). Needs root and debootstrap, which downloads the system from this machine's mirror.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
-. "$here/../testing/checks.sh"
+# The nodes refuse a data directory on tmpfs, which /tmp can be.
+TMPDIR=/var/tmp . "$here/../testing/checks.sh"
 . "$here/../testing/skip.sh"
 . "$here/../debian.sh"
 
@@ -51,13 +52,11 @@ done
 # All members use loopback addresses in a private network namespace.
 ip netns add "$space"
 ip netns exec "$space" ip link set lo up
-members=
-for node in 1 2 3; do members+="(id: $node, data: \"127.0.0.$node:8000\", admin: \"127.0.0.$node:9000\"), "; done
-printf '(key_file: "cluster.key", groups: [(multicast: "239.10.1.1:8000", service: kv, members: [%s])])\n' "$members" >"$root/etc/hovercraft/cluster.ron"
-head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n' >"$work/key"
-cp "$work/key" "$root/etc/hovercraft/cluster.key"
-inside chown hovercraft:hovercraft /etc/hovercraft/cluster.key
-inside chmod 600 /etc/hovercraft/cluster.key
+succeeds inside hovercraft-ctl init --directory /etc/hovercraft 127.0.0.{1,2,3}
+inside chown hovercraft:hovercraft /etc/hovercraft/{cluster,app,operator}.key
+cp "$root/etc/hovercraft/cluster.key" "$work/key"
+# In place of the unit's StateDirectory.
+inside install -d -m 700 -o hovercraft -g hovercraft /var/lib/hovercraft
 
 # Runs a tool as a user would.
 tool() { ip netns exec "$space" chroot "$root" "$@"; }
@@ -75,6 +74,7 @@ healthy() { eventually tool hovercraft-ctl health; }
 leader() { tool hovercraft-ctl status --json | jq '[.. | .leader? | numbers][0]'; }
 
 for node in 1 2 3; do start "$node"; done
+succeeds tool hovercraft-ctl bootstrap
 healthy
 tool kvctl put greeting hello >/dev/null
 
@@ -99,8 +99,11 @@ done
 stop load 143
 answered=$(jq .total.answered "$root/tmp/load.json")
 [ "$answered" -eq "$(jq .operations "$root/tmp/load.json")" ] || fail "only $answered requests were answered"
-# Clients need no key and no privileges.
-[ "$(tool setpriv --reuid nobody --regid nogroup --clear-groups kvctl get greeting)" = hello ] || fail 'an earlier write was lost'
+# A client needs its key, and no privileges.
+as_nobody() { tool setpriv --reuid nobody --regid nogroup --clear-groups "$@"; }
+exits_with 2 as_nobody kvctl get greeting
+inside install -m 600 -o nobody /etc/hovercraft/app.key /tmp/app.key
+[ "$(as_nobody env HOVERCRAFT_KEY=/tmp/app.key kvctl get greeting)" = hello ] || fail 'an earlier write was lost'
 printf '%d requests answered, while leader %d died, the package was installed again and each node restarted\n' "$answered" "$dead"
 
 crash 1 2 3

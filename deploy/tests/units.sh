@@ -27,8 +27,11 @@ block() {
 }
 processes() { systemctl show --property MainPID hovercraft-node@1 hovercraft-node@2 hovercraft-node@3; }
 
+rm -r /var/lib/hovercraft
 timeout 20 systemctl start hovercraft-node@1 || fail 'the first node is not ready without the others'
-systemctl start hovercraft-node@2 hovercraft-node@3
+timeout 20 systemctl start hovercraft-node@2 hovercraft-node@3 || fail 'the nodes are not ready before the bootstrap'
+! hovercraft-ctl health || fail 'the nodes have begun a cluster by themselves'
+hovercraft-ctl bootstrap || fail 'the bootstrap fails'
 healthy 'the bootstrap'
 kvctl put greeting hello
 
@@ -46,8 +49,9 @@ sleep 2
 healthy 'a node killed'
 [ "$(kvctl get greeting)" = hello ] || fail 'a write was lost'
 
-# The commands of installing.md, with all three hosts on this one. Its cluster is encrypted and durable.
+# The commands of installing.md, with all three hosts on this one.
 systemctl stop 'hovercraft-node@*'
+rm -r /var/lib/hovercraft
 mv /etc/hovercraft /etc/hovercraft.before
 install -d --mode 755 /etc/hovercraft
 # The BPF program below needs an Ethernet interface.
@@ -60,6 +64,7 @@ block installing.md 'install -m 600' | sh -e || fail 'the files of init cannot b
 for node in 1 2 3; do
     block installing.md 'doctor --for udp' | sed "s/1$/$node/" | sh -e || fail "node $node of init does not start"
 done
+block installing.md 'hovercraft-ctl bootstrap' | sh -e || fail 'the cluster of init does not bootstrap'
 healthy 'the cluster of init'
 block installing.md 'kvctl put' | sh -e || fail 'the cluster of init does not serve'
 systemctl kill --signal KILL 'hovercraft-node@*'

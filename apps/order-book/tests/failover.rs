@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use hovercraft_client::{Kind, Listener, Notification, Sources, Start};
-use hovercraft_sdk::client::Cluster;
 use hovercraft_sdk::typed::{Event, Request, Subscription};
 use hovercraft_testkit::TestCluster;
 use hovercraft_testkit::os::{Process, wait_until};
@@ -29,12 +28,8 @@ fn next_notice(listener: &mut Listener) -> Notice {
 
 #[test]
 fn orders_cancels_and_events_survive_a_killed_leader() {
-    let example =
-        Cluster::load(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.ron").as_ref()).unwrap();
-    let nodes = TestCluster::processes(env!("CARGO_BIN_EXE_order-book"))
-        .service(&example.groups[0].service);
-    let settings = example.groups[0].settings.as_ref().unwrap();
-    let nodes = nodes.mode("raft").settings(settings).config("timing: ()").without_key().start();
+    let nodes = TestCluster::processes(env!("CARGO_BIN_EXE_order-book")).service("orders");
+    let nodes = nodes.mode("raft").settings("lot = 10").config("timing: ()").without_key().start();
     let builder = patient(&nodes.config());
     let mut client = LossySocket::connect(builder.clone().ordered(), 99);
     let sell = |id| Order::new(1, id, Side::Sell, 10, 50);

@@ -16,7 +16,8 @@ data:
             service: kv,
             durability: disk,
             data_dir: "/var/lib/hovercraft/{id}",
-            multicast: "239.10.1.1:8000",
+            // If the network has multicast, choose an address that no other cluster uses:
+            // multicast: "239.10.1.1:8000",
             dpdk: (prefix: 24),
             idle: spin,
             members: [

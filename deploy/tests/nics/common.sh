@@ -38,8 +38,8 @@ set_up_client() {
 # configure [FIELDS [MORE_MEMBERS]]
 configure() {
     cat >cluster.ron <<END
-(groups: [(
-  multicast: "239.10.1.1:8000", fan_out: multicast, idle: sleep, stop_wait: "0s", ${1:-}
+(authentication: off, groups: [(
+  durability: memory, multicast: "239.10.1.1:8000", fan_out: multicast, idle: sleep, stop_wait: "0s", ${1:-}
   members: [(id: 1, data: "10.0.0.1:8000", admin: "10.1.0.1:9000"), ${2:-}],
   timing: (heartbeat: "200ms", election_min: "1000ms", election_max: "2000ms"),
   resources: (log_entries: 4096, in_system_max: 1024, unordered_max: 1024),

@@ -27,10 +27,11 @@ done
 systemd-sysusers "$(realpath "$package/sysusers.conf")"
 install -m 644 "$package"/hovercraft-{node,proxy}@.service /etc/systemd/system/
 cat >"$work/cluster.ron" <<END
-(groups: [(
+(authentication: off, groups: [(
   service: server, server: (command: ["memcached", "-p", "11211", "-t", "4"], ports: [11211], needs_image: false),
   members: [$(for id in 3 1 2; do printf '(id: %d, data: "10.1.0.1:800%d", admin: "10.1.0.1:900%d"),' $id $id $id; done)],
-  fan_out: unicast, idle: sleep, stop_wait: "0s", timing: (heartbeat: "200ms", election_min: "3s", election_max: "5s"),
+  durability: memory, fan_out: unicast, idle: sleep, stop_wait: "0s",
+  timing: (heartbeat: "200ms", election_min: "3s", election_max: "5s"),
   resources: (log_entries: 1024, log_reserve: 256, in_system_max: 256, unordered_max: 256),
   limits: (plain_ids_max: 1024, sessions_max: 64),
 )])

@@ -15,6 +15,7 @@ mod page;
 mod printing;
 mod redis;
 mod server;
+mod shipped;
 
 /// A file with only the required fields.
 const SHORT: &str = r#"(
@@ -32,14 +33,6 @@ const SHORT: &str = r#"(
 
 fn read(text: &str) -> Result<Cluster, ConfigError> {
     Cluster::from_str_at(Path::new("lab/cluster.ron"), text)
-}
-
-#[test]
-fn the_example_that_packages_bring_is_a_cluster() {
-    let example =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/package/cluster.ron.example");
-    let cluster = Cluster::load(&example).unwrap();
-    assert_eq!((cluster.warnings.as_slice(), cluster.groups[0].members.len()), (&[][..], 3));
 }
 
 #[test]
@@ -205,16 +198,4 @@ fn the_key_stands_beside_the_file() {
     let step = cluster.reload_keys(&other).unwrap_err().to_string();
     let path = directory.join("cluster.key").display().to_string();
     assert!(step.starts_with(&format!("{shown}: key_file: {path}: the first key, ")), "{step}");
-}
-
-#[test]
-fn the_shipped_files_are_valid() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/clusters");
-    let mut files = 0;
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let cluster = Cluster::load(&entry.unwrap().path()).unwrap();
-        assert_eq!(cluster.warnings, []);
-        files += 1;
-    }
-    assert!(files > 0);
 }
