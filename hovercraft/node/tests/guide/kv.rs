@@ -12,7 +12,7 @@ fn the_commands_do_what_the_page_says() {
     terminal.init("hovercraft-ctl init db1 db2 db3");
     terminal.start_nodes();
 
-    // The page names an early revision, so the watches need a new store.
+    // The watches must not see the keys of the other sections.
     watch(&terminal, &page);
     use_keys(&terminal, &page);
     transfer(&terminal, &page);
@@ -53,16 +53,11 @@ fn use_a_lease(terminal: &Terminal, page: &Page) {
 
 fn watch(terminal: &Terminal, page: &Page) {
     let [from_now, from_revision] = lines(page.commands("Watch for changes", 0));
-    let first: u64 = from_revision.split("--rev ").nth(1).unwrap()[..2].parse().unwrap();
-    let mut expected = String::new();
-    // Each change raises the revision, so the last one is not before `first`.
-    for number in 1..=first {
-        let put = format!("kvctl put workers/{number} old; kvctl get workers/{number} -w json");
-        if terminal.run(&put).succeeds().json()["mod_revision"].as_u64().unwrap() >= first {
-            expected += &format!("PUT\nworkers/{number}\nold\n");
-        }
-    }
-    let _history = terminal.spawn("history", from_revision);
+    terminal.run("for number in 1 2 3; do kvctl put workers/$number old; done").succeeds();
+    let second = terminal.run("kvctl get workers/2 -w json").succeeds().json();
+    let expected = "PUT\nworkers/2\nold\nPUT\nworkers/3\nold\n";
+    let script = format!("REVISION={}\n{from_revision}", second["mod_revision"]);
+    let _history = terminal.spawn("history", &script);
     wait_until("the earlier changes", || terminal.cluster.log("history").len() >= expected.len());
     assert_eq!(terminal.cluster.log("history"), expected);
 
