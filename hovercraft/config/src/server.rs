@@ -104,7 +104,9 @@ pub(crate) struct ServerFile {
 
 impl Default for ServerFile {
     fn default() -> Self {
-        Self { needs_image: None, ..Self::from(&Server::default()) }
+        let mut file = Self::from(&Server::default());
+        file.needs_image = None;
+        file
     }
 }
 

@@ -62,7 +62,7 @@ fn claim(cluster: &TestCluster, has_key: bool, field: &str, value: Value) -> boo
     if !has_key {
         return post(cluster.admin(1), &path, &[], PATIENCE).is_ok();
     }
-    let keys = cluster.config().load_keys().unwrap().map(|(file, _)| file.keys());
+    let keys = cluster.config().load_keys().unwrap().map(|file| file.keys());
     command(cluster.admin(1), PATIENCE, keys.as_ref(), &path).is_ok()
 }
 

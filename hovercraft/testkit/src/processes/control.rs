@@ -58,7 +58,7 @@ impl Processes {
         {
             return;
         }
-        let keys = config.load_keys().ok().flatten().map(|(file, _)| file.keys());
+        let keys = config.load_keys().ok().flatten().map(|file| file.keys());
         for member in &group.members {
             let has_responded =
                 || match command(member.admin, STATUS_TIMEOUT, keys.as_ref(), "/bootstrap") {
@@ -87,8 +87,7 @@ impl TestCluster<Processes> {
     /// cluster on disk does not need this when all its members run for the first time.
     #[track_caller]
     pub fn bootstrap(&self) {
-        let keys =
-            must("read the cluster key", self.config().load_keys()).map(|(file, _)| file.keys());
+        let keys = must("read the cluster key", self.config().load_keys()).map(|file| file.keys());
         let end = Instant::now() + PATIENCE;
         must("bootstrap the cluster", bootstrap(&self.group(), keys.as_ref(), STATUS_TIMEOUT, end));
     }

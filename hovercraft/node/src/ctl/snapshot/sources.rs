@@ -94,6 +94,18 @@ impl Source {
     }
 }
 
+/// Why no member can give a backup.
+fn no_source(seen: &Survey, node: Option<u8>) -> Failure {
+    if let Some(why) = seen.denial().map(ToString::to_string).or_else(|| seen.refusal()) {
+        return (REFUSED, why);
+    }
+    let why = match node {
+        Some(node) => format!("node {node} does not respond. Omit --node to use any other member"),
+        None => "no member of a cluster responds. Run `hovercraft-ctl health`".to_owned(),
+    };
+    (NO_LEADER, why)
+}
+
 impl Sources {
     pub(super) fn find(
         cli: &Context<'_>,
@@ -126,16 +138,7 @@ impl Sources {
         };
         ordered.retain(|one| node.is_none_or(|node| one.id == node));
         if ordered.is_empty() {
-            if let Some(why) = seen.denial().map(ToString::to_string).or_else(|| seen.refusal()) {
-                return Err((REFUSED, why));
-            }
-            let why = match node {
-                Some(node) => {
-                    format!("node {node} does not respond. Omit --node to use any other member")
-                }
-                None => "no member of a cluster responds. Run `hovercraft-ctl health`".to_owned(),
-            };
-            return Err((NO_LEADER, why));
+            return Err(no_source(&seen, node));
         }
         for open in alarms.into_iter().flatten() {
             let sides = open.comparison.sides();
