@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (clients, said) in [
-            ("()", "omit `clients`"),
+            ("()", "replace `clients` with `authentication: off`"),
             (r#"(keys: [(name: "a", may: all, file: "a")])"#, "choose read, write or operate"),
             (r#"(addresses: [(from: "10.0.0.7/24", may: read)])"#, "by its first address"),
             (r#"(addresses: [(from: "10.0.0.0/33", may: read)])"#, "by its first address"),

@@ -78,7 +78,7 @@ mod tests {
         for &(word, encryption) in ENCRYPTIONS.keywords {
             let cluster = read(&format!("{KEYS}, encryption: {word}"), "raft").unwrap();
             assert_eq!(cluster.encryption, encryption);
-            assert!(cluster.to_ron().contains(&format!("encryption: {word}")));
+            assert!(cluster.to_ron().contains(&format!("encryption: Some({word})")));
             assert_eq!(Cluster::from_str_at(&cluster.file, &cluster.to_ron()).unwrap(), cluster);
         }
         assert_eq!(read(KEYS, "raft").unwrap().encryption, Encryption::Off);

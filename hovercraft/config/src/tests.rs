@@ -150,13 +150,7 @@ fn risky_settings_cause_warnings() {
         .replace("(id: 3, data: \"10.71.0.3:8000\", admin: \"10.71.0.3:9000\"),", "");
     let warnings: Vec<String> =
         read(&text).unwrap().warnings.iter().map(ToString::to_string).collect();
-    assert_eq!(
-        warnings,
-        [
-            "no key_file: messages between nodes are not authenticated, so any host that reaches their ports can disrupt the cluster (HC13)",
-            "group g0: 2 members tolerate no more failures than 1",
-        ]
-    );
+    assert_eq!(warnings, ["group g0: 2 members tolerate no more failures than 1"]);
 }
 
 #[test]

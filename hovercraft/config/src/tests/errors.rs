@@ -58,7 +58,7 @@ fn fields_unknown_missing_and_doubled_are_named() {
     replaced(
         "groups: [(",
         "groupz: [(",
-        "4:3: groupz: unknown field; expected one of name, key_file, groups, fabric, clients, encryption, admin_tls",
+        "4:3: groupz: unknown field; expected one of name, authentication, key_file, groups, fabric, clients, encryption, admin_tls",
     );
     added(
         "timing: (beat: 7)",
@@ -78,7 +78,7 @@ fn a_cluster_has_a_name_groups_and_members() {
     replaced(
         "Some(\"cluster.key\")",
         "\"\"",
-        "3:13: key_file: is missing; specify a file, or omit the field to run without authentication",
+        "3:13: key_file: is missing; specify a file, or replace the field with `authentication: off`",
     );
     added(
         "service: \"a b\"",

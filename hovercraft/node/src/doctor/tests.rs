@@ -106,6 +106,9 @@ impl Made {
     fn put(&self, path: &str, bytes: &[u8]) {
         fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
         fs::write(self.path(path), bytes).unwrap();
+        // It may be a key file.
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+        fs::set_permissions(self.path(path), mode).unwrap();
     }
 
     fn link(&self, path: &str, target: &str) {
@@ -146,7 +149,7 @@ impl Made {
 #[test]
 fn nothing_is_said_of_a_machine_where_all_is_well() {
     let made = Made::well();
-    made.put("cluster.key", &[b'1'; 64]);
+    ClusterKey::new([1; 32]).save_new(&made.path("cluster.key")).unwrap();
     let cluster =
         CLUSTER.replacen("groups", "key_file: \"cluster.key\", encryption: off, groups", 1);
     for finding in examine(&made.asked(&cluster, &["--id", "1"]).machine, None) {
@@ -157,7 +160,7 @@ fn nothing_is_said_of_a_machine_where_all_is_well() {
 #[test]
 fn a_missing_key_or_certificate_is_a_failure() {
     let made = Made::well();
-    made.put("k", &[b'1'; 64]);
+    ClusterKey::new([1; 32]).save_new(&made.path("k")).unwrap();
     for (fields, file) in [
         (r#"key_file: "lost.key""#, "lost.key"),
         (r#"key_file: "k", clients: (keys: [(name: "a", may: read, file: "a.key")])"#, "a.key"),
@@ -180,6 +183,7 @@ fn d2_of_an_empty_machine_nothing_is_found_well() {
         let expected = match finding.name {
             "DPDK" | "devices" => State::Fail,
             // This depends only on the configuration file.
+            "settings" => State::Ok,
             _ => State::NotApplicable,
         };
         let lost = ["interface", "multicast route"].contains(&finding.name);
