@@ -80,7 +80,7 @@ pub fn request(
     request_under(None, network, address, method, path)
 }
 
-/// Like [`request`]. With `key`, it uses TLS and authenticates.
+/// Like [`request`]. With `key`, it authenticates, and uses TLS if the cluster encrypts.
 pub(crate) fn request_under(
     key: Option<&MacKey>,
     network: Option<File>,

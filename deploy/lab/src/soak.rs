@@ -207,8 +207,10 @@ impl Soak {
         let mut load = self.generators.start_closed_loop(&self.lab)?;
         let view = &self.lab.view;
         let slowest = || view.nodes().map(|node| Some(view.status(node).ok()?.applied)).min()?;
-        let mut applied = 0;
-        while applied < FILL_ENTRIES {
+        // A new store's indexes start from the clock.
+        let first = wait_for(slowest)?.context("a node does not answer, before any fault")?;
+        let mut applied = first;
+        while applied < first + FILL_ENTRIES {
             sleep(TICK)?;
             applied = wait_for(|| slowest().filter(|&now| now > applied))?
                 .with_context(|| format!("a node stalled at entry {applied}, before any fault"))?;

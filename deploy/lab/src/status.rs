@@ -17,7 +17,7 @@ pub fn of(view: &View, json: bool) -> anyhow::Result<String> {
     let mut text = String::new();
     if !json {
         text.push_str(
-            "node  role       term  leader  commit      applied     last        unordered\n",
+            "node  role       term  leader  commit           applied          last             unordered\n",
         );
     }
     let paused = view.paused();
@@ -31,7 +31,7 @@ pub fn of(view: &View, json: bool) -> anyhow::Result<String> {
             Ok(status) if json => writeln!(text, "{}", serde_json::to_string(&status)?),
             Ok(status) => writeln!(
                 text,
-                "{node:<5} {:<10} {:<5} {:<7} {:<11} {:<11} {:<11} {}",
+                "{node:<5} {:<10} {:<5} {:<7} {:<16} {:<16} {:<16} {}",
                 status.role,
                 status.term,
                 status.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),

@@ -112,9 +112,9 @@ fn nodes_that_lost_their_data_are_not_bootstrapped_again() {
     lab.down().unwrap();
 }
 
-/// A mock of release 0.4.1, which rejects the field `authentication`. The long chaos tests run the real one.
+/// A mock of an earlier release, which rejects these fields. The long chaos tests run real ones.
 const EARLIER_NODE: &str = r#"#!/bin/sh
-! grep -q authentication "$4" || exit 2
+! grep -qE 'authentication|encryption' "$4" || exit 2
 case "$*" in *--check-config) exit ;; esac
 echo "$@"
 exec sleep 600

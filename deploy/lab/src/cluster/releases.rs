@@ -10,7 +10,7 @@ use crate::wire;
 
 /// The lines of cluster.ron that a node of release 0.5 needs, and that some or all earlier releases reject. Those
 /// behave the same without them.
-const SINCE_0_5: &[&str] = &["authentication: off", "encryption: off", "allow_tmpfs:"];
+const SINCE_0_5: &[&str] = &["authentication:", "encryption: Some(off)", "allow_tmpfs:"];
 
 /// The copy of cluster.ron without those lines.
 const EARLIER_FILE: &str = "cluster-before-0.5.ron";

@@ -61,7 +61,9 @@ impl View {
         let namespaces = self.state.namespaces.as_ref();
         let network = namespaces.map(Namespaces::clients).transpose()?;
         let host = self.state.host(node);
-        let keys = if self.state.nics.encryption { self.cluster.load_keys()? } else { None };
+        // Even without client keys, a command needs the cluster key.
+        let needs_key = self.state.nics.encryption || method == "POST";
+        let keys = if needs_key { self.cluster.load_keys()? } else { None };
         admin::request_under(
             keys.map(|file| file.keys().first_mac()).as_ref(),
             network,
