@@ -196,6 +196,7 @@ fn hc16i_only_a_node_with_an_access_list_starts_without_a_key_file() {
     assert!(!cluster.path("data").exists());
     cluster.edit(WRITE_ENTRY, "");
     cluster.start_all();
+    cluster.bootstrap();
     assert_keys(cluster, &["operate", "read"]);
 }
 

@@ -168,7 +168,7 @@ pub(crate) fn list_clients(cluster: &TestCluster, keys: &[(&str, &str)], address
     let entry = |(name, may): &(_, _)| format!("(name: {name:?}, may: {may}, file: {name:?}),");
     let keys: String = keys.iter().map(entry).collect();
     let clients = format!("(clients: (keys: [{keys}], addresses: [{addresses}]),");
-    let open = cluster.config().to_ron().replace("authentication: off,", "");
+    let open = cluster.config().to_ron().replace("authentication: Some(off),", "");
     fs::write(cluster.path("cluster.ron"), open.replacen("(\n", &clients, 1)).unwrap();
 }
 
