@@ -26,7 +26,7 @@ fn only_an_operator_who_asks_sees_the_secrets() {
     let nodes = &serving_an_image(SECTION).steady().create();
     let keys =
         ["write", "operate"].map(|may| format!("(name: {may:?}, may: {may}, file: {may:?})"));
-    nodes.edit("groups:", &format!("clients: (keys: [{}]), groups:", keys.join(", ")));
+    nodes.edit("authentication: off", &format!("clients: (keys: [{}])", keys.join(", ")));
     on_host(
         nodes,
         "umask 077; for key in write operate; do echo $key | sha256sum | cut -c-64 >$key; done
