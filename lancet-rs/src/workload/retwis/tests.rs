@@ -56,10 +56,12 @@ fn the_mix_is_that_of_the_paper() {
 }
 
 #[test]
-fn keys_are_distinct_and_have_16_letters() {
+fn keys_are_distinct_and_have_letters_after_the_prefix() {
     let names: std::collections::BTreeSet<_> = (1..=KEYS).map(name).collect();
     assert_eq!(names.len(), KEYS as usize);
-    assert!(names.iter().flatten().all(u8::is_ascii_lowercase));
+    for name in names {
+        assert!(name.strip_prefix(b"lancet:").unwrap().iter().all(u8::is_ascii_lowercase));
+    }
 }
 
 #[test]
