@@ -83,7 +83,7 @@ fn v1_a_user_that_is_deleted_during_a_restore_stays_deleted() {
     let answer = "until [ -e deleted ]; do sleep 0.1; done; echo yes";
     let script = format!(r#"({answer}) | script -qefc "{restore}" /dev/null"#);
     let mut command = cluster.spawn("restore", cluster.command("sh", "-c").arg(script));
-    cluster.wait_for_log("restore", "Type yes");
+    cluster.wait_for_log("restore", "the present Redis users stay in force");
     wait_for_reply(cluster, "admin", "acl deluser newcomer", "1");
     fs::write(cluster.path("deleted"), "").unwrap();
     assert_eq!(command.exit_code(), Some(1));
