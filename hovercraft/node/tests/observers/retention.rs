@@ -265,6 +265,7 @@ fn the_list_of_writes_shows_the_index_of_a_delete() {
     // A new member has all its writes in its own log, without times.
     fs::remove_dir_all(cluster.path("data/1")).unwrap();
     cluster.start(1);
+    cluster.bootstrap();
     let index = put(&mut cluster.client(), b"key", b"on a member");
     cluster.kill(1);
     assert!(lines("data/1", "on a member")[0].starts_with(&format!("{index}  -")));
