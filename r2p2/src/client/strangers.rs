@@ -31,6 +31,13 @@ const LAST_RESORT: Duration = Duration::from_secs(1);
 const FIRST_EPOCH: u64 = 2;
 const CHANGES: u64 = 3;
 
+/// A log whose first index follows the clock begins above this, so its epoch says nothing about changes.
+const CLOCK_EPOCH_MIN: u64 = 100_000_000_000;
+
+/// The log of a new key-value store begins after a multiple of `RENUMBERED_STEP` that is above `RENUMBERED_MIN`.
+const RENUMBERED_MIN: u64 = 100_000_000_000;
+const RENUMBERED_STEP: u64 = 100;
+
 /// State about other clusters that reply.
 #[derive(Clone, Debug)]
 pub(super) struct OtherClusters {
@@ -105,7 +112,10 @@ impl Client {
         *several |= only.is_some_and(|only| only != list.cluster);
         *only = Some(list.cluster);
         let changes = CHANGES * self.contacts.given.len() as u64;
-        let replaced = list.epoch > FIRST_EPOCH + changes;
+        // Only a lower bound of a renumbered log's length is known. Another cluster would refuse a client's key.
+        let needs_bound = list.epoch > RENUMBERED_MIN && self.key.is_none();
+        let entries = if needs_bound { list.epoch % RENUMBERED_STEP } else { list.epoch };
+        let replaced = entries > FIRST_EPOCH + changes;
         all_silent && replaced && !*several && self.now >= *since + LAST_RESORT
     }
 }
