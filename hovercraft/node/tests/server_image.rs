@@ -47,7 +47,7 @@ fn a_package_runs_from_its_image() {
     attempt(&["--data", "data", "--scratch", "/srv"], ". ./start")
         .succeeds()
         .prints("VERSION")
-        .prints(r#"], scratch: ["/srv"])"#);
+        .prints(r#"/data", scratch: ["/srv"])"#);
     attempt(&[], "echo >/usr/file").exits(1).prints("Read-only file system");
     attempt(&[], "bash").exits(1).prints("bash: not found");
 }

@@ -157,6 +157,7 @@ fn a_new_cluster_is_not_compared_with_the_last_one_in_its_directories() {
         directories.iter().flat_map(|it| it.read_dir().unwrap()).map(|it| it.unwrap().path());
     paths.filter(|it| it.is_file()).for_each(|it| fs::remove_file(it).unwrap());
     shell.power_cycle();
+    shell.nodes.bootstrap();
     (shell.proxy, shell.address) = proxy(&shell.nodes, "second");
     wait_for("the old index", || {
         assert_eq!(shell.run("echo up"), "up");
