@@ -1,23 +1,19 @@
 //! Command-line arguments.
 
-use std::io::ErrorKind;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use app_common::proxy::{parse_duration, read_password};
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
+use hovercraft_config::{Cluster, check_secret_file};
 
 use crate::listener::{ListenOptions, NO_ADDRESS};
 use crate::migration::MigrationOptions;
 use crate::sentinel::SentinelOptions;
 use crate::tls::TlsOptions;
 use crate::users::UserOptions;
-
-/// The password file that `hovercraft-ctl init` writes beside cluster.ron.
-const PASSWORD_FILE: &str = "redis.password";
 
 /// A client must get the proxy's error before it gives up and sends its command again. Of the common libraries that do
 /// so, go-redis 9.7 has the shortest timeout: 3 s.
@@ -94,29 +90,22 @@ impl CommandLine {
         files.into_iter().flatten().filter(is_padded).collect()
     }
 
-    /// The password for `AUTH`: that of `--password-file`, or else that of the password file beside `cluster_file`.
+    /// The password for `AUTH`: that of `--password-file`, or else that of the group's `redis.password_file`.
     ///
     /// # Errors
     ///
-    /// The file cannot be read or is empty, or all users can read the one beside `cluster_file`.
-    pub fn password(&self, cluster_file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    /// The file cannot be read or is empty, or all users can read the group's file.
+    pub fn password(&self, cluster: &Cluster, group: usize) -> anyhow::Result<Option<Vec<u8>>> {
         if let Some(file) = &self.arguments.password_file {
             return read_password("--password-file", file).map(Some);
         }
-        let file = cluster_file.with_file_name(PASSWORD_FILE);
-        let is_absent =
-            file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        if is_absent || self.options.users.no_password {
-            return Ok(None);
-        }
-        let password = read_password("the password file", &file).context(
-            "the proxy has no usable password. Correct the file, or name another with --password-file",
+        let name = cluster.groups[group].redis_password_file.as_ref();
+        let Some(name) = name.filter(|_| !self.options.users.no_password) else { return Ok(None) };
+        let file = cluster.file.with_file_name("").join(name);
+        let password = read_password("redis.password_file", &file).context(
+            "the proxy has no usable password. Copy the file from a node's host, or name another with --password-file",
         )?;
-        ensure!(
-            file.metadata()?.permissions().mode() & 0o004 == 0,
-            "all users can read the password file. Run `chmod 600 {}`",
-            file.display()
-        );
+        check_secret_file(&file).with_context(|| file.display().to_string())?;
         Ok(Some(password))
     }
 }
@@ -135,8 +124,8 @@ pub struct Arguments {
     /// --unix-socket, the default is `none`.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6379")]
     pub listen: String,
-    /// Require authentication. The first line of this file is the password for AUTH. Default: redis.password beside the
-    /// cluster's configuration file, if it exists.
+    /// Require authentication. The first line of this file is the password for AUTH. Default: the file that
+    /// redis.password_file names in the cluster's configuration file.
     #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
     pub password_file: Option<PathBuf>,
     /// How long to wait for an unresponsive cluster. Keep it below the timeouts of the clients, which may otherwise

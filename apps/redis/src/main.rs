@@ -54,7 +54,9 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     {
         return result.map_err(|error| (error, FAILED));
     }
-    let password = line.password(&builder.get_cluster().file).map_err(|error| (error, WRONG))?;
+    let password = line
+        .password(builder.get_cluster(), builder.get_group())
+        .map_err(|error| (error, WRONG))?;
     options.sentinel.check().map_err(|error| (error, WRONG))?;
     let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
     let tls = tls.transpose().map_err(|error| (error, WRONG))?;

@@ -27,7 +27,7 @@ pub struct UserOptions {
     /// Replace the cluster's users with those of --acl-file at startup in any case. Use it once, to regain access.
     #[arg(long, requires = "acl_file")]
     pub replace_users: bool,
-    /// Ignore redis.password, and admit other hosts although the user default needs no password. Everybody who reaches
+    /// Ignore redis.password_file, and admit other hosts although the user default needs no password. Everybody who reaches
     /// the proxy then has the permissions of that user.
     #[arg(long)]
     pub no_password: bool,

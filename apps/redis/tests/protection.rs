@@ -95,13 +95,14 @@ fn d5_other_hosts_are_denied_whenever_default_needs_no_password() {
 }
 
 #[test]
-fn the_password_file_beside_the_configuration_is_used_or_refused() {
+fn the_password_file_of_the_configuration_is_used_or_refused() {
     testing::needs!("redis-server", "openssl");
     let setup = Setup::new();
     let ask = |options: &str, commands| {
         let proxy = setup.start("", &format!("--timeout 30s --listen 127.0.0.1:0 {options}"));
         client("127.0.0.1", &next_port(&proxy)).ask(commands)
     };
+    setup.run(r#"sed -i 's/service:/redis: (password_file: "redis.password"), &/' cluster.ron"#);
     setup.run("echo beside >redis.password; chmod 644 redis.password; echo named >other");
     let (code, why) = setup.refusal("--listen 127.0.0.1:0");
     assert_eq!(code, 2, "{why}");
@@ -109,7 +110,7 @@ fn the_password_file_beside_the_configuration_is_used_or_refused() {
     assert_eq!(ask("", "ping; auth beside; ping"), format!("{NO_LOGIN}; +OK; +PONG"));
     assert!(ask("--password-file other", "auth named; auth beside").starts_with("+OK; -WRONGPASS"));
     assert_eq!(ask("--no-password", "ping"), "+PONG");
-    for damage in [": >redis.password", "ln -sf nowhere redis.password"] {
+    for damage in [": >redis.password", "rm redis.password"] {
         setup.run(damage);
         let (code, why) = setup.refusal("--listen 127.0.0.1:0");
         assert!(code == 2 && why.contains("redis.password"), "{why}");

@@ -167,6 +167,7 @@ impl Check<'_> {
             settings: server.as_ref().map(crate::Server::to_settings).or(text),
             server,
             redis_program,
+            redis_password_file: settings.redis.and_then(|redis| redis.password_file),
             replier,
             bound,
             members,

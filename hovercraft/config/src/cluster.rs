@@ -87,6 +87,8 @@ pub struct Group {
     pub server: Option<Server>,
     /// The program of the service `redis`: an absolute path, or a name on PATH. It may differ between nodes.
     pub redis_program: Option<String>,
+    /// The file with the password that Redis proxies require, relative to cluster.ron.
+    pub redis_password_file: Option<String>,
     /// How the replying node is chosen (HC4).
     pub replier: ReplierPolicy,
     /// The most replies that a node may owe (HC4).

@@ -97,7 +97,7 @@ impl From<&Group> for GroupFile {
             allow_tmpfs: storage.allow_tmpfs,
             require_data_dir: None,
             xdp: (!nic.zero_copy).then_some(XdpFile { zero_copy: Some(false) }),
-            redis: group.redis_program.clone().map(|it| RedisFile { program: Some(it) }),
+            redis: redis_section(group),
             audit: *audit,
             kernel_quorum: *kernel_quorum,
             fast_ack: *fast_ack,
@@ -105,6 +105,12 @@ impl From<&Group> for GroupFile {
             stop_wait: Span(*stop_wait),
         }
     }
+}
+
+fn redis_section(group: &Group) -> Option<RedisFile> {
+    let program = group.redis_program.clone();
+    let password_file = group.redis_password_file.clone();
+    (program.is_some() || password_file.is_some()).then_some(RedisFile { program, password_file })
 }
 
 impl From<&Middlebox> for MiddleboxSettings {

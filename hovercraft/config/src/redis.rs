@@ -10,6 +10,8 @@ use crate::file::GroupFile;
 #[serde(default, deny_unknown_fields, rename = "Redis")]
 pub(crate) struct RedisFile {
     pub(crate) program: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) password_file: Option<String>,
 }
 
 impl Check<'_> {
@@ -18,7 +20,7 @@ impl Check<'_> {
         base: &str,
         group: &GroupFile,
     ) -> Result<Option<String>, ConfigError> {
-        let Some(RedisFile { program }) = &group.redis else { return Ok(None) };
+        let Some(RedisFile { program, .. }) = &group.redis else { return Ok(None) };
         if group.service.0 != "redis" {
             let found = format!("a section for the service {}", group.service);
             let remedy = "set `service: redis`, or remove the section";

@@ -95,7 +95,8 @@ impl Site {
             Vec::from_iter((1..=count).map(|id| cluster.data(id).ip().to_string())).join(" ");
         cluster.ctl(&format!("init {hosts} --service redis --directory new")).succeeds();
         run(cluster.command("sh", "-c").arg("mv new/* .")).succeeds();
-        let fields = r#"redis: (program: "our-redis"), idle: sleep,
+        cluster.edit("redis: (", r#"redis: (program: "our-redis", "#);
+        let fields = r#"idle: sleep,
             timing: (heartbeat: "100ms", election_min: "1500ms", election_max: "3s"), service:"#;
         cluster.edit("service:", fields);
         if durability == "memory" {

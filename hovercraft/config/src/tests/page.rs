@@ -184,9 +184,12 @@ fn columns() -> BTreeMap<String, String> {
         let inside = field.path.strip_prefix("groups.").filter(|&name| name != "name");
         (inside.unwrap_or(&field.path).to_owned(), format!("{default} | {bounds}"))
     };
-    let redis =
-        Field { path: "groups.redis.program".to_owned(), value: "None".to_owned(), line: 0 };
-    let optional = server_fields().chain(address_fields()).chain([redis, allow_tmpfs()]);
+    let redis = ["program", "password_file"].map(|name| Field {
+        path: format!("groups.redis.{name}"),
+        value: "None".to_owned(),
+        line: 0,
+    });
+    let optional = server_fields().chain(address_fields()).chain(redis).chain([allow_tmpfs()]);
     fields(&text).into_iter().chain(optional).map(column).collect()
 }
 

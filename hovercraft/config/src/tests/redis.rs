@@ -19,6 +19,13 @@ fn the_program_is_a_name_or_an_absolute_path_and_is_printed() {
 }
 
 #[test]
+fn the_password_file_is_printed() {
+    let cluster = with(r#"service: redis, redis: (password_file: "secret")"#).unwrap();
+    let printed = read(&cluster.to_ron()).unwrap();
+    assert_eq!(printed.groups[0].redis_password_file.as_deref(), Some("secret"));
+}
+
+#[test]
 fn a_wrong_section_is_refused_with_a_remedy() {
     for program in ["bin/redis-server", "redis-server --port 1", ""] {
         let error = with(&format!("service: redis, redis: (program: {program:?})")).unwrap_err();

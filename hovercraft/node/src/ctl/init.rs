@@ -27,7 +27,7 @@ use super::{REFUSED, WRONG, fail, say};
 const CONFIG: &str = "cluster.ron";
 const KEY_FILES: [&str; 3] = ["cluster.key", "app.key", "operator.key"];
 
-/// The password of the Redis proxies, which find it beside cluster.ron.
+/// The password of the Redis proxies.
 const REDIS_PASSWORD: &str = "redis.password";
 
 /// The directory of a local cluster's data, beside its cluster.ron.
@@ -185,6 +185,10 @@ fn config(args: &InitArgs, hosts: &[Host], setup: Setup) -> String {
     let members: String = (1..).zip(hosts).map(member).collect();
     let data = if setup == Setup::Local { LOCAL_DATA } else { "/var/lib/hovercraft" };
     let [cluster, app, operator] = KEY_FILES;
+    let redis = match service.as_str() {
+        "redis" => format!("    redis: (password_file: \"{REDIS_PASSWORD}\"),\n"),
+        _ => String::new(),
+    };
     format!(
         r#"// Nodes, clients and tools all read this file. Paths are relative to it.
 // docs/reference/configuration.md lists all settings.
@@ -201,7 +205,7 @@ fn config(args: &InitArgs, hosts: &[Host], setup: Setup) -> String {
 
   groups: [(
     service: "{service}",
-{server}    durability: disk,
+{server}{redis}    durability: disk,
     data_dir: "{data}/{{id}}",
 {common}
     // Clients send a copy of each long request to every node. If the network has multicast, this saves the copies:
