@@ -14,20 +14,19 @@ use crate::position::Position;
 const AUTHENTICATIONS: Keywords<bool> =
     Keywords { keywords: &[("required", true), ("off", false)], choices: "required or off" };
 
-const NO_KEYS: &str = "without keys, any host that reaches the nodes can read and delete all data. Add `key_file` and \
-    `clients`, as `hovercraft-ctl init` writes them. To run without keys, add the line `authentication: off` before \
-    `groups`";
+// Each remedy begins with the line for a running cluster, because a node with other settings cannot rejoin it.
+const NO_KEYS: &str = "to keep running without keys, add the line `authentication: off` before `groups`. Any host that \
+    reaches the nodes can then read and delete all data. For a new cluster, `hovercraft-ctl init` writes a file with keys";
 
-const NO_CLIENTS: &str = "without it, any host that reaches the nodes can read and delete all data. List the keys of \
-    the clients (docs/operations/security.md). To admit all clients, add the line `authentication: off` before `groups`";
+const NO_CLIENTS: &str = "to keep admitting all clients, add the line `authentication: off` before `groups`. Any host \
+    that reaches the nodes can then read and delete all data. A new cluster should list the keys of its clients \
+    (docs/operations/security.md)";
 
-const NO_ENCRYPTION: &str = "a file with keys must say whether traffic is encrypted. A new cluster should use \
-    `required`. To send clear text, as a running cluster without this setting does, add the line `encryption: off` \
-    before `groups`";
+const NO_ENCRYPTION: &str = "to keep sending clear text, add the line `encryption: off` before `groups`. A new cluster \
+    should use `required`";
 
-const NO_DURABILITY: &str = "a new cluster should use `disk` with a `data_dir`. To keep the data only in memory, as a \
-    running cluster without this setting does, add the line `durability: memory` to the group. A restart of a majority \
-    then loses the data";
+const NO_DURABILITY: &str = "to keep the data only in memory, add the line `durability: memory` to the group. A restart \
+    of a majority then loses it. A new cluster should use `disk` with a `data_dir`";
 
 const REQUIRE_DATA_DIR: &str =
     "a node without state never starts a new cluster by itself, so the setting is gone. Remove it";

@@ -54,12 +54,13 @@ fn the_command_needs_all_members_and_can_be_repeated() {
     let _third = cluster.spawn_node(3, "");
     assert_no_cluster(cluster, &ALL);
 
-    let with_key = |key| run(cluster.command(CTL, "bootstrap --json").env("HOVERCRAFT_KEY", key));
-    with_key("write").exits(1).warns("may operate");
+    // A client key in cluster.ron may have been revoked in the log that these nodes lack.
+    let mut as_operator = cluster.command(CTL, "bootstrap");
+    run(as_operator.env("HOVERCRAFT_KEY", "operate")).exits(1).warns("only its cluster key");
     assert_no_cluster(cluster, &ALL);
-    assert_eq!(with_key("operate").succeeds().json()["bootstrapped"], true);
+    assert_eq!(cluster.ctl("bootstrap --json").succeeds().json()["bootstrapped"], true);
     put(&mut cluster.client(), b"key", b"value");
-    assert_eq!(with_key("operate").succeeds().json()["bootstrapped"], false);
+    assert_eq!(cluster.ctl("bootstrap --json").succeeds().json()["bootstrapped"], false);
     assert_value(&mut cluster.client(), b"key", b"value");
 }
 

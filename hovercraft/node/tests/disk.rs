@@ -28,12 +28,12 @@ fn refuses(cluster: &TestCluster, id: u8, words: &str) {
     assert!(cluster.log(id).lines().last().unwrap().contains(words), "{words}");
 }
 
-/// Writes until each running node has a snapshot on its disk.
+/// Writes until each running node has a snapshot on its disk, besides that of the bootstrap.
 fn fill(cluster: &TestCluster) {
     let mut client = cluster.client();
     wait_until("snapshots", || {
         (0..10).for_each(|_| _ = put(&mut client, b"long", &[7; 60_000]));
-        cluster.running().iter().all(|&id| cluster.metric(id, "disk_snapshots_total") > Some(0.0))
+        cluster.running().iter().all(|&id| cluster.metric(id, "disk_snapshots_total") > Some(1.0))
     });
     assert!(client.close(PATIENCE));
 }
@@ -172,7 +172,7 @@ fn a_cluster_in_memory_comes_to_disks_by_a_snapshot() {
     assert_eq!(increment_once(&mut cluster.client(), b"n"), 1);
     save("first");
     let disk = format!(r#"durability: disk, data_dir: "data/{{id}}", {EARLY_SNAPSHOTS}"#);
-    cluster.edit("timing:", &format!("{disk}, timing:"));
+    cluster.edit("durability: memory", &disk);
     cluster.restart(3);
     cluster.wait_for_log(3, "another `durability`");
     // The option may stay on the command line.

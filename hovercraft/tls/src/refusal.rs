@@ -26,7 +26,7 @@ pub enum Refusal {
     /// The node has no key. To other programs than ours: it has no certificate.
     #[error(
         "the node has no cluster key, so it cannot encrypt. While a cluster gets its first key, the first line of the \
-         key file must be `none` (docs/operations/encryption.md)"
+         key file must be `none` (docs/reference/encryption.md)"
     )]
     NoIdentity,
     /// The response is not TLS.

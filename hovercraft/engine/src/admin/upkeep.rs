@@ -9,11 +9,13 @@ use hovercraft::replica::{Role, Suspicions};
 use raft_core::ids::NodeId;
 use tracing::{error, info, warn};
 
+use crate::admin_client::get_json;
 use crate::admin_client::limits::difference;
 use crate::admin_client::survey::survey;
 use crate::admin_client::{ask_status, remedies};
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::{ApplicationQuestion, NetworkQuestion, View};
+use crate::report::NodeStatus;
 
 /// The interval between requests to other nodes.
 const ASK_EVERY: Duration = Duration::from_secs(3);
@@ -105,7 +107,13 @@ impl Upkeep {
 fn successor(handle: &Handle, view: &View) -> Option<SocketAddr> {
     let seen = survey(&handle.plan().group, TIMEOUT);
     let own = format!("{:016x}", view.status.incarnation);
-    let lives = Vec::from_iter(seen.leader()?.1.lives(view.status.id.number()));
+    let (address, leader) = seen.leader()?;
+    // After a second bootstrap, this node may have the only copy of the data.
+    let status: NodeStatus = get_json(address, "/status", TIMEOUT).ok()?;
+    if status.cluster_id != format!("{:016x}", view.status.cluster_id) {
+        return None;
+    }
+    let lives = Vec::from_iter(leader.lives(view.status.id.number()));
     let is_member = !matches!(view.status.role, Role::Joining | Role::Silent);
     let is_replaced = is_member && lives.iter().all(|one| one.incarnation != own);
     lives.first().filter(|_| is_replaced).map(|one| one.data)

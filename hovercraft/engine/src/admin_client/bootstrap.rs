@@ -32,9 +32,7 @@ pub struct Formed {
 #[derive(Debug, Error)]
 pub enum BootstrapError {
     /// A member has refused the key.
-    #[error(
-        "node {node}: {cause}. A bootstrap needs the cluster key, or a client key that may operate"
-    )]
+    #[error("node {node}: {cause}. A bootstrap needs the cluster key")]
     Denied {
         /// Its ID.
         node: u8,

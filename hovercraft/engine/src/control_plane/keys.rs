@@ -35,7 +35,7 @@ pub enum ReloadError {
     /// The configuration had no key file when the node started.
     #[error(
         "cluster.ron had no key_file when this node started. To give the cluster its first key, restart the nodes as \
-         docs/operations/encryption.md describes"
+         docs/reference/encryption.md describes"
     )]
     NoKey,
     /// The network thread did not respond. It may still apply the keys.

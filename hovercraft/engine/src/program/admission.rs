@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 const REMEDY: &str = "Restart no other node, because the cluster's data is only in memory. Start this node with the key \
     file and the `encryption` of the running members. Then change `encryption` by way of `preferred` \
-    (docs/operations/encryption.md), or rotate the key (docs/operations/security.md). To discard the data instead, \
+    (docs/reference/encryption.md), or rotate the key (docs/operations/security.md). To discard the data instead, \
     stop all nodes before you start any";
 
 /// What another node means for this one.

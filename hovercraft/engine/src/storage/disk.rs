@@ -50,7 +50,7 @@ const ON_TMPFS: &str = "this file system is in memory (tmpfs or ramfs), so a res
     Mount the directory's volume, or choose a directory on a disk. For a test, add `allow_tmpfs: true` to the group";
 
 const BOOTSTRAPPED_WITHOUT_KEY: &str = "it was written without a cluster key. If its cluster has no cluster key yet, \
-    put the line `none` above the key in the key file (docs/operations/encryption.md). If the other nodes already \
+    put the line `none` above the key in the key file (docs/reference/encryption.md). If the other nodes already \
     send with the key, put `none` below it until this node has caught up, or move the data directory aside while they \
     serve";
 

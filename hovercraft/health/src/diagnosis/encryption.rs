@@ -74,7 +74,7 @@ pub fn awaits_restart(in_file: Encryption, facts: &Facts) -> Option<String> {
     (in_file == Encryption::Required && !ids.is_empty()).then(|| {
         format!(
             "this cluster.ron has `encryption: required`, which is not in force on {}. A reload does not change that \
-             setting. docs/operations/encryption.md has the steps",
+             setting. docs/reference/encryption.md has the steps",
             names(&ids)
         )
     })

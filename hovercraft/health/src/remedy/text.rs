@@ -12,7 +12,7 @@ const HOLDS_DATA: &str = "Its memory holds your data, and no majority is serving
     restart it now";
 
 const FIRST_KEY: &str = "To give a cluster its first key, make `none` the first line of the key file, and restart the \
-    nodes that already have the key (docs/operations/encryption.md)";
+    nodes that already have the key (docs/reference/encryption.md)";
 
 const START_OBSERVER: &str =
     "Start it. If it is running, its log shows whether it reaches no source or has a wrong key";
@@ -349,7 +349,8 @@ fn first_step(survivors: Survivors) -> &'static str {
             "Follow the remedy for each member. If no majority is left,"
         }
         Survivors::Directories => {
-            "The data directories still have your data, so start the voters again. If most directories are lost,"
+            "The data directories still have your data, so start the voters again. If a node has started without its \
+             volume, mount that and restart the node. If most directories are lost,"
         }
         Survivors::Memory => {
             "Bring the voters back first: see each member's findings. If most of them restarted and lost their state, \

@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use hovercraft_config::ClusterKey;
+
 use super::*;
 use crate::testing::Scratch;
 

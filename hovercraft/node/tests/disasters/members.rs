@@ -127,6 +127,7 @@ fn a_node_of_another_cluster_is_stopped(on_disk: bool) {
     write_other(&site, on_disk, &[(&site.entries(&ALL), &alone), (".7:8200", ".8:8200")]);
     site.kill(3);
     let stranger = site.spawn_node(3, OTHER);
+    site.ctl(&format!("{OTHER} bootstrap")).succeeds();
     site.advises(0, "cluster", "stop the nodes of the other one");
     drop(stranger);
     site.start(3);
@@ -149,6 +150,7 @@ fn a_directory_from_before_a_bootstrap_is_replaced() {
     let trouble = site.advises(0, "cluster", "move each stopped node's data directory aside");
     assert!(trouble.contains("(nodes 1, 2)") && trouble.contains("(node 3)"), "{trouble}");
     site.advises(3, "leader", "See the cluster's finding `cluster`");
+    assert!(!site.log(3).contains("an incarnation that was replaced"));
     site.renew(3);
     site.assert_whole();
 }

@@ -71,8 +71,9 @@ fn only_a_majority_that_agrees_judges_an_observer() {
     let is_equal = |states: &[&[u8]], is_same: bool| {
         let members = compared(7, states, &[]);
         let mut hash = StateHash::default();
-        if is_same {
-            hash.state_hash.clone_from(&members.states[0].state_hash);
+        hash.state_hash.clone_from(&members.states[0].state_hash);
+        if !is_same {
+            hash.state_hash.push('1');
         }
         Some(ObserverVerdict::judge(&observer(1), &hash, &members, &ALL)?.is_equal)
     };

@@ -52,7 +52,7 @@ impl Files {
         is_abort: bool,
     ) -> Result<Self, Failure> {
         let no_key = || {
-            let why = "the cluster has no key yet. See docs/operations/encryption.md#encrypting-a-running-cluster";
+            let why = "the cluster has no key yet. See docs/reference/encryption.md#encrypting-a-running-cluster";
             (REFUSED, why.to_owned())
         };
         let configured = named.or_else(|| cluster.key_path()).ok_or_else(no_key)?;
