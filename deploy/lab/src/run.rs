@@ -85,8 +85,10 @@ struct Progress {
     watches: Vec<Watch>,
     /// The results of the watches that have ended.
     caught_up: Vec<anyhow::Result<Duration>>,
-    /// When the last power cut began, on the monotonic clock.
-    power_cut: Option<Duration>,
+    /// The time in the schedule until which steps had to wait for a catch-up.
+    delayed_until: Duration,
+    /// When all nodes were dead, on the monotonic clock.
+    all_killed: Option<Duration>,
     aggregation: Option<Aggregation>,
 }
 
@@ -252,8 +254,8 @@ fn drive(
     let catchups = progress.catchups();
     let history = read_history(&running.history)?;
     let recovered = matches!(catchups, Some(Ok(_)));
-    let killed = progress.power_cut.filter(|_| plan.kills_all());
-    let (all_killed, failover_ms) = killed.map(|at| Outage::of(&history, at, recovered)).unzip();
+    let (all_killed, failover_ms) =
+        progress.all_killed.map(|at| Outage::of(&history, at, recovered)).unzip();
     let verdict = auditor.check(&lab.view, history, interrupted)?;
     let wire = lab.view.state.wire().0;
     let mut outcome = Outcome::new(wire, report, &verdict, !steps.is_empty());
@@ -307,18 +309,21 @@ impl Progress {
         if ends_nodes && let Some(aggregation) = &mut self.aggregation {
             aggregation.sample(&lab.view);
         }
-        if matches!(step.action, Action::PowerCut { .. }) {
-            // The restarted leader catches up first. In a scenario, that may need a later step.
-            if plan.kills_all() {
-                self.end_watches();
-            }
-            self.power_cut = Some(ffi::monotonic());
+        let kills_all = plan.kills_all() && matches!(step.action, Action::PowerCut { .. });
+        if kills_all {
+            // The restarted leader catches up first.
+            let due = Instant::now();
+            self.end_watches();
+            self.delayed_until = step.at + due.elapsed();
         }
         let began = Instant::now();
         let done = match (&step.action, auditor) {
             (&Action::PowerCut { node }, Some(auditor)) => auditor.power_cut(&lab.view, node)?,
             (action, _) => lab.act(action)?,
         };
+        if kills_all {
+            self.all_killed = Some(ffi::monotonic());
+        }
         match step.action {
             Action::Kill { .. } | Action::PowerCut { .. } => self.killed.extend(&done.nodes),
             Action::Restart { .. } => {
@@ -339,7 +344,7 @@ impl Progress {
             Action::Kill { .. } => " with SIGKILL",
             _ => "",
         };
-        let at = step.at.as_secs_f64();
+        let at = step.at.max(self.delayed_until).as_secs_f64();
         let what = format!("{}{how}", done.words);
         let said = format!("{at:5.1} s: {what}");
         self.taken.push(Taken { at, what });

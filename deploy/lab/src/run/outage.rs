@@ -18,7 +18,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// Also returns the longest gap before the kill, in milliseconds. `killed` is a time on the monotonic clock.
+    /// Also returns the longest gap before the kill, in milliseconds. All nodes were dead at `killed`.
     pub(super) fn of(
         history: &[Operation],
         killed: Duration,
