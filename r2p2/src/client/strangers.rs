@@ -31,9 +31,6 @@ const LAST_RESORT: Duration = Duration::from_secs(1);
 const FIRST_EPOCH: u64 = 2;
 const CHANGES: u64 = 3;
 
-/// A log whose first index follows the clock begins above this, so its epoch says nothing about changes.
-const CLOCK_EPOCH_MIN: u64 = 100_000_000_000;
-
 /// The log of a new key-value store begins after a multiple of `RENUMBERED_STEP` that is above `RENUMBERED_MIN`.
 const RENUMBERED_MIN: u64 = 100_000_000_000;
 const RENUMBERED_STEP: u64 = 100;
