@@ -1,5 +1,8 @@
 //! Clients and embedded nodes on DPDK and AF_XDP, in network namespaces.
 
+use std::time::Instant;
+
+use hovercraft_engine::admin_client::bootstrap::bootstrap;
 use hovercraft_sdk::client::*;
 use hovercraft_sdk::node::Embedded;
 use hovercraft_testkit::processes::{Network, patient};
@@ -31,6 +34,11 @@ fn serves_and_restarts<Q: Queue>(
 ) {
     for count in ["1", "2"] {
         let node = on_back_end(feed().embedded(cluster).id(1)).start().unwrap();
+        if count == "1" {
+            let keys = cluster.load_keys().unwrap().map(|file| file.keys());
+            let end = Instant::now() + PATIENCE;
+            bootstrap(&cluster.groups[0], keys.as_ref(), PATIENCE, end).unwrap();
+        }
         node.wait_ready(PATIENCE).unwrap();
         assert_eq!(write(&mut connect()), count);
         node.shutdown().unwrap();

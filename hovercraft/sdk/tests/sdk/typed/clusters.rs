@@ -22,6 +22,7 @@ fn embedded_nodes_serve_both_clients_and_both_listeners() {
     let config = cluster.config();
     let start = |id| Node::of::<Ledger>().embedded(&config).id(id).start().unwrap();
     let nodes = [1, 2, 3].map(start);
+    cluster.bootstrap();
     let builder = patient(&config);
 
     let mut blocking = LedgerClient::new(builder.connect().unwrap());

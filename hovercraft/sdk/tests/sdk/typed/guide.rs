@@ -129,6 +129,7 @@ fn an_application_runs_a_node() {
     let nodes = TestCluster::processes(bank_program()).service("bank").on_disk();
     let cluster = nodes.encryption(Encryption::Required).start();
     // The application takes the place of this node, in a cluster that has had its bootstrap.
+    cluster.wait_until_ready(1);
     cluster.kill(1);
     run(&mut program(&cluster, "typed::embed")).succeeds().prints("1 passed");
     assert_eq!(BankClient::new(cluster.client()).balance("ann").wait(), Ok(Some(5)));
