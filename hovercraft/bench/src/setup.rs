@@ -23,7 +23,11 @@ pub(crate) fn plan(shape: Shape, id: u8, data: Option<&Path>) -> Result<Plan> {
     let members: String = (1..=id.max(shape.nodes - u8::from(shape.learner)))
         .map(|id| format!("(id: {id}, data: \"10.0.0.{id}:8000\", admin: \"10.0.1.{id}:9000\"),"))
         .collect();
-    let (mode, replier, service) = (word(shape.mode), word(shape.replier), word(shape.service));
+    let mode = word(shape.mode);
+    let replier = word(shape.replier);
+    // A service named `kv` begins with a snapshot. The application half writes that, and cannot while the driver's one
+    // thread waits for the disk.
+    let service = "measured";
     let switches = match shape.mode {
         Mode::HovercraftPlusPlus => format!("switches: [\"{SWITCH}\"],"),
         Mode::Raft | Mode::Hovercraft => String::new(),
