@@ -36,6 +36,7 @@ fn serves_and_restarts<Q: Queue>(
         let node = on_back_end(feed().embedded(cluster).id(1)).start().unwrap();
         if count == "1" {
             let keys = cluster.load_keys().unwrap().map(|file| file.keys());
+            #[expect(clippy::disallowed_methods, reason = "the test runs in real time")]
             let end = Instant::now() + PATIENCE;
             bootstrap(&cluster.groups[0], keys.as_ref(), PATIENCE, end).unwrap();
         }
