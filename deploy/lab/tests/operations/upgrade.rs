@@ -182,7 +182,8 @@ impl Upgrade {
         if self.is_on_disk() {
             run(cluster.command("sh", "-ec").arg("rm -r data/1/* data/2/* data/3/*")).succeeds();
         }
-        self.start_all(new, "--restore backup");
+        let clients = if cluster.config().clients.is_some() { "--restore-clients app" } else { "" };
+        self.start_all(new, &format!("--restore backup {clients}"));
         assert_eq!(self.kvctl(new, "get saved").succeeds().stdout, "yes\n");
         self.kvctl(new, "get new").exits(1);
     }
