@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use hovercraft_config::{Cluster, Span};
+use hovercraft_config::{Cluster, Span, check_secret_file};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use socket2::{SockRef, TcpKeepalive};
@@ -29,10 +29,11 @@ pub fn reset(socket: &TcpStream) {
 ///
 /// # Errors
 ///
-/// The file cannot be read as UTF-8, or the line is empty.
+/// The file cannot be read as UTF-8, all users can read it, or the line is empty.
 pub fn read_password(option: &str, file: &Path) -> anyhow::Result<Vec<u8>> {
     let named = || format!("{option} {}", file.display());
     let text = std::fs::read_to_string(file).with_context(named)?;
+    check_secret_file(file).with_context(named)?;
     let password = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
     ensure!(!password.is_empty(), "{}: its first line is empty", named());
     Ok(password.into())

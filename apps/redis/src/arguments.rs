@@ -7,7 +7,7 @@ use anyhow::Context;
 use app_common::proxy::{parse_duration, read_password};
 use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
-use hovercraft_config::{Cluster, check_secret_file};
+use hovercraft_config::Cluster;
 
 use crate::listener::{ListenOptions, NO_ADDRESS};
 use crate::migration::MigrationOptions;
@@ -94,7 +94,7 @@ impl CommandLine {
     ///
     /// # Errors
     ///
-    /// The file cannot be read or is empty, or all users can read the group's file.
+    /// The file cannot be read or is empty, or all users can read it.
     pub fn password(&self, cluster: &Cluster, group: usize) -> anyhow::Result<Option<Vec<u8>>> {
         if let Some(file) = &self.arguments.password_file {
             return read_password("--password-file", file).map(Some);
@@ -102,11 +102,9 @@ impl CommandLine {
         let name = cluster.groups[group].redis_password_file.as_ref();
         let Some(name) = name.filter(|_| !self.options.users.no_password) else { return Ok(None) };
         let file = cluster.file.with_file_name("").join(name);
-        let password = read_password("redis.password_file", &file).context(
+        read_password("redis.password_file", &file).map(Some).context(
             "the proxy has no usable password. Copy the file from a node's host, or name another with --password-file",
-        )?;
-        check_secret_file(&file).with_context(|| file.display().to_string())?;
-        Ok(Some(password))
+        )
     }
 }
 
@@ -137,7 +135,7 @@ pub struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = parse_duration)]
     pub poll: Duration,
     /// Extract the RDB file from a snapshot written by `hovercraft-ctl snapshot save`, and exit.
-    #[arg(long, num_args = 2, value_names = ["SNAPSHOT", "DUMP"], exclusive = true, action = clap::ArgAction::Set)]
+    #[arg(long, num_args = 2, value_names = ["SNAPSHOT", "DUMP"], action = clap::ArgAction::Set)]
     pub extract_rdb: Vec<PathBuf>,
 }
 

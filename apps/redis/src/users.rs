@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use hovercraft_config::check_secret_file;
 use redis_machine::resp::Value;
 use sha2::{Digest, Sha256};
 
@@ -27,8 +28,8 @@ pub struct UserOptions {
     /// Replace the cluster's users with those of --acl-file at startup in any case. Use it once, to regain access.
     #[arg(long, requires = "acl_file")]
     pub replace_users: bool,
-    /// Ignore redis.password_file, and admit other hosts although the user default needs no password. Everybody who reaches
-    /// the proxy then has the permissions of that user.
+    /// Ignore redis.password_file, and admit other hosts although the user default needs no password. Any client that
+    /// reaches the proxy then has the permissions of that user.
     #[arg(long)]
     pub no_password: bool,
 }
@@ -91,11 +92,15 @@ pub(crate) fn size_error(name: &str, len: usize) -> Option<String> {
 /// Reads an ACL file into the lines of [`redis_machine::users::LOAD`].
 pub(crate) fn read_file(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let bytes = fs::read(path).map_err(|error| format!("cannot read the ACL file: {error}"))?;
+    check_secret_file(path).map_err(|exposed| exposed.to_string())?;
     let lines = rules::parse_file(&bytes)?;
-    if lines.iter().all(Vec::is_empty) {
+    let is_default = |line: &Vec<u8>| line.split(|&byte| byte == b' ').next() == Some(b"default");
+    // Redis would give that user all permissions, and no password.
+    if !lines.iter().any(is_default) {
         return Err(
-            "the ACL file defines no user. Check that it is complete, and that its lines end with LF or CRLF. \
-                    To admit every client without a password, add the line `user default on nopass ~* &* +@all`"
+            "the ACL file does not define the user default. Check that it is complete, and that its lines end with LF \
+             or CRLF. To admit every client without a password, add the line `user default on nopass ~* &* +@all`. To \
+             admit only the other users, add `user default off`"
                 .to_owned(),
         );
     }

@@ -77,8 +77,10 @@ fn d5_other_hosts_are_denied_whenever_default_needs_no_password() {
     // The three remedies that the error names.
     let open = setup.start("", "--timeout 30s --listen 0.0.0.0:0 --no-password");
     assert_eq!(client(OTHER_HOST, &next_port(&open)).ask("ping"), "+PONG");
-    let guarded = setup
-        .start("echo file >password", "--timeout 30s --listen 0.0.0.0:0 --password-file password");
+    let guarded = setup.start(
+        "umask 77; echo file >password",
+        "--timeout 30s --listen 0.0.0.0:0 --password-file password",
+    );
     let told = client(OTHER_HOST, &next_port(&guarded)).ask("ping; auth file; ping");
     assert_eq!(told, format!("{NO_LOGIN}; +OK; +PONG"));
     assert_eq!(local.ask("config set requirepass secret"), "+OK");
@@ -103,10 +105,12 @@ fn the_password_file_of_the_configuration_is_used_or_refused() {
         client("127.0.0.1", &next_port(&proxy)).ask(commands)
     };
     setup.run(r#"sed -i 's/service:/redis: (password_file: "redis.password"), &/' cluster.ron"#);
-    setup.run("echo beside >redis.password; chmod 644 redis.password; echo named >other");
-    let (code, why) = setup.refusal("--listen 127.0.0.1:0");
-    assert_eq!(code, 2, "{why}");
-    setup.run(why.split('`').nth(1).unwrap());
+    setup.run("echo beside >redis.password; echo named >other; chmod 644 redis.password other");
+    for option in ["", "--password-file other"] {
+        let (code, why) = setup.refusal(&format!("--listen 127.0.0.1:0 {option}"));
+        assert_eq!(code, 2, "{why}");
+        setup.run(why.split('`').nth(1).unwrap());
+    }
     assert_eq!(ask("", "ping; auth beside; ping"), format!("{NO_LOGIN}; +OK; +PONG"));
     assert!(ask("--password-file other", "auth named; auth beside").starts_with("+OK; -WRONGPASS"));
     assert_eq!(ask("--no-password", "ping"), "+PONG");

@@ -263,7 +263,7 @@ fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
             (Some(file.to_path_buf()), replaces);
         Running::try_with(&server, Settings::default(), &options)
     };
-    let error = start("user ann on\n\nuser bob +nothing", false).err().unwrap();
+    let error = start("user default on\n\nuser bob +nothing", false).err().unwrap();
     assert!(
         error.contains("line 3 of the ACL file: Error in ACL SETUSER modifier '+nothing'"),
         "{error}"
@@ -272,7 +272,9 @@ fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
         start("# Users\r\nuser ann on >secret +@all (+get ~k)\r\nuser default off\r\n", false)
             .unwrap();
     assert_eq!(first.client().ask("ping"), NO_LOGIN);
-    let second = start("user ann on nopass +@all\nuser bob on nopass\nuser bob", false).unwrap();
+    let second =
+        start("user ann on nopass +@all\nuser bob on nopass\nuser bob\nuser default", false)
+            .unwrap();
     let mut ann = login(&second, "ann secret");
     assert!(ann.ask("acl load").contains("line 3 of the ACL file: Duplicate user 'bob'"));
     assert_eq!(ann.ask("acl save; acl setuser bob on nopass; get k"), "+OK; +OK; nil");
@@ -282,14 +284,18 @@ fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
     assert_eq!(ann.ask("acl load; acl users; get k"), "+OK; *[ann default]; nil");
     assert_eq!(bob.reply(), "closed");
     assert!(start("user default on nopass\nuser bob +nothing", true).is_err());
-    let error = start("# Users\n\n", true).err().unwrap();
-    assert!(error.contains("defines no user") && ann.ask("acl load").contains("defines no user"));
+    let no_default = "does not define the user default";
+    assert!(start("# Users\n\n", true).err().unwrap().contains(no_default));
+    let error = start("user ann on nopass +@all", true).err().unwrap();
+    assert!(error.contains(no_default) && ann.ask("acl load").contains(no_default));
     assert_eq!(first.client().ask("ping"), NO_LOGIN);
     assert_eq!(ann.ask("acl setuser ann -@all"), "+OK");
     let advised_line = error.split('`').nth(1).unwrap();
     drop(start(advised_line, true).unwrap());
     drop(start(advised_line, true).unwrap());
     eventually(|| (first.client().ask("acl users") == "*[default]").then_some(()));
+    fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    assert!(start(advised_line, true).err().unwrap().contains("chmod o-rw"));
 }
 
 /// Applies steps to all servers, which must give the same reply.

@@ -135,7 +135,7 @@ fn v1_a_proxy_that_is_cut_off_names_no_master() {
 fn the_sentinel_port_has_its_own_password_commands_and_addresses() {
     testing::needs!("redis-server");
     let setup = Setup::new();
-    setup.run("echo one > data; echo two > sentinel");
+    setup.run("umask 77; echo one > data; echo two > sentinel");
     let (_proxy, master, sentinel) = start(
         &setup,
         "--listen 0.0.0.0:0 --password-file data --sentinel-listen 0.0.0.0:0 --sentinel-name main \

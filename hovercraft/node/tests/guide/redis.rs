@@ -94,6 +94,7 @@ fn regain_access(terminal: &Terminal, page: &Page) {
     as_admin(terminal, "redis-cli get greeting").says("WRONGPASS");
     let users = "user default off\nuser admin on >admin-password ~* &* +@all\n";
     terminal.write("users.acl", users);
+    terminal.output("chmod 600 users.acl");
     let _proxy = terminal.spawn("replace", page.commands("Create users", 1));
     terminal.cluster.wait_for_log("replace", "listening");
     wait_until("the users of the file", || {

@@ -1,5 +1,7 @@
 //! A restore readmits no Redis user, unless the operator asks for it.
 
+use std::os::unix::fs::PermissionsExt;
+
 use hovercraft_testkit::os::built;
 
 use crate::support::*;
@@ -33,6 +35,7 @@ fn after_a_backup(count: u8) -> (TestCluster, Process) {
     let users =
         "user default off\nuser admin on >admin ~* &* +@all\nuser leaver on >leaver ~* +get\n";
     fs::write(cluster.path("users.acl"), users).unwrap();
+    fs::set_permissions(cluster.path("users.acl"), PermissionsExt::from_mode(0o600)).unwrap();
     let proxy = start_proxy(&cluster, "proxy", " --acl-file users.acl");
     ask(&cluster, "admin", &["eval", FILL, "0"]);
     wait_for_reply(&cluster, "admin", "set k old", "OK");
