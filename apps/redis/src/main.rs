@@ -33,7 +33,8 @@ fn main() -> ExitCode {
 fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     let CommandLine { arguments, options, .. } = line;
     if let [snapshot, dump] = &arguments.extract_rdb[..] {
-        return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
+        return hovercraft_redis::rdb::extract(snapshot, dump, options.migration.accepted())
+            .map_err(|error| (error, FAILED));
     }
     for file in line.padded_password_files() {
         eprintln!(

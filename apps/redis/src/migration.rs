@@ -10,6 +10,7 @@ use hovercraft_config::Cluster;
 
 mod apply;
 mod backlog;
+mod backup;
 mod clock;
 mod conf;
 mod cut_over;
@@ -20,6 +21,8 @@ mod settings;
 mod source;
 mod translate;
 
+use crate::rdb::Accepted;
+use backup::Backups;
 use session::Session;
 use source::Source;
 
@@ -32,7 +35,8 @@ const REMOTE: &str = "Access to the other server of a migration";
 #[group(id = "migration")]
 #[command(next_help_heading = HEADING)]
 #[command(group = ArgGroup::new("mode")
-    .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf"]))]
+    .args(["follow", "cut_over", "follow_status", "stop_following", "reset_import", "redis_conf", "extract_rdb"]))]
+#[command(group = ArgGroup::new("partial").args(["stop_following", "extract_rdb"]))]
 #[command(group = ArgGroup::new("remote").args(["follow", "cut_over", "apply_to"]))]
 #[command(group = ArgGroup::new("evicting").args(["cut_over", "stop_following", "apply_to"]))]
 #[command(group = ArgGroup::new("trust").args(["remote_ca_cert_file", "remote_pinned_cert_file"]))]
@@ -41,9 +45,12 @@ pub struct MigrationOptions {
     /// is read-only.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     follow: Option<String>,
-    /// Allow --follow to delete the cluster's keys and functions.
+    /// Allow --follow to delete the cluster's keys and functions. It first saves a backup in the working directory.
     #[arg(long, requires = "follow")]
     overwrite: bool,
+    /// Do not save a backup before --overwrite deletes the cluster's data.
+    #[arg(long, requires = "overwrite")]
+    skip_save: bool,
     /// Pause the writes of the followed server, wait until the cluster has them all, and make the cluster writable.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     cut_over: Option<String>,
@@ -57,9 +64,13 @@ pub struct MigrationOptions {
     /// Make the cluster writable without waiting for the followed server. Its latest writes can be lost.
     #[arg(long)]
     stop_following: bool,
-    /// Allow --stop-following although the copy is incomplete or the import has failed. Any key may then be missing.
-    #[arg(long, requires = "stop_following")]
+    /// Allow --stop-following and --extract-rdb although the copy is incomplete or the import has failed. Any key may
+    /// then be missing.
+    #[arg(long, requires = "partial")]
     allow_incomplete: bool,
+    /// Allow --extract-rdb for a backup that has users. A cluster that starts from the RDB file admits them.
+    #[arg(long, requires = "extract_rdb")]
+    with_users: bool,
     /// Allow --follow for the server whose import has ended.
     #[arg(long)]
     reset_import: bool,
@@ -110,6 +121,12 @@ fn host_and_port(text: &str) -> Result<String, &'static str> {
 }
 
 impl MigrationOptions {
+    /// What `--extract-rdb` accepts in a backup.
+    #[must_use]
+    pub fn accepted(&self) -> Accepted {
+        Accepted { users: self.with_users, incomplete_import: self.allow_incomplete }
+    }
+
     /// Runs the mode that needs no cluster.ron, if it is selected.
     #[must_use]
     pub fn run_alone(&self) -> Option<Result<()>> {
@@ -127,7 +144,8 @@ impl MigrationOptions {
             let mut session = Session::open(cluster, group, timeout)?;
             let result = match &source {
                 Some(source) if self.follow.is_some() => {
-                    follow::run(source, &mut session, self.overwrite)
+                    let backups = (!self.skip_save).then(|| Backups::new(cluster, group));
+                    follow::run(source, &mut session, self.overwrite, backups)
                 }
                 Some(source) => cut_over::run(source, &mut session, timeout, self.allow_eviction),
                 None if self.stop_following => {

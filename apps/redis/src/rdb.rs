@@ -5,10 +5,9 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow};
 use app_common::directory::Directory;
 use hovercraft::snapshot::Beginning;
 use hovercraft_machine::{Env, Machine, Runtime, Settings};
@@ -16,7 +15,6 @@ use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
 use redis_machine::setup::{self, Front};
 use redis_machine::users::SavedState;
 use redis_machine::wire::MAGIC;
-use stdio::eprintln;
 
 mod checksum;
 pub(crate) mod reader;
@@ -24,7 +22,14 @@ pub(crate) mod reader;
 const TEMPORARY_PREFIX: &str = "hovercraft-rdb-";
 const TEMPORARY_FILE: &str = "incomplete";
 
-const INCOMPLETE: &str = "the cluster's copy of another Redis server is incomplete";
+/// What [`extract`] accepts in a backup.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Accepted {
+    /// Users, which a cluster that starts from the RDB file admits again.
+    pub users: bool,
+    /// An import that was loading or had failed.
+    pub incomplete_import: bool,
+}
 
 /// The first I/O error on either file. The snapshot reader's interface cannot return it.
 type Trouble = Arc<OnceLock<io::Error>>;
@@ -49,7 +54,7 @@ impl Read for Part<'_> {
 struct Sink {
     to: File,
     adds_setup: bool,
-    is_incomplete: Arc<AtomicBool>,
+    accepted: Accepted,
     trouble: Trouble,
 }
 
@@ -61,7 +66,12 @@ impl Sink {
         }
         let mut state = Vec::new();
         part.by_ref().take(u64::from_be_bytes(front[1])).read_to_end(&mut state)?;
-        self.is_incomplete.store(setup::has_incomplete_import(&state), Ordering::Relaxed);
+        if !self.accepted.incomplete_import && setup::has_incomplete_import(&state) {
+            return Err(io::Error::other(
+                "it lacks keys, because the cluster's copy of another Redis server was incomplete. To extract the \
+                 others, add --allow-incomplete",
+            ));
+        }
         if !self.adds_setup {
             return io::copy(&mut part, &mut self.to).map(drop);
         }
@@ -69,12 +79,13 @@ impl Sink {
             io::Error::other("it is corrupt, or from a newer release than this program")
         })?;
         let users = SavedState::parse(state).map(|state| state.user_names()).unwrap_or_default();
-        if !users.is_empty() {
-            eprintln!(
-                "hovercraft-redis: a cluster that starts from this file gets the backup's users [{}] with their old \
-                 passwords. To change one, add its `user` line with --redis-conf and --prepare-rdb",
+        if !self.accepted.users && !users.is_empty() {
+            return Err(io::Error::other(format!(
+                "a cluster that starts from the file would admit the users [{}] with their passwords of that time, \
+                 even if one was deleted later. To accept that, add --with-users. You can then change a user with \
+                 --redis-conf and --prepare-rdb",
                 users.join(", ")
-            );
+            )));
         }
         add_setup(part, &setup, &self.to)
     }
@@ -110,20 +121,19 @@ impl Machine for Sink {
     }
 }
 
-/// Returns whether the snapshot was taken during an incomplete import.
-fn unpack(snapshot: impl Read + Send, to: File, adds_setup: bool) -> anyhow::Result<bool> {
-    let (trouble, is_incomplete) = (Trouble::default(), Arc::<AtomicBool>::default());
-    let sink = Sink {
-        to,
-        adds_setup,
-        is_incomplete: Arc::clone(&is_incomplete),
-        trouble: Arc::clone(&trouble),
-    };
+fn unpack(
+    snapshot: impl Read + Send,
+    to: File,
+    adds_setup: bool,
+    accepted: Accepted,
+) -> anyhow::Result<()> {
+    let trouble = Trouble::default();
+    let sink = Sink { to, adds_setup, accepted, trouble: Arc::clone(&trouble) };
     let read = Beginning::read(
         Runtime::new(sink),
         &mut Source(BufReader::new(snapshot), Arc::clone(&trouble)),
     );
-    read.map(|_| is_incomplete.load(Ordering::Relaxed))
+    read.map(drop)
         .map_err(|error| anyhow!(trouble.get().map_or(error.to_string(), io::Error::to_string)))
 }
 
@@ -195,17 +205,13 @@ fn create(path: &Path, fill: impl FnOnce(&File) -> anyhow::Result<()>) -> anyhow
 ///
 /// # Errors
 ///
-/// The snapshot is corrupt or belongs to another service, or a file cannot be accessed. No dump is left behind.
-pub fn extract(snapshot: &Path, dump: &Path) -> anyhow::Result<()> {
+/// The snapshot is corrupt, belongs to another service or has what is not `accepted`, or a file cannot be accessed. No
+/// dump is left behind.
+pub fn extract(snapshot: &Path, dump: &Path, accepted: Accepted) -> anyhow::Result<()> {
     let from = File::open(snapshot).with_context(|| snapshot.display().to_string())?;
     let fill = |to: &File| {
         let failed = || format!("cannot extract an RDB file from {}", snapshot.display());
-        if unpack(from, to.try_clone()?, true).with_context(failed)? {
-            eprintln!(
-                "hovercraft-redis: warning: the file lacks keys, because {INCOMPLETE} in this backup"
-            );
-        }
-        Ok(())
+        unpack(from, to.try_clone()?, true, accepted).with_context(failed)
     };
     create(dump, fill)
 }
@@ -233,8 +239,7 @@ pub(crate) fn stage(snapshot: impl Read + Send) -> anyhow::Result<File> {
     let advice = || format!("cannot stage it in {}, which TMPDIR selects", parent.display());
     let (directory, mut file) = temporary(&parent).with_context(advice)?;
     drop(directory);
-    let is_incomplete = unpack(snapshot, file.try_clone()?, false).with_context(advice)?;
-    ensure!(!is_incomplete, "{INCOMPLETE}. See hovercraft-redis --follow-status");
+    unpack(snapshot, file.try_clone()?, false, Accepted::default()).with_context(advice)?;
     file.rewind()?;
     Ok(file)
 }

@@ -192,7 +192,10 @@ fn data_is_overwritten_only_on_request_and_a_cut_over_needs_a_complete_copy() {
     target.files.run(&follow, 1, "add --overwrite");
     target.files.run(&cut_over, 1, "not following");
     assert_eq!(new.ask("incr own"), ":2");
-    drop(target.follow(&source, " --overwrite"));
+    // This server has no admin port, so nothing can save a backup.
+    target.files.run(&format!("{follow} --overwrite"), 1, "add --skip-save");
+    assert_eq!(new.ask("get own"), "2");
+    drop(target.follow(&source, " --overwrite --skip-save"));
     assert!(blocked.reply().starts_with("-UNBLOCKED"));
     assert_eq!(new.ask("get own; select 0; llen queue"), "nil; +OK; :1");
     old.ask("rpush queue late");

@@ -194,12 +194,43 @@ fn an_incomplete_import_is_not_exported_silently() {
     let proxy = Door::start(&program(DOOR), &directory.join("cluster.ron")).unwrap();
     let export = format!("-p {} --rdb export.rdb", proxy.address.port());
     fails("redis-cli".as_ref(), &export, "is incomplete");
-    ctl(&lab, "snapshot save backup").succeeds();
-    run(&directory, program(DOOR), "--extract-rdb backup dump.rdb").warns("lacks keys");
+    assert!(!ctl(&lab, "snapshot save backup").warns("is incomplete").is_success());
+    assert!(!directory.join("backup").exists());
+    ctl(&lab, "snapshot save backup --allow-stale").succeeds();
+    fails(&program(DOOR), "--extract-rdb backup dump.rdb", "add --allow-incomplete");
+    run(&directory, program(DOOR), "--extract-rdb backup dump.rdb --allow-incomplete");
     let stop = "--config cluster.ron --stop-following";
     fails(&program(DOOR), stop, "the copy of");
     run(&directory, program(DOOR), &format!("{stop} --allow-incomplete"));
     run(&directory, "redis-cli", &export);
+    drop(proxy);
+    lab.down().unwrap();
+}
+
+#[test]
+fn the_data_that_an_import_overwrites_can_be_restored() {
+    testing::needs!("redis-server");
+    let (_alone, idle) = (alone(), Idle::new("redis-overwrite", 3, true));
+    let lab = cluster(&idle, "");
+    let directory = lab.view.path.clone();
+    let (_server, source, _) = standalone(&directory, "none.rdb");
+    ask(&mut Client::to(source).unwrap(), "set owner source");
+    let proxy = Door::start(&program(DOOR), &directory.join("cluster.ron")).unwrap();
+    let owner = || {
+        let reply = Client::to(proxy.address).ok()?.ask(&["get", "owner"]).ok()?;
+        Some(reply.bytes().to_vec())
+    };
+    ask(&mut Client::to(proxy.address).unwrap(), "set owner cluster");
+    let log = directory.join("follower.log");
+    let mut follow = Command::new(program(DOOR));
+    follow.args(["--config", "cluster.ron", "--overwrite", "--follow", &source.to_string()]);
+    let _follower = Process::logged(follow.current_dir(&directory), &log);
+    let said = until(|| fs::read_to_string(&log).ok().filter(|said| said.contains("in sync")));
+    run(&directory, program(DOOR), &format!("--config cluster.ron --cut-over {source}"));
+    assert_eq!(owner().unwrap(), b"source");
+    let backup = said.split([' ', ',']).find(|word| word.ends_with(".snapshot")).unwrap();
+    ctl(&lab, &format!("snapshot restore {backup} --yes")).succeeds();
+    assert_eq!(until(owner), b"cluster");
     drop(proxy);
     lab.down().unwrap();
 }
@@ -221,7 +252,10 @@ fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
     ask(&mut client, "config set requirepass secret");
     drop(proxy);
     ctl(&lab, "snapshot save backup").succeeds();
-    run(&lab.view.path, program(DOOR), &format!("--extract-rdb backup {}", dump.display()));
+    let extract = format!("--extract-rdb backup {}", dump.display());
+    let refusal = attempt(&lab.view.path, program(DOOR), &extract).warns("[default, worker]");
+    assert!(!refusal.is_success() && !dump.exists(), "{refusal}");
+    run(&lab.view.path, program(DOOR), &format!("{extract} --with-users"));
     lab.down().unwrap();
     let lab = cluster(&idle, &format!("--restore {dump:?}"));
     let proxy = start_proxy(&lab);
@@ -274,6 +308,7 @@ fn a_restart_of_all_nodes_keeps_the_files_settings_and_health_reports_a_lost_pas
     health("DENIED at 2 of", true);
     let users = lab.view.path.join("users.acl");
     fs::write(&users, "user default on >secret +@all").unwrap();
+    run(&lab.view.path, "chmod", "600 users.acl");
     let mut replace = Command::new(program(DOOR));
     replace.arg("--config").arg(&config).arg("--acl-file").arg(&users);
     let replace = Process::spawn(replace.args(["--replace-users", "--listen", "127.0.0.1:0"]));

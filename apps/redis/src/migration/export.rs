@@ -2,24 +2,21 @@
 
 use std::io::{self, BufWriter, Write};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::Duration;
-use std::{env, thread};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use hovercraft_config::Cluster;
 use redis_machine::resp;
 use rustix::event::epoll;
 use stdio::eprintln;
 
+use super::backup::{self, Backups};
 use crate::connection::Connection;
 use crate::conversation::export::Export;
 use crate::rdb;
-
-const CTL: &str = "hovercraft-ctl";
 
 /// A client that reads nothing for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,15 +32,11 @@ pub(crate) struct Exports {
 }
 
 #[derive(Debug)]
-struct Target {
-    config: PathBuf,
-    group: String,
-}
+struct Target(Backups);
 
 impl Exports {
     pub(crate) fn new(cluster: &Cluster, group: usize) -> Self {
-        let group = cluster.groups.get(group).map(|it| it.name.clone()).unwrap_or_default();
-        Self { target: Arc::new(Target { config: cluster.file.clone(), group }) }
+        Self { target: Arc::new(Target(Backups::new(cluster, group))) }
     }
 
     /// Takes a connection that the event loop is done with. If it has asked for an RDB file, a thread sends one.
@@ -98,26 +91,13 @@ impl Target {
     }
 
     fn fetch(&self) -> Result<std::fs::File> {
-        let beside = env::current_exe().ok().map(|own| own.with_file_name(CTL));
-        let mut ctl = Command::new(beside.filter(|file| file.exists()).unwrap_or(CTL.into()));
-        ctl.arg("--config").arg(&self.config).args([
-            "--group",
-            &self.group,
-            "snapshot",
-            "save",
-            "-",
-        ]);
-        let mut ctl =
-            (ctl.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn())
-                .with_context(|| {
-                    format!("cannot run {CTL}. Install it next to the proxy or on its PATH")
-                })?;
+        let mut ctl = self.0.spawn("-")?;
         let dump = ctl.stdout.take().context("no output").and_then(rdb::stage);
         let output = ctl.wait_with_output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        // Without a leader, a backup can lack acknowledged writes.
-        let is_complete = output.status.success() && !said.contains("MISSING");
-        ensure!(is_complete || (dump.is_err() && said.is_empty()), "{CTL}: {}", said.trim());
+        // If the staging fails, the command ends at the closed pipe, without a message.
+        if dump.is_ok() || !output.stderr.is_empty() {
+            backup::check(&output)?;
+        }
         dump
     }
 }

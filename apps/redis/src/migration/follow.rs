@@ -14,6 +14,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use stdio::eprintln;
 
 use super::backlog::Backlog;
+use super::backup::Backups;
 use super::clock::{self, Clock};
 use super::session::{Refusal, Session, Status};
 use super::source::{Connection, Sample, Source};
@@ -39,6 +40,8 @@ struct Follower<'a> {
     status: Status,
     /// `--overwrite`, until the first copy begins or the stream is resumed.
     overwrite: bool,
+    /// `None` with `--skip-save`.
+    backups: Option<Backups>,
     has_claimed: bool,
     /// A trial has found no unsupported data since the last copy began.
     has_passed_trial: bool,
@@ -66,7 +69,12 @@ fn unreadable(version: u16) -> anyhow::Error {
 }
 
 /// Follows the source until the import ends.
-pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Result<()> {
+pub(super) fn run(
+    source: &Source,
+    session: &mut Session,
+    overwrite: bool,
+    backups: Option<Backups>,
+) -> Result<()> {
     let status = session.status()?;
     check_not_ended(&status, source)?;
     // A wrong address or password is not retried.
@@ -87,6 +95,7 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
         sequence: 0,
         status,
         overwrite,
+        backups,
         has_claimed: false,
         has_passed_trial: false,
         copies: 0,
@@ -162,6 +171,7 @@ impl Follower<'_> {
                 let offset = offset.parse().context("the reply to PSYNC has no offset")?;
                 if self.may_copy(&before)? && !self.has_passed_trial && self.has_data()? {
                     self.try_copy(link)?;
+                    self.save_backup()?;
                     return self.replicate();
                 }
                 let mut clock = Clock::new(before.clone(), id);
@@ -317,6 +327,19 @@ impl Follower<'_> {
             }
         }
         (self.copies, self.has_passed_trial) = (self.copies - 1, true);
+        Ok(())
+    }
+
+    /// Saves the data that `--overwrite` deletes. Without that option, the source has all of it.
+    fn save_backup(&self) -> Result<()> {
+        let Some(backups) = self.backups.as_ref().filter(|_| self.overwrite) else { return Ok(()) };
+        // Without its cause, because the follower retries after an I/O error.
+        let file = backups.save_before_import().map_err(|error| {
+            anyhow!("cannot save a backup, so no key was deleted: {error:#}. To continue without one, add --skip-save")
+        })?;
+        eprintln!(
+            "hovercraft-redis: saved the cluster's data as {file}, for `hovercraft-ctl snapshot restore`"
+        );
         Ok(())
     }
 

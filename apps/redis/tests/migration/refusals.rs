@@ -50,7 +50,7 @@ fn a_source_that_restarts_with_less_data_does_not_replace_the_copy() {
         source.client().until("set c 3", "+OK");
         target.files.run(&format!("--follow {}", source.address), 1, "another replication history");
         assert_eq!(target.client().ask("mget a b c"), "*[1 2 nil]");
-        let _follower = target.follow(&source, " --overwrite");
+        let _follower = target.follow(&source, " --overwrite --skip-save");
         assert_eq!(target.client().ask("mget b c"), "*[nil 3]");
     }
 }
@@ -62,7 +62,7 @@ fn a_running_follower_stops_at_another_history_and_is_not_displaced_by_a_refused
     let mut old = source.client();
     old.ask("set a 1");
     drop(target.follow(&source, ""));
-    let follower = target.follow(&source, " --overwrite");
+    let follower = target.follow(&source, " --overwrite --skip-save");
     target.files.run(&format!("--follow {}", other.address), 1, "not empty");
     assert_eq!(old.ask("set b 2; wait 1 20000"), "+OK; :1");
     old.ask("debug change-repl-id; client kill type replica; del a");

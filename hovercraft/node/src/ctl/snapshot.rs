@@ -29,6 +29,7 @@ use stdio::{eprint, eprintln};
 use self::agreement::{Agreement, compare_after, replacements};
 use self::sources::{Alarms, Source, Sources};
 use super::{AdminError, Context, REFUSED, Timeouts, WRONG, fail, say};
+use crate::redis_backup::RedisBackup;
 
 /// Subcommands of `snapshot`.
 #[derive(Clone, Debug, Subcommand)]
@@ -52,8 +53,8 @@ pub(super) enum SnapshotCommand {
         /// must reach its commit index
         #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
         observer: Option<SocketAddr>,
-        /// Accept a backup that may lack acknowledged writes, as after the loss of a majority, or from an observer that
-        /// is behind. Otherwise the exit code is 1
+        /// Accept a backup that may lack acknowledged writes, as after the loss of a majority, from an observer that is
+        /// behind, or during an incomplete Redis import. Otherwise the exit code is 1
         #[arg(long)]
         allow_stale: bool,
         /// Save the state of --node even if it differs from the majority's. It may be wrong
@@ -100,6 +101,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 const TIMED_OUT: &str = "the download timed out. Raise the `--timeout` of `snapshot save`";
 const INCOMPLETE: &str = "the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log";
+const INCOMPLETE_IMPORT: &str = "the cluster's copy of another Redis server is incomplete. See `hovercraft-redis --follow-status`";
 
 /// How to fetch a snapshot.
 #[derive(Clone, Copy)]
@@ -291,6 +293,9 @@ fn save(
     }
     let hold = || if is_stdout { Destination::unlinked() } else { Destination::hold(file) };
     let deliver = |mut place: Destination, mut done: Done| -> Result<Done, Failure> {
+        if !options.allow_stale && has_incomplete_import(cli, &place) {
+            return Err(not_saved(INCOMPLETE_IMPORT));
+        }
         if is_stdout {
             // The reader of a pipe may not see the exit code.
             if let Some(why) = done.staleness(options) {
@@ -362,6 +367,13 @@ fn save(
         }
     }
     Ok(done)
+}
+
+/// Such a state must not take the place of an earlier backup.
+fn has_incomplete_import(cli: &Context<'_>, place: &Destination) -> bool {
+    let backup = || place.whole().and_then(|file| RedisBackup::read(&file));
+    cli.group.service == "redis"
+        && backup().is_ok_and(|backup| backup.state.has_incomplete_import())
 }
 
 fn not_saved(why: &str) -> Failure {

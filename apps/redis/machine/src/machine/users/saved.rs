@@ -55,6 +55,12 @@ impl SavedState {
         Some(Self { bytes, users, users_at, lost_at })
     }
 
+    /// Whether an import is loading or has failed, so that keys are missing.
+    #[must_use]
+    pub fn has_incomplete_import(&self) -> bool {
+        crate::setup::has_incomplete_import(&self.bytes)
+    }
+
     /// The names of the users. There are none until a client has changed a user.
     #[must_use]
     pub fn user_names(&self) -> Vec<String> {
