@@ -31,6 +31,10 @@ pub struct Arguments {
     /// Address to listen on. Port 0 selects a free port and prints it.
     #[arg(long, value_name = "ADDRESS:PORT", help_heading = "Clients")]
     pub listen: String,
+    /// Allow a --listen address that other hosts can reach. The proxy does not authenticate its clients, and the server
+    /// sees them all as 127.0.0.1.
+    #[arg(long, help_heading = "Clients")]
+    pub allow_remote: bool,
     /// The server's port that clients are connected to. Default: the port of --listen if the server has it, else the
     /// server's first port.
     #[arg(long, value_name = "PORT", help_heading = "Clients")]

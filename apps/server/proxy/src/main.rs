@@ -1,6 +1,7 @@
 //! The `hovercraft-proxy` binary. See the crate documentation.
 #![forbid(unsafe_code)]
 
+use std::net::ToSocketAddrs as _;
 use std::process::ExitCode;
 
 use app_common::proxy::{RETRY_MAX, find_group, is_temporary, listen, stop_flag};
@@ -31,12 +32,26 @@ fn main() -> ExitCode {
 }
 
 fn read(arguments: &Arguments) -> anyhow::Result<ClientBuilder> {
+    check_listen(arguments)?;
     let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
     let group = find_group(&cluster, server_service::NAME, arguments.group.as_deref())?;
     Ok(Client::builder(&cluster)
         .group(group)
         .connect_timeout(arguments.timeout)
         .retry_max(RETRY_MAX))
+}
+
+/// Many servers trust a client on 127.0.0.1. An address that does not resolve is reported when the proxy listens.
+fn check_listen(arguments: &Arguments) -> anyhow::Result<()> {
+    let mut addresses = arguments.listen.to_socket_addrs().into_iter().flatten();
+    anyhow::ensure!(
+        arguments.allow_remote
+            || addresses.all(|address| address.ip().to_canonical().is_loopback()),
+        "--listen {}: other hosts could use the server, which would see them as 127.0.0.1. Listen on a loopback \
+         address, or turn on the server's own authentication and add --allow-remote",
+        arguments.listen
+    );
+    Ok(())
 }
 
 fn serve(arguments: &Arguments, builder: ClientBuilder) -> anyhow::Result<()> {

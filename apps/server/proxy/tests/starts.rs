@@ -71,3 +71,18 @@ fn a_node_with_another_secret_is_refused() {
     assert_eq!(ask(&connect(address), "get k\r\n", 1), "END");
     assert!(!nodes.log(1).contains("can compute the server's random numbers"));
 }
+
+#[test]
+fn an_address_that_other_hosts_reach_is_an_explicit_choice() {
+    // Without a configuration file, the proxy never listens.
+    let start = |options: &str| {
+        let mut proxy = std::process::Command::new(env!("CARGO_BIN_EXE_hovercraft-proxy"));
+        run(proxy.args(["--config", "missing.ron", "--listen"]).args(options.split(' ')))
+    };
+    for address in ["0.0.0.0:0", "[::]:0"] {
+        assert_eq!(start(address).warns("add --allow-remote").code, Some(2));
+    }
+    for options in ["127.0.0.2:0", "[::1]:0", "localhost:0", "0.0.0.0:0 --allow-remote"] {
+        start(options).warns("missing.ron");
+    }
+}
