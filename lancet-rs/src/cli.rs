@@ -236,6 +236,11 @@ impl Plan {
         let shape = KvShape { keys, value, reads, scans };
         let workload = Workload::parse(&arguments.workload, shape)
             .map_err(|source| PlanError::Workload { text: arguments.workload.clone(), source })?;
+        let service = &cluster.groups[group].service;
+        // Another service could execute the store's requests as its own.
+        if matches!(workload, Workload::Kv(_)) && service != "kv" {
+            return Err(PlanError::OtherService(service.clone()));
+        }
         check_sizes((workload.request_max(), workload.reply_max()), &cluster.groups[group].limits)?;
         let seed = arguments.seed.unwrap_or_else(rand::random);
         let window = open_per_session(&cluster.groups[group].limits, sessions_per_thread);

@@ -25,6 +25,11 @@ pub enum PlanError {
         /// The groups in the file.
         known: String,
     },
+    /// The workload is for the key-value store, and the group runs this service.
+    #[error(
+        "the workload kv is for the service kv, but the group runs {0}. Choose another --workload or --group"
+    )]
+    OtherService(String),
     /// The rate is out of range or not a number.
     #[error("--rate {0}: must be above 0 and at most {RATE_MAX:e}")]
     Rate(f64),

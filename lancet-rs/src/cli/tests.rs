@@ -191,3 +191,16 @@ fn af_xdp_has_one_session_on_one_card() {
         assert!(wrong.contains("lancet --xdp eth0 -- --config FILE"), "{wrong}");
     }
 }
+
+#[test]
+fn the_requests_of_the_store_go_to_no_other_service() {
+    let config = cluster();
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, text.replace("mode:", "service: \"ledger\", mode:")).unwrap();
+    let plan = |workload| {
+        let arguments = ["--rate", "1", "--duration", "1s", "--workload", workload];
+        Plan::new(&parsed(&config, &arguments).unwrap())
+    };
+    assert!(plan("kv").unwrap_err().to_string().contains("the group runs ledger"));
+    plan("stss_1_0_0").unwrap();
+}
