@@ -15,7 +15,7 @@ use hovercraft::wire::ClusterKeys;
 use hovercraft_health::known_observers::KnownObserver;
 use hovercraft_health::observer_states::ObserverVerdict;
 pub(crate) use hovercraft_integrity::comparison::STALL_SHARE;
-pub use hovercraft_integrity::comparison::{Comparison, Missing, SharedState, Verdict};
+pub use hovercraft_integrity::comparison::{Comparison, Missing, SharedState, Verdict, fixtures};
 use hovercraft_integrity::round::{Answer, Obstacle, Outcome, Round, Step};
 
 use super::auth::command;
@@ -277,9 +277,6 @@ fn result_path(comparison: &Comparison, cluster_id: &str) -> String {
     };
     format!("/compared?cluster={cluster_id}&{field}={result}")
 }
-
-#[cfg(test)]
-pub(crate) use hovercraft_integrity::comparison::fixtures;
 
 #[cfg(test)]
 mod tests {

@@ -40,13 +40,16 @@ impl CompareArgs {
 /// An observer that has stopped refuses each attempt in the same way as one that is ahead of the index.
 const OBSERVER_ATTEMPTS: u32 = 6;
 
-/// Whether a member was busy, for example with the leader's periodic comparison. A difference is always final.
-fn was_blocked(compared: &Comparison) -> bool {
-    compared.states.len() <= 1 && compared.missing.iter().any(|member| member.why.contains(BUSY))
-}
-
-fn may_retry(observer: &ObserverResult) -> bool {
-    observer.verdict.as_ref().is_err_and(|missing| missing.may_retry)
+/// Whether another attempt may complete the report. A node can be busy, for example with the leader's periodic
+/// comparison. A difference is always final, because a repair could hide it from the next attempt.
+fn is_worth_retrying(report: &Report, attempts: u32) -> bool {
+    let verdicts = || report.observers.iter().map(|observer| observer.verdict.as_ref());
+    let has_difference = report.members.states.len() > 1
+        || verdicts().any(|verdict| verdict.is_ok_and(|verdict| !verdict.is_equal));
+    let awaits_member = report.members.missing.iter().any(|member| member.why.contains(BUSY));
+    let awaits_observer = attempts < OBSERVER_ATTEMPTS
+        && verdicts().any(|verdict| verdict.is_err_and(|missing| missing.may_retry));
+    !has_difference && (awaits_member || awaits_observer)
 }
 
 /// Compares the states of the members, and of this observer. `hashing` is the timeout for hashing them.
@@ -83,9 +86,7 @@ fn with_retries(
             (NO_LEADER, format!("cannot get the commit index from the leader: {error}"))
         })?;
         attempts += 1;
-        let awaits_observer =
-            attempts < OBSERVER_ATTEMPTS && report.observers.iter().any(may_retry);
-        if !(was_blocked(&report.members) || awaits_observer) || started.elapsed() >= hashing {
+        if !is_worth_retrying(&report, attempts) || started.elapsed() >= hashing {
             return Ok(report);
         }
         // The pause is random, so that two commands do not keep blocking each other.
@@ -155,5 +156,24 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
         0
     } else {
         SOME_SILENT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hovercraft_engine::admin_client::compare::{NotCompared, fixtures};
+
+    use super::*;
+
+    #[test]
+    fn a_busy_observer_causes_a_retry_unless_the_members_differ() {
+        let report = |states| {
+            let verdict = Err(NotCompared { why: BUSY.to_owned(), may_retry: true });
+            let observer = ObserverResult { address: ([127, 0, 0, 1], 9_100).into(), verdict };
+            Report { members: fixtures::compared(7, states, &[]), observers: vec![observer] }
+        };
+        assert!(is_worth_retrying(&report(&[&[1, 2, 3]]), 1));
+        assert!(!is_worth_retrying(&report(&[&[1, 2, 3]]), OBSERVER_ATTEMPTS));
+        assert!(!is_worth_retrying(&report(&[&[1, 2], &[3]]), 1));
     }
 }
