@@ -251,7 +251,8 @@ checks! {
         MemberList = "member-list" {
             cause: "A member's cluster.ron lists no majority of the voters, so it could [bootstrap a second \
                 cluster](membership.md#outdated-files).",
-            remedy: "Write the current members into that file. The node needs no restart.",
+            remedy: "Write the current members into that file. The node needs no restart, unless its container mounts \
+                that single file.",
         }
         Observer = "observer" {
             cause: "An observer has reported to a member that it is [stale](observers.md#status).",

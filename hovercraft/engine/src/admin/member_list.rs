@@ -25,20 +25,24 @@ fn read(plan: &Plan) -> Option<String> {
 
 impl MemberList {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { text: read(plan), ids: ids_of(&plan.group) }
+        Self { text: None, ids: ids_of(&plan.group) }
     }
 
     /// The IDs in the last valid version of the file. Only a changed file is parsed, because that resolves host names.
     pub(super) fn poll(&mut self, plan: &Plan) -> Vec<u8> {
-        let text = read(plan);
-        if text != self.text
-            && let Some(text) = &text
-            && let Ok(cluster) = Cluster::from_str_at(&plan.cluster.file, text)
+        let Some(text) = read(plan).filter(|text| self.text.as_ref() != Some(text)) else {
+            return self.ids.clone();
+        };
+        let parsed = Cluster::from_str_at(&plan.cluster.file, &text);
+        if let Ok(cluster) = &parsed
             && let Some(group) = cluster.groups.iter().find(|group| group.name == plan.group.name)
         {
             self.ids = ids_of(group);
         }
-        self.text = text;
+        // A host name that does not resolve is tried again.
+        if !parsed.is_err_and(|error| error.is_temporary()) {
+            self.text = Some(text);
+        }
         self.ids.clone()
     }
 }

@@ -272,7 +272,8 @@ fn standard_of_cluster(check: Check) -> &'static str {
             "Let UDP pass in both directions between their data addresses. Keep the leader running until then"
         }
         Check::MemberList => {
-            "Write the members that `hovercraft-ctl members list` shows into that file. The node needs no restart"
+            "Write the members that `hovercraft-ctl members list` shows into that file. The node needs no restart, \
+             unless its container mounts that single file"
         }
         Check::Snapshot => advice::SNAPSHOT,
         Check::ReplayOrder => advice::REORDERED_REMEDY,
