@@ -423,7 +423,9 @@ impl<'a> Run<'a> {
             (restored.index, self.args.file.display(), restored.id == self.id);
         let (pending, stopped) = self.wait_for_members(index);
         let saved = restored.saved.filter(|_| !self.args.skip_save);
-        let saved = saved.map(|_| self.saved_file(restored.began).display().to_string());
+        // An earlier run may have had --skip-save, or another --save-dir.
+        let saved = saved.map(|_| self.saved_file(restored.began)).filter(|file| file.exists());
+        let saved = saved.map(|file| file.display().to_string());
         let mut lines = vec![if is_new {
             format!("restored {name} at index {index}")
         } else {
