@@ -45,7 +45,8 @@ impl<Q: Queue> Client<Q> {
         body: &[u8],
         tag: u64,
     ) -> Result<u64, SubmitError> {
-        if !self.has_stale_reads() {
+        // During a split an ordinary read waits for a session, so neither cluster answers it.
+        if !self.has_stale_reads() || self.two_clusters().is_some() {
             return self.submit_at(now, Kind::Read, body, tag);
         }
         self.follow_fork();
