@@ -69,6 +69,11 @@ fn a_client_whose_file_names_members_of_two_clusters_uses_neither() {
     let error = wait_for("a refusal", || patient(&config).connect().err());
     assert!(matches!(error, ConnectError::TwoClusters(_)), "{error}");
     assert!(error.to_string().contains(&first.data(1).to_string()), "{error}");
+    let mut reader =
+        patient(&config).lazy().request_timeout(Duration::from_secs(1)).connect().unwrap();
+    let get = encoded(Request::Get { key: b"key" });
+    wait_for("the split", || reader.call(Kind::Read, &get).err().and(reader.two_clusters()));
+    assert!(reader.read_stale(&get).is_err());
     first.kill_all();
     assert_value(&mut patient(&config).connect().unwrap(), b"key", b"second");
 }
