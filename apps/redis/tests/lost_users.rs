@@ -1,6 +1,7 @@
 //! A proxy that outlives its cluster's users (D4).
 
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::{fs, thread};
 
 use hovercraft_client::test_server::TestServer;
@@ -56,6 +57,7 @@ fn the_acl_file_is_loaded_again_before_any_client_is_served() {
         redis.restart();
         stays_closed(&proxy, DENIED);
         fs::write(&file, users).unwrap();
+        fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
         stays_closed(&proxy, NO_LOGIN);
         assert_eq!(proxy.client().ask("auth app secret; dbsize"), "+OK; :0");
     }

@@ -16,6 +16,11 @@ fn start_proxy(cluster: &TestCluster, name: &str, options: &str) -> Process {
     proxy
 }
 
+fn write_acl_file(cluster: &TestCluster, users: &str) {
+    fs::write(cluster.path("users.acl"), users).unwrap();
+    fs::set_permissions(cluster.path("users.acl"), PermissionsExt::from_mode(0o600)).unwrap();
+}
+
 /// Each user's password is its name.
 fn ask(cluster: &TestCluster, user: &str, words: &[&str]) -> String {
     let line = format!("-h {} --user {user} --pass {user} --no-auth-warning", cluster.data(1).ip());
@@ -34,8 +39,7 @@ fn after_a_backup(count: u8) -> (TestCluster, Process) {
     let cluster = nodes(count).steady().on_disk().service("redis").start();
     let users =
         "user default off\nuser admin on >admin ~* &* +@all\nuser leaver on >leaver ~* +get\n";
-    fs::write(cluster.path("users.acl"), users).unwrap();
-    fs::set_permissions(cluster.path("users.acl"), PermissionsExt::from_mode(0o600)).unwrap();
+    write_acl_file(&cluster, users);
     let proxy = start_proxy(&cluster, "proxy", " --acl-file users.acl");
     ask(&cluster, "admin", &["eval", FILL, "0"]);
     wait_for_reply(&cluster, "admin", "set k old", "OK");
@@ -111,8 +115,7 @@ fn a_bootstrap_admits_the_users_of_a_backup_only_on_request() {
     wait_for_reply(cluster, "leaver", "get k", "old");
     drop(proxy);
 
-    fs::write(cluster.path("users.acl"), "user default off\nuser admin on >admin ~* &* +@all\n")
-        .unwrap();
+    write_acl_file(cluster, "user default off\nuser admin on >admin ~* &* +@all\n");
     let _proxy = start_proxy(cluster, "replacing", " --acl-file users.acl --replace-users");
     wait_for_reply(cluster, "admin", "acl users", "admin\ndefault");
 }
