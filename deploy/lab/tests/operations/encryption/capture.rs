@@ -186,7 +186,8 @@ fn both_proxies() {
             };
             let stored = if name == "hovercraft-redis" { "+OK\r\n+OK" } else { "STORED" };
             site.path(&format!("{name} write"), FROM_CLIENT, |_| ask(&write, stored));
-            site.path(&format!("{name} read"), TO_CLIENT, |_| ask(&read, MARKER));
+            // A server's output comes from the voters' admin ports, over TCP.
+            site.path(&format!("{name} read"), "dst host 10.77.0.100", |_| ask(&read, MARKER));
         }
     }
 }
