@@ -99,8 +99,8 @@ pub(crate) fn read_file(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     if !lines.iter().any(is_default) {
         return Err(
             "the ACL file does not define the user default. Check that it is complete, and that its lines end with LF \
-             or CRLF. To admit every client without a password, add the line `user default on nopass ~* &* +@all`. To \
-             admit only the other users, add `user default off`"
+             or CRLF. To give it all permissions, and no password but the proxy's, add the line `user default on \
+             nopass ~* &* +@all`. To admit only the other users, add `user default off`"
                 .to_owned(),
         );
     }

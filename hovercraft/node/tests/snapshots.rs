@@ -58,6 +58,8 @@ fn a_backup_is_whole_or_not_there() {
     fs::write(cluster.path("spoiled"), &whole[..whole.len() / 2]).unwrap();
     let truncated = format!("the file is truncated after {} bytes", whole.len() / 2);
     snapshot("show spoiled").exits(1).warns("not a valid snapshot").warns(&truncated);
+    fs::write(cluster.path("dump.rdb"), "REDIS0011").unwrap();
+    snapshot("show dump.rdb").exits(1).warns("a Redis RDB file");
     fs::write(cluster.path("spoiled"), "").unwrap();
     snapshot("show spoiled").exits(1).warns("the file is empty");
     fs::write(cluster.path("spoiled"), "no magic").unwrap();

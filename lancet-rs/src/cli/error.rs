@@ -27,7 +27,8 @@ pub enum PlanError {
     },
     /// The workload is for the key-value store, and the group runs this service.
     #[error(
-        "the workload kv is for the service kv, but the group runs {0}. Choose another --workload or --group"
+        "the workload kv is for the service kv, but the group runs {0}. Choose that service's --workload, or another \
+         --group. For Redis, use --protocol resp --server HOST:PORT"
     )]
     OtherService(String),
     /// The rate is out of range or not a number.

@@ -6,7 +6,7 @@ pub mod trailer;
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use hovercraft::snapshot::{BLOCK_LEN, SnapshotHead, Summary, inspect};
@@ -114,6 +114,10 @@ pub fn read_tried(bytes: File, file: &Path) -> Result<(Summary, TrialResult), Fa
 }
 
 fn summarize(bytes: &mut FileBytes, file: &Path) -> Result<Summary, Failure> {
+    if bytes.file.fill_buf().is_ok_and(crate::service::by_name::is_rdb) {
+        let advice = "Import it into a new cluster with `hovercraft-node --restore`";
+        return Err((REFUSED, format!("{}: it is a Redis RDB file. {advice}", file.display())));
+    }
     let summary = inspect(bytes);
     if let Some(error) = bytes.error.take() {
         return Err(unreadable(file, error));
