@@ -101,7 +101,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 const TIMED_OUT: &str = "the download timed out. Raise the `--timeout` of `snapshot save`";
 const INCOMPLETE: &str = "the received snapshot is incomplete or invalid. See `hovercraft-ctl health` and the node's log";
-const INCOMPLETE_IMPORT: &str = "the cluster's copy of another Redis server is incomplete. See `hovercraft-redis --follow-status`";
+const INCOMPLETE_IMPORT: &str = "the cluster's copy of another Redis server is incomplete. See \
+                                 `hovercraft-redis --follow-status`";
 
 /// How to fetch a snapshot.
 #[derive(Clone, Copy)]
