@@ -333,8 +333,8 @@ impl Site {
         let status = |id| self.cluster.wait_for_report(id, |_| true);
         let shared = status(follower).last;
         self.cluster.pause(follower);
-        let client =
-            self.cluster.spawn("client", &mut self.tool("lancet", "--open 1 --sessions 1"));
+        let load = "--workload stss_0_8_8 --open 1 --sessions 1 --duration 10s";
+        let client = self.cluster.spawn("client", &mut self.tool("lancet", load));
         sleep(Duration::from_secs(2));
         drop(client);
         let status = status(leader);
