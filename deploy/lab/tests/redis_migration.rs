@@ -210,7 +210,8 @@ fn an_incomplete_import_is_not_exported_silently() {
 #[test]
 fn the_data_that_an_import_overwrites_can_be_restored() {
     testing::needs!("redis-server");
-    let (_alone, idle) = (alone(), Idle::new("redis-overwrite", 3, true));
+    let _alone = alone();
+    let idle = Idle::new("redis-overwrite", 3, true);
     let lab = cluster(&idle, "");
     let directory = lab.view.path.clone();
     let (_server, source, _) = standalone(&directory, "none.rdb");
