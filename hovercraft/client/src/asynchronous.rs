@@ -38,7 +38,7 @@ use r2p2::client::ReadIndexCounters;
 
 use crate::builder::ClientBuilder;
 use crate::client::{Answer, Client, Deadline, Kind};
-use crate::error::{CallError, ConnectError, SessionEnd};
+use crate::error::{CallError, ConnectError, SessionEnd, SubmitError};
 use crate::ffi::Process;
 
 mod worker;
@@ -122,6 +122,8 @@ struct Inbox {
     process: Process,
     /// The thread does not exist after `fork`. A child process reconnects with these settings.
     builder: ClientBuilder,
+    /// The longest request that the cluster accepts, in bytes.
+    request_max: usize,
     child: OnceLock<AsyncClient>,
 }
 
@@ -173,6 +175,7 @@ impl AsyncClient {
                     waker,
                     process: Process::current(),
                     builder,
+                    request_max: client.request_max,
                     child: OnceLock::new(),
                 });
                 let worker = Worker::new(client, &inbox);
@@ -294,7 +297,12 @@ impl AsyncClient {
         let deadline = Deadline::after(self.inbox.builder.clock.now(), timeout);
         let (ended, end) = oneshot::channel();
         let inbox = self.own_inbox().cloned();
+        let len = body.len();
         match &inbox {
+            // Copying such a body can take longer than the timeout, which would hide the cause.
+            Some(inbox) if len > inbox.request_max => {
+                drop(ended.send(Err(SubmitError::TooLarge { len, max: inbox.request_max }.into())));
+            }
             Some(inbox) => {
                 inbox.take(Call { kind, body: body.to_vec(), ended, is_cancelable, deadline });
             }

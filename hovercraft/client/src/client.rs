@@ -65,7 +65,7 @@ pub struct Client<Q = Udp> {
     /// The source address of requests.
     address: SocketAddr,
     /// The longest request that the cluster accepts, in bytes.
-    request_max: usize,
+    pub(crate) request_max: usize,
     /// The request timeout.
     timeout: Duration,
     /// Requests carry no policy tag, because standard R2P2 servers and routers exit when they receive one.
