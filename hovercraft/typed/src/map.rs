@@ -8,37 +8,39 @@
 //! - M1. The content is `tree`, overridden by `pending`. No result depends on which of them has an entry.
 //! - M2. `pending` is sorted, has each key once, and has at most `PENDING_MAX` entries.
 //! - M3. `len` counts the content.
+//! - M4. A commit frees the first buffer that a new or cloned map has for `pending`. A write changes a clone of a
+//!   nested map, which therefore keeps none. It changes the original of a top-level map, which reuses its second one.
 
+mod bulk;
 mod encoding;
+mod entry;
 mod iter;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 use core::borrow::Borrow;
-use core::fmt;
-use core::ops::{Bound, Index, RangeBounds};
+use core::ops::Index;
+use core::{fmt, mem};
 
-pub use self::iter::Iter;
-use self::iter::Merge;
+pub use self::entry::{Entry, OccupiedEntry};
+pub use self::iter::{IntoIter, Iter, IterMut};
+use self::tree::{Commit, Hint, Lookup, Tree};
 use crate::State;
-
-/// The entries in a node of the tree. The first write after a snapshot copies that many.
-const NODE_LEN: usize = 32;
 
 /// A write that changes more keys of one map copies the nodes that it touches.
 const PENDING_MAX: usize = 32;
 
-type Tree<K, V> = immutable_chunkmap::map::Map<K, V, NODE_LEN>;
-
 /// An ordered map for a replicated state. Its methods are those of `BTreeMap`.
 ///
 /// A clone takes constant time, and shares the entries until one side changes them. A snapshot therefore does not stall
-/// the service. A write copies each value that it changes, so keep large parts of a value in a nested `Map` or an `Arc`.
-#[derive(Clone)]
+/// the service. A write copies each value that it changes, so keep large parts of a value in a nested `Map` or `Arc`.
 pub struct Map<K: State + Ord, V: State> {
     tree: Tree<K, V>,
     pending: Vec<Change<K, V>>,
     len: usize,
+    /// Whether a commit keeps the buffer of `pending` (M4).
+    keeps_buffer: bool,
 }
 
 #[derive(Clone)]
@@ -48,13 +50,25 @@ struct Change<K, V> {
     value: Option<V>,
     /// Whether `key` replaces an equal key in the tree. Equal keys can differ, for example in their case.
     is_new_key: bool,
+    hint: Hint,
+}
+
+/// The place of a key in `pending`.
+#[derive(Clone, Copy)]
+enum Place {
+    Pending(usize),
+    /// Neither `pending` nor the tree has the key.
+    Vacant {
+        index: usize,
+        hint: Hint,
+    },
 }
 
 impl<K: State + Ord, V: State> Map<K, V> {
     /// An empty map. It does not allocate.
     #[must_use]
     pub fn new() -> Self {
-        Self { tree: Tree::new(), pending: Vec::new(), len: 0 }
+        Self { tree: Tree::new(), pending: Vec::new(), len: 0, keeps_buffer: false }
     }
 
     /// The number of entries.
@@ -74,9 +88,20 @@ impl<K: State + Ord, V: State> Map<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    /// The entry of a key.
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         match self.find_pending(key) {
-            Ok(place) => self.pending[place].value.as_ref(),
-            Err(_) => self.tree.get(key),
+            Ok(index) => {
+                let change = &self.pending[index];
+                Some((&change.key, change.value.as_ref()?))
+            }
+            Err(_) => self.tree.find(key).entry,
         }
     }
 
@@ -94,22 +119,29 @@ impl<K: State + Ord, V: State> Map<K, V> {
         K: Borrow<Q>,
     {
         if self.defers_changes() {
-            self.pending_value(key)?.as_mut()
+            let Place::Pending(index) = self.copy_to_pending(key) else { return None };
+            self.pending[index].value.as_mut()
         } else {
-            self.tree.get_mut_cow(key)
+            self.tree.get_mut(key, Hint::NONE, Commit::Later)
         }
     }
 
-    /// Sets the value of a key, and returns the old one.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        // As in a `BTreeMap`, a key that is present stays.
-        if let Some(stored) = self.get_mut(&key) {
-            return Some(core::mem::replace(stored, value));
-        }
+    /// Sets the value of a key, and returns the old one. A key that is present stays.
+    pub fn insert(&mut self, key: K, mut value: V) -> Option<V> {
         if self.defers_changes() {
-            self.pending_or_insert(key, || value);
+            let place = self.copy_to_pending(&key);
+            if let Place::Pending(index) = place
+                && let Some(stored) = &mut self.pending[index].value
+            {
+                return Some(mem::replace(stored, value));
+            }
+            self.add_pending(place, key, value);
         } else {
-            self.tree.insert_cow(key, value);
+            value.commit();
+            match self.tree.slot(&key, Hint::NONE, Commit::ByCaller).into_value() {
+                Ok(stored) => return Some(mem::replace(stored, value)),
+                Err(slot) => slot.set(key, value),
+            };
             self.len += 1;
         }
         None
@@ -120,18 +152,23 @@ impl<K: State + Ord, V: State> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        let old = if self.defers_changes() {
-            self.pending_value(key)?.take()
+        let value = if self.defers_changes() {
+            let Place::Pending(index) = self.copy_to_pending(key) else { return None };
+            self.pending[index].value.take()?
         } else {
-            self.tree.remove_cow(key)
+            self.tree.remove(key, Hint::NONE)?.1
         };
-        self.len -= usize::from(old.is_some());
-        old
+        self.len -= 1;
+        Some(value)
     }
 
-    /// The place of a key, to insert a value if it has none.
-    pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
-        Entry { map: self, key }
+    /// Removes a key, and returns its entry.
+    pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        let stored = self.get_key_value(key)?.0.clone();
+        Some((stored, self.remove(key)?))
     }
 
     /// The entry with the lowest key.
@@ -148,70 +185,17 @@ impl<K: State + Ord, V: State> Map<K, V> {
 
     /// Removes the entry with the lowest key.
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        let key = self.first_key_value()?.0.clone();
-        self.remove(&key).map(|value| (key, value))
+        self.first_entry().map(OccupiedEntry::remove_entry)
     }
 
     /// Removes the entry with the highest key.
     pub fn pop_last(&mut self) -> Option<(K, V)> {
-        let key = self.last_key_value()?.0.clone();
-        self.remove(&key).map(|value| (key, value))
+        self.last_entry().map(OccupiedEntry::remove_entry)
     }
 
     /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Self::new();
-    }
-
-    /// Removes the entries for which `keep` returns `false`.
-    pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
-        for (key, value) in &self.clone() {
-            if !keep(key, value) {
-                self.remove(key);
-            }
-        }
-    }
-
-    /// The entries in the order of their keys.
-    #[must_use]
-    pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter(Merge::new(self.tree.range(..), &self.pending))
-    }
-
-    /// The keys in ascending order.
-    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> {
-        self.iter().map(|(key, _)| key)
-    }
-
-    /// The values in the order of their keys.
-    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
-        self.iter().map(|(_, value)| value)
-    }
-
-    /// The entries whose keys are in this range. A range that ends before its start is empty.
-    pub fn range<'a, Q: Ord + ?Sized + 'a>(
-        &'a self,
-        range: impl RangeBounds<Q> + 'a,
-    ) -> impl DoubleEndedIterator<Item = (&'a K, &'a V)>
-    where
-        K: Borrow<Q>,
-    {
-        let (from_start, to_end) =
-            ((range.start_bound(), Bound::Unbounded), (Bound::Unbounded, range.end_bound()));
-        let start = self.pending.partition_point(|it| !from_start.contains(it.key.borrow()));
-        let end = self.pending.partition_point(|it| to_end.contains(it.key.borrow()));
-        Merge::new(self.tree.range(range), self.pending.get(start..end).unwrap_or_default())
-    }
-
-    /// The entries, to change their values. In a write, this copies each entry that it visits.
-    pub fn iter_mut(&mut self) -> impl DoubleEndedIterator<Item = (&K, &mut V)> {
-        self.apply_pending();
-        self.tree.iter_mut_cow()
-    }
-
-    /// The values, to change them. In a write, this copies each entry that it visits.
-    pub fn values_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut V> {
-        self.iter_mut().map(|(_, value)| value)
     }
 
     fn find_pending<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
@@ -222,105 +206,111 @@ impl<K: State + Ord, V: State> Map<K, V> {
     }
 
     /// Whether the next change goes to `pending`. Otherwise that is empty afterwards.
+    #[inline]
     fn defers_changes(&mut self) -> bool {
-        let defers = self.tree.strong_count() > 1 && self.pending.len() < PENDING_MAX;
+        let defers = self.tree.is_shared() && self.pending.len() < PENDING_MAX;
         if !defers {
             self.apply_pending();
         }
         defers
     }
 
-    /// The pending value of a key, which starts as a copy from the tree. `None` if neither has the key.
-    fn pending_value<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut Option<V>>
+    /// Finds a key in `pending`, after copying its entry there if only the tree has it.
+    #[inline(always)]
+    fn copy_to_pending<Q: Ord + ?Sized>(&mut self, key: &Q) -> Place
     where
         K: Borrow<Q>,
     {
-        let place = match self.find_pending(key) {
-            Ok(place) => place,
-            Err(place) => {
-                let (key, value) = self.tree.get_full(key)?;
-                let (key, value) = (key.clone(), Some(value.clone()));
-                self.pending.insert(place, Change { key, value, is_new_key: false });
-                place
-            }
+        let index = match self.find_pending(key) {
+            Ok(index) => return Place::Pending(index),
+            Err(index) => index,
         };
-        Some(&mut self.pending[place].value)
+        let Lookup { entry, hint } = self.tree.find(key);
+        let Some((key, value)) = entry else { return Place::Vacant { index, hint } };
+        let change =
+            Change { key: key.clone(), value: Some(value.clone()), is_new_key: false, hint };
+        self.pending.insert(index, change);
+        Place::Pending(index)
     }
 
-    /// Like [`Self::pending_value`], but adds a missing key.
-    fn pending_or_insert(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        let is_present = self.pending_value(&key).is_some_and(|value| value.is_some());
-        let found = self.find_pending(&key);
-        if !is_present {
-            let change = Change { key, value: Some(make()), is_new_key: true };
-            match found {
-                Ok(place) => self.pending[place] = change,
-                Err(place) => self.pending.insert(place, change),
+    /// Adds a key that the map lacks, and returns its index in `pending`.
+    fn add_pending(&mut self, place: Place, key: K, value: V) -> usize {
+        let change = |hint| Change { key, value: Some(value), is_new_key: true, hint };
+        self.len += 1;
+        match place {
+            Place::Pending(index) => {
+                self.pending[index] = change(self.pending[index].hint);
+                index
             }
-            self.len += 1;
+            Place::Vacant { index, hint } => {
+                self.pending.insert(index, change(hint));
+                index
+            }
         }
-        let (Ok(place) | Err(place)) = found;
-        let Some(value) = &mut self.pending[place].value else {
+    }
+
+    fn get_or_insert(&mut self, key: K, make: impl FnOnce(&K) -> V) -> &mut V {
+        if !self.defers_changes() {
+            return self.tree.slot(&key, Hint::NONE, Commit::Later).into_value().unwrap_or_else(
+                |slot| {
+                    let value = make(&key);
+                    self.len += 1;
+                    slot.set(key, value)
+                },
+            );
+        }
+        let index = match self.copy_to_pending(&key) {
+            Place::Pending(index) if self.pending[index].value.is_some() => index,
+            place => {
+                let value = make(&key);
+                self.add_pending(place, key, value)
+            }
+        };
+        let Some(value) = &mut self.pending[index].value else {
             unreachable!("the key is present")
         };
         value
     }
 
+    #[inline(always)]
+    fn finish_write(&mut self) {
+        self.apply_pending();
+        self.tree.commit();
+        if !self.keeps_buffer && self.pending.capacity() > 0 {
+            self.pending = Vec::new();
+            self.keeps_buffer = true;
+        }
+    }
+
     #[inline]
     fn apply_pending(&mut self) {
+        if self.pending.len() > 1 {
+            // Changes apply in ascending order, so that appended keys fill their leaves.
+            self.pending.reverse();
+        }
         while let Some(change) = self.pending.pop() {
             self.apply(change);
         }
-        debug_assert_eq!(self.len, self.tree.len(), "M3");
     }
 
-    fn apply(&mut self, Change { key, value, is_new_key }: Change<K, V>) {
-        let Some(mut value) = value else { return drop(self.tree.remove_cow(&key)) };
-        if !is_new_key && let Some(slot) = self.tree.get_mut_cow(&key) {
-            // The old value shares the trees of nested maps, so it is dropped first.
-            *slot = value;
-            slot.commit();
+    #[inline]
+    fn apply(&mut self, Change { key, value, is_new_key, hint }: Change<K, V>) {
+        let Some(value) = value else { return drop(self.tree.remove(&key, hint)) };
+        // The old value shares the trees of nested maps, so it is dropped before the commit.
+        if !is_new_key && let Some(stored) = self.tree.get_mut(&key, hint, Commit::ByCaller) {
+            *stored = value;
+            stored.commit();
         } else {
-            value.commit();
-            self.tree.insert_cow(key, value);
+            self.tree.slot(&key, hint, Commit::ByCaller).set(key, value).commit();
         }
     }
 }
 
-/// The place of a key, from [`Map::entry`].
-#[must_use]
-pub struct Entry<'a, K: State + Ord, V: State> {
-    map: &'a mut Map<K, V>,
-    key: K,
-}
-
-impl<'a, K: State + Ord, V: State> Entry<'a, K, V> {
-    /// The key's value, which is the result of `make` if it had none.
-    pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
-        let Self { map, key } = self;
-        if map.defers_changes() {
-            return map.pending_or_insert(key, make);
-        }
-        let mut is_new = false;
-        let value = map.tree.get_or_insert_cow(key, || {
-            is_new = true;
-            make()
-        });
-        map.len += usize::from(is_new);
-        value
-    }
-
-    /// The key's value, which is `value` if it had none.
-    pub fn or_insert(self, value: V) -> &'a mut V {
-        self.or_insert_with(|| value)
-    }
-
-    /// The key's value, which is the default if it had none.
-    pub fn or_default(self) -> &'a mut V
-    where
-        V: Default,
-    {
-        self.or_insert_with(V::default)
+impl<K: State + Ord, V: State> Clone for Map<K, V> {
+    #[inline]
+    fn clone(&self) -> Self {
+        let pending = if self.pending.is_empty() { Vec::new() } else { self.pending.clone() };
+        Self { tree: self.tree.clone(), pending, len: self.len, keeps_buffer: false }
     }
 }
 
@@ -351,30 +341,5 @@ impl<K: State + Ord + Borrow<Q>, V: State, Q: Ord + ?Sized> Index<&Q> for Map<K,
     fn index(&self, key: &Q) -> &V {
         let Some(value) = self.get(key) else { panic!("the map has no entry with this key") };
         value
-    }
-}
-
-impl<K: State + Ord, V: State> Extend<(K, V)> for Map<K, V> {
-    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
-        for (key, value) in entries {
-            self.insert(key, value);
-        }
-    }
-}
-
-impl<K: State + Ord, V: State> FromIterator<(K, V)> for Map<K, V> {
-    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        let mut map = Self::new();
-        map.extend(entries);
-        map
-    }
-}
-
-impl<'a, K: State + Ord, V: State> IntoIterator for &'a Map<K, V> {
-    type Item = (&'a K, &'a V);
-    type IntoIter = Iter<'a, K, V>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
     }
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Map, NODE_LEN};
+use super::Map;
+use super::tree::NODE_LEN;
 use crate::state::{Decoder, Deferred, Encoder, LoadError, Major, State, newest};
 
-/// The tree builds its nodes on the stack.
+/// An insert moves the entries of a node, and the first write after a snapshot copies them.
 const ENTRY_SIZE_MAX: usize = 2 << 10;
 
 impl<K: State + Ord, V: State> State for Map<K, V> {
@@ -35,7 +36,7 @@ impl<K: State + Ord, V: State> State for Map<K, V> {
 
     #[inline]
     fn commit(&mut self) {
-        self.apply_pending();
+        self.finish_write();
     }
 }
 

@@ -1,97 +1,19 @@
-//! Compares a map with a `BTreeMap`, while clones come and go.
+//! Checks the special cases of a map, and what it copies and keeps.
 
-use std::collections::BTreeMap;
+mod model;
 
-use rand::rngs::SmallRng;
-use rand::{RngExt as _, SeedableRng as _};
+use core::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 use crate::state::{Decoder, Encoder, LoadError};
 
-#[derive(Clone, Default)]
-struct Pair {
-    map: Map<u32, u64>,
-    model: BTreeMap<u32, u64>,
-}
-
-impl Pair {
-    fn change(&mut self, random: &mut SmallRng, keys: u32) {
-        let (Self { map, model }, key, value) =
-            (self, random.random_range(0..keys), random.random());
-        match random.random_range(0..1_000) {
-            0..350 => assert_eq!(map.insert(key, value), model.insert(key, value)),
-            350..600 => assert_eq!(map.remove(&key), model.remove(&key)),
-            600..750 => assert_eq!(
-                map.get_mut(&key).map(|it| core::mem::replace(it, value)),
-                model.get_mut(&key).map(|it| core::mem::replace(it, value))
-            ),
-            750..950 => {
-                *map.entry(key).or_default() ^= value;
-                *model.entry(key).or_default() ^= value;
-            }
-            950..970 => assert_eq!(map.pop_first(), model.pop_first()),
-            970..990 => assert_eq!(map.pop_last(), model.pop_last()),
-            990..997 => {
-                map.values_mut().rev().take(50).for_each(|it| *it ^= value);
-                model.values_mut().rev().take(50).for_each(|it| *it ^= value);
-            }
-            _ => {
-                map.retain(|it, _| it % 5 != key % 5);
-                model.retain(|it, _| it % 5 != key % 5);
-            }
-        }
-    }
-
-    /// Reads a range from both ends at once.
-    fn compare(&self, random: &mut SmallRng, keys: u32) {
-        let Self { map, model } = self;
-        let (start, len) = (random.random_range(0..keys), random.random_range(1..50));
-        assert_eq!((map.len(), map.get(&start)), (model.len(), model.get(&start)));
-        let mut bound = |key| match random.random_range(0..20) {
-            0 => Bound::Unbounded,
-            1..10 => Bound::Included(key),
-            _ => Bound::Excluded(key),
-        };
-        let range = (bound(start), bound(start + len));
-        let (mut found, mut expected) = (map.range(range), model.range(range));
-        loop {
-            let (found, expected) = match random.random() {
-                true => (found.next(), expected.next()),
-                false => (found.next_back(), expected.next_back()),
-            };
-            assert_eq!(found, expected);
-            if found.is_none() {
-                break;
-            }
-        }
-    }
-}
-
-#[test]
-fn m1_a_map_and_its_clones_behave_like_btree_maps() {
-    for seed in 0..30 {
-        let mut random = SmallRng::seed_from_u64(seed);
-        let keys = [5, 70, 2_000][usize::try_from(seed % 3).unwrap()];
-        let (mut pair, mut snapshot) = (Pair::default(), Pair::default());
-        for _ in 0..150 {
-            let before = pair.clone();
-            for _ in 0..[1, 2, 5, 80][random.random_range(0..4)] {
-                pair.change(&mut random, keys);
-                pair.compare(&mut random, keys);
-            }
-            before.compare(&mut random, keys);
-            match random.random_range(0..10) {
-                0 => pair = before,
-                1 => snapshot = pair.clone(),
-                _ => drop(before),
-            }
-            if random.random_bool(0.8) {
-                pair.map.commit();
-            }
-            assert!(snapshot.map.iter().eq(&snapshot.model), "seed {seed}");
-        }
-        assert!(pair.map.iter().eq(&pair.model), "seed {seed}");
-    }
+/// Changes a state as a successful write does.
+fn write<S: State>(state: &mut S, change: impl FnOnce(&mut S)) {
+    let old_state = state.clone();
+    change(state);
+    drop(old_state);
+    state.commit();
 }
 
 #[test]
@@ -101,6 +23,10 @@ fn a_reversed_range_is_empty() {
     let _shared = map.clone();
     map.insert(50, ());
     assert_eq!((map.range(60..40).count(), map.range(60..40).rev().count()), (0, 0));
+    for end in 0..60 {
+        assert_eq!((map.range(60..=end).count(), map.range_mut(60..=end).count()), (0, 0));
+        assert_eq!(map.extract_if(60..end, |_, ()| true).count(), 0);
+    }
 }
 
 /// A copied node would move its values.
@@ -165,6 +91,10 @@ fn m1_the_same_one_of_two_equal_keys_stays_with_and_without_a_clone() {
         drop(clone);
         map.commit();
         assert_eq!(keys(&map), "abC");
+        assert_eq!(map.entry(Letter('A')).key().0, 'a');
+        map.append(&mut Map::from_iter("ABcD".chars().map(|letter| (Letter(letter), ()))));
+        assert_eq!(keys(&map), "abCD");
+        assert_eq!(map.remove_entry(&Letter('B')).unwrap().0.0, 'b');
     }
 }
 
@@ -175,4 +105,120 @@ fn the_largest_entries_fit_the_stack() {
     let shared = map.clone();
     map.retain(|key, _| key % 100 == 0);
     assert_eq!((map.len(), shared.len(), Map::<u64, [u8; 2_040]>::NEWEST), (200, 20_000, 0));
+}
+
+#[test]
+fn m4_a_top_level_map_reuses_its_buffer() {
+    let mut map = Map::from([(0_u32, 0_u32)]);
+    for value in 0..2 {
+        write(&mut map, |map| _ = map.insert(0, value));
+    }
+    let buffer = map.pending.as_ptr();
+    write(&mut map, |map| _ = map.insert(0, 2));
+    assert!(map.pending.capacity() > 0 && map.pending.as_ptr() == buffer);
+}
+
+#[test]
+fn m4_a_nested_map_keeps_no_buffer() {
+    type Outer = Map<u32, Map<u32, u32>>;
+    let changes: [fn(&mut Outer); 5] = [
+        |map| _ = map.get_mut(&7).unwrap().insert(1, 1),
+        |map| (0..2_000).for_each(|key| _ = map.get_mut(&key).unwrap().insert(2, 2)),
+        |map| (0..3_000).for_each(|key| _ = map.entry(key).or_default().insert(3, 3)),
+        |map| map.values_mut().for_each(|inner| _ = inner.insert(4, 4)),
+        |map| {
+            map.range_mut(500..1_500).for_each(|(_, inner)| _ = inner.insert(5, 5));
+            map.retain(|key, _| key % 7 == 0);
+        },
+    ];
+    let mut map = Outer::from_iter((0..2_000).map(|key| (key, Map::from([(0, 0)]))));
+    for change in changes {
+        write(&mut map, change);
+        assert!(map.values().all(|inner| inner.pending.capacity() == 0));
+    }
+}
+
+thread_local! {
+    /// The clones and comparisons of a [`Fragile`] that succeed before one panics.
+    static CALLS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+}
+
+#[derive(Debug, Eq, PartialEq)]
+struct Fragile(u32);
+
+fn count_call() {
+    let Some(left) = CALLS_LEFT.get().checked_sub(1) else {
+        std::panic::resume_unwind(Box::new(()))
+    };
+    CALLS_LEFT.set(left);
+}
+
+impl Clone for Fragile {
+    fn clone(&self) -> Self {
+        count_call();
+        Self(self.0)
+    }
+}
+
+impl Ord for Fragile {
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        count_call();
+        self.0.cmp(&other.0)
+    }
+}
+
+impl PartialOrd for Fragile {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl State for Fragile {
+    fn save(&self, output: &mut Encoder) {
+        self.0.save(output);
+    }
+
+    fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError> {
+        u32::load(input).map(Self)
+    }
+}
+
+#[test]
+fn b4_a_panic_in_a_write_leaves_the_clone_intact() {
+    let entries = || (0..100).map(|key| (Fragile(2 * key), Fragile(key)));
+    let old_map = Map::from_iter(entries());
+    for calls in (0..).step_by(7) {
+        let mut map = old_map.clone();
+        CALLS_LEFT.set(calls);
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            map.extend((0..60).map(|key| (Fragile(key), Fragile(0))));
+            map.retain(|key, _| key.0 % 5 == 0);
+        }));
+        CALLS_LEFT.set(usize::MAX);
+        drop(map);
+        old_map.tree.check();
+        assert!(old_map.clone().into_iter().eq(entries()));
+        if result.is_ok() {
+            break;
+        }
+    }
+}
+
+#[test]
+fn w2_u1_a_small_job_copies_few_values() {
+    let jobs: [fn(&mut Map<u32, Fragile>); 7] = [
+        |map| _ = map.range_mut(5_000..).next(),
+        |map| _ = map.iter_mut().next_back(),
+        |map| _ = map.extract_if(5_000..5_010, |_, _| true).count(),
+        |map| _ = map.split_off(&5),
+        |map| _ = map.split_off(&9_995),
+        |map| Map::from([(1, Fragile(1))]).append(map),
+        |map| _ = map.clone().into_iter().next(),
+    ];
+    let map = Map::from_iter((0..10_000).map(|key| (key, Fragile(key))));
+    for job in jobs {
+        CALLS_LEFT.set(2 * tree::NODE_LEN);
+        job(&mut map.clone());
+    }
+    CALLS_LEFT.set(usize::MAX);
 }
