@@ -1,13 +1,19 @@
 //! An ordered copy-on-write set.
+//!
+//! It is a [`Map`] without values, and has the same invariants. Of two equal values, a method yields the one in `self`.
+
+#[cfg(test)]
+mod tests;
 
 use core::borrow::Borrow;
+use core::cmp::Ordering;
 use core::ops::RangeBounds;
 use core::{fmt, iter};
 
 use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::map::{Iter, Map};
+use crate::map::{IntoIter, Iter, Map};
 use crate::state::{Decoder, Encoder, LoadError, State};
 
 /// An ordered set for a replicated state. Its methods are those of `BTreeSet`, and it is cloned like a [`Map`].
@@ -41,6 +47,14 @@ impl<K: State + Ord> Set<K> {
         self.0.contains_key(value)
     }
 
+    /// The value in the set that equals this one.
+    pub fn get<Q: Ord + ?Sized>(&self, value: &Q) -> Option<&K>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get_key_value(value).map(|(stored, ())| stored)
+    }
+
     /// Adds a value. Returns whether it is new.
     pub fn insert(&mut self, value: K) -> bool {
         self.0.insert(value, ()).is_none()
@@ -52,6 +66,14 @@ impl<K: State + Ord> Set<K> {
         K: Borrow<Q>,
     {
         self.0.remove(value).is_some()
+    }
+
+    /// Removes the value that equals this one, and returns it.
+    pub fn take<Q: Ord + ?Sized>(&mut self, value: &Q) -> Option<K>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.remove_entry(value).map(|(stored, ())| stored)
     }
 
     /// The lowest value.
@@ -86,8 +108,32 @@ impl<K: State + Ord> Set<K> {
         self.0.retain(|value, ()| keep(value));
     }
 
+    /// Removes and yields the values in this range for which `extract` returns `true`, in ascending order.
+    ///
+    /// The values that the iterator has not reached stay.
+    pub fn extract_if(
+        &mut self,
+        range: impl RangeBounds<K>,
+        mut extract: impl FnMut(&K) -> bool,
+    ) -> impl Iterator<Item = K> {
+        self.0.extract_if(range, move |value, ()| extract(value)).map(|(value, ())| value)
+    }
+
+    /// Removes the values from this one on, and returns them. The cost follows the size of the smaller part.
+    pub fn split_off<Q: Ord + ?Sized>(&mut self, value: &Q) -> Self
+    where
+        K: Borrow<Q>,
+    {
+        Self(self.0.split_off(value))
+    }
+
+    /// Moves all values of `other` into this set. The cost follows the size of the smaller set.
+    pub fn append(&mut self, other: &mut Self) {
+        self.0.append(&mut other.0);
+    }
+
     /// The values in ascending order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &K> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &K> + ExactSizeIterator {
         self.0.keys()
     }
 
@@ -100,6 +146,66 @@ impl<K: State + Ord> Set<K> {
         K: Borrow<Q>,
     {
         self.0.range(range).map(|(value, ())| value)
+    }
+
+    /// The values that both sets have, in ascending order. The cost follows the size of the smaller set.
+    pub fn intersection<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K> {
+        let is_smaller = self.len() <= other.len();
+        let smaller = if is_smaller { self } else { other };
+        smaller.iter().filter_map(move |value| {
+            if is_smaller { other.contains(value).then_some(value) } else { self.get(value) }
+        })
+    }
+
+    /// The values that `other` lacks, in ascending order.
+    pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K> {
+        self.iter().filter(|value| !other.contains(*value))
+    }
+
+    /// The values that either set has, in ascending order.
+    pub fn union<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K> {
+        self.pairs(other).filter_map(|(ours, theirs)| ours.or(theirs))
+    }
+
+    /// The values that exactly one of the sets has, in ascending order.
+    pub fn symmetric_difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K> {
+        self.pairs(other).filter_map(|(ours, theirs)| ours.xor(theirs))
+    }
+
+    /// Whether `other` has all values of this set.
+    #[must_use]
+    pub fn is_subset(&self, other: &Self) -> bool {
+        self.len() <= other.len() && self.difference(other).next().is_none()
+    }
+
+    /// Whether this set has all values of `other`.
+    #[must_use]
+    pub fn is_superset(&self, other: &Self) -> bool {
+        other.is_subset(self)
+    }
+
+    /// Whether the sets have no value in common.
+    #[must_use]
+    pub fn is_disjoint(&self, other: &Self) -> bool {
+        self.intersection(other).next().is_none()
+    }
+
+    /// Each value of the union in ascending order, as this set and as `other` have it.
+    fn pairs<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (Option<&'a K>, Option<&'a K>)> {
+        let mut ours = self.iter().peekable();
+        let mut theirs = other.iter().peekable();
+        iter::from_fn(move || {
+            let order = match (ours.peek(), theirs.peek()) {
+                (Some(our_value), Some(their_value)) => our_value.cmp(their_value),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (None, None) => return None,
+            };
+            Some((ours.next_if(|_| order.is_le()), theirs.next_if(|_| order.is_ge())))
+        })
     }
 }
 
@@ -143,6 +249,21 @@ impl<K: State + Ord> Extend<K> for Set<K> {
 impl<K: State + Ord> FromIterator<K> for Set<K> {
     fn from_iter<I: IntoIterator<Item = K>>(values: I) -> Self {
         Self(values.into_iter().map(|value| (value, ())).collect())
+    }
+}
+
+impl<K: State + Ord, const N: usize> From<[K; N]> for Set<K> {
+    fn from(values: [K; N]) -> Self {
+        Self::from_iter(values)
+    }
+}
+
+impl<K: State + Ord> IntoIterator for Set<K> {
+    type Item = K;
+    type IntoIter = iter::Map<IntoIter<K, ()>, fn((K, ())) -> K>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter().map(|(value, ())| value)
     }
 }
 
