@@ -128,6 +128,10 @@ python_tools() {
     echo "${*:2}" >"$1/versions"
 }
 
+# The release of cbor2 that hovercraft.typed is checked and tested with.
+# shellcheck disable=SC2034
+CBOR2=cbor2==6.4.1
+
 has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
 # What the RDMA back end loads at run time.

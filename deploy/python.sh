@@ -20,7 +20,7 @@ if [ $# -eq 0 ]; then
 fi
 
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools/python
-python_tools "$tools" ruff==0.17.9 mypy==2.5.0
+python_tools "$tools" ruff==0.17.9 mypy==2.5.0 "$CBOR2"
 
 # check TOOL ARGUMENT...: prints the findings that are not on legacy lines. Both tools exit with 1 for findings, and with 2 for errors.
 failed=0

@@ -27,6 +27,8 @@ CPU_BOUND='package(/^(r2p2(-mac)?|raft-core(-peers)?|kv|hovercraft(-(types|machi
 export CARGO_INCREMENTAL=0
 # Overrides .cargo/config.toml.
 export HOVERCRAFT_TIME_LIMITS=enforce
+# The interpreter for the tests of hovercraft.typed. `install_cbor2` creates it.
+export HOVERCRAFT_PYTHON=$TARGET/tools/cbor2/bin/python3
 
 # skip_step REASON: ends the step, which counts as skipped.
 skip_step() {

@@ -35,6 +35,9 @@ install_packages() {
     fi
 }
 
+# Creates the virtual environment of HOVERCRAFT_PYTHON. Without it, the test of hovercraft.typed reports its own skip.
+install_cbor2() { ! has_venv || python_tools "$TARGET/tools/cbor2" "$CBOR2"; }
+
 # from_conda PROGRAM VERSION: succeeds if the program is installed, or if micromamba can get it from conda-forge.
 from_conda() {
     ! command -v "$1" >/dev/null || return 0

@@ -14,6 +14,8 @@ PATH=$work/venv/bin:$PATH
 "$here/../wheel.sh" "$work"
 pip install --quiet --no-index "$work"/hovercraft-*.whl
 python3 -I -c 'import hovercraft.kv'
+pip install --quiet "$(echo "$work"/hovercraft-*.whl)[typed]"
+python3 -I -c 'import hovercraft.typed'
 lab up --loopback --service counter --node-program "$programs/counter"
 count=$(lab exec -- python3 -I "$here/../../hovercraft/client/python/examples/count.py" cluster.ron 1000 | tail -1)
 echo "the counter is $count after 1000 increments"

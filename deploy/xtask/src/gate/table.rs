@@ -10,7 +10,7 @@ pub(super) const STEPS: &[Step] = &[
     // Setup.
     step("basic-packages", "install_packages absent_for_tests; has_dpdk || skip 'the checks of the DPDK back end' 'DPDK is not installed'").modes(&[]),
     step("fetch", "cargo fetch --locked --target host-tuple").after("basic-packages").modes(&[]),
-    step("packages", "install_packages absent_for_ci").after("basic-packages").modes(&[]),
+    step("packages", "install_packages absent_for_ci; install_cbor2").after("basic-packages").modes(&[]),
     step("setup", "cargo_tool cargo-nextest 0.9.132").after("fetch packages").modes(&[]),
 
     // The ordinary run. deploy/testing/short-tests.txt lists the tests of each step.

@@ -19,7 +19,8 @@ Concurrent calls may be executed in any order, unless the client was created wit
 After `fork`, a client opens a new session in the child.
 
 `Listener` and `AsyncListener` receive the events that a service emits. `Reader` and `AsyncReader` read at or after a
-log index. The subpackage `hovercraft.kv` is a client for the bundled key-value store.
+log index. The subpackage `hovercraft.kv` is a client for the bundled key-value store. `hovercraft.typed` calls the
+methods of a typed service by name.
 """
 
 from __future__ import annotations
