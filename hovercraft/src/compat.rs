@@ -102,6 +102,7 @@ fn encode(Events { index, stamp_us, cluster, kind }: Events) -> Command {
             (3, 0, CLUSTER, all.into_iter().flat_map(u64::to_be_bytes).collect())
         }
         EventKind::Tick => (4, 0, CLUSTER, Vec::new()),
+        EventKind::Clocks(clocks) => (9, 0, CLUSTER, crate::service_body::clocks(clocks)),
         EventKind::Configure { body, is_undoable } => {
             (if is_undoable { 7 } else { 5 }, 0, CLUSTER, body)
         }
@@ -133,6 +134,7 @@ fn decode(body: &[u8], to: &AnswerTo) -> Option<Events> {
         4 => EventKind::Tick,
         5 | 7 => EventKind::Configure { body: data.to_vec(), is_undoable: *code == 7 },
         8 => EventKind::Restore(Box::new(Backup::from_bytes(data))),
+        9 => EventKind::Clocks(crate::service_body::take_clocks(&mut &*data)?),
         _ => return None,
     };
     let index = LogIndex::from_wire(u64::from_be_bytes(*index));

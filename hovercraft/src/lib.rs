@@ -35,6 +35,7 @@ pub mod replier;
 pub mod restore;
 pub mod ring;
 mod router;
+mod service_body;
 pub mod snapshot;
 pub mod spans;
 mod spare;

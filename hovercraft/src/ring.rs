@@ -5,12 +5,14 @@
 use r2p2::buffer::Body;
 use r2p2::refusal::Reason;
 use r2p2::request_id::ClientAddress;
-use r2p2::service::events::{Caller, Event, SETTINGS_MAX};
+use r2p2::service::change::Change;
+use r2p2::service::events::{Caller, Clocks, Event};
 use r2p2::service::{Context, Service};
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Execute, Install, Tell, WANTED_MAX};
 use crate::restore::Backup;
+use crate::service_body;
 use crate::snapshot::{Start, adopt, load};
 use crate::table::Slot;
 
@@ -103,6 +105,8 @@ pub(crate) enum EventKind {
     Closed(u64),
     Expired(Vec<u64>),
     Tick,
+    /// A tick with a report of the voters' clocks.
+    Clocks(Clocks),
     /// With the body of its log entry.
     Configure {
         body: Vec<u8>,
@@ -126,7 +130,8 @@ impl Events {
 
     /// Whether the events are all that their entry does. Otherwise another command of that entry follows.
     pub(crate) fn complete_entry(&self) -> bool {
-        matches!(self.kind, EventKind::Tick | EventKind::Configure { .. } | EventKind::Restore(_))
+        use EventKind::{Clocks, Configure, Restore, Tick};
+        matches!(self.kind, Tick | Clocks(_) | Configure { .. } | Restore(_))
     }
 
     /// Passes the events to the service. A malformed configuration only advances the time.
@@ -143,25 +148,32 @@ impl Events {
                 sessions.iter().for_each(|&session| handle(Event::Expired { session }));
             }
             EventKind::Tick => handle(Event::Tick { cluster }),
+            EventKind::Clocks(clocks) => {
+                handle(Event::Clocks(clocks));
+                handle(Event::Tick { cluster });
+            }
             EventKind::Configure { ref body, is_undoable } => {
                 if is_undoable {
                     handle(Event::Undoable);
                 }
-                handle(parse_configure(body).unwrap_or(Event::Tick { cluster }));
+                match service_body::parse_configure(body) {
+                    Some(change) => change.deliver(service, context),
+                    None => handle(Event::Tick { cluster }),
+                }
             }
             EventKind::Restore(ref backup) => restore(service, context, cluster, backup),
         }
     }
 }
 
-/// Replaces the service's state, and keeps the version and the settings in force (HC31).
+/// Replaces the service's state, and keeps the version, the settings and the date in force (HC31).
 ///
 /// # Panics
 ///
 /// If the service cannot load the backup. That stops the service, because other nodes may have loaded it.
 #[cold]
 fn restore(service: &mut dyn Service, context: &Context, cluster: u64, backup: &Backup) {
-    let in_force = service.machine_info().map(|it| (it.status().version, it.settings().to_owned()));
+    let in_force = service.machine_info().map(|machine| Change::in_force(machine, context));
     let replay_floor = service.machine_info().map_or(0, |it| it.status().replay_floor);
     service.handle_event(context, Event::Restoring);
     let head = load(service, backup).unwrap_or_else(|error| {
@@ -170,41 +182,5 @@ fn restore(service: &mut dyn Service, context: &Context, cluster: u64, backup: &
             context.index
         )
     });
-    let in_force = in_force.as_ref().map(|(version, settings)| (*version, settings.as_str()));
-    adopt(service, context, (cluster, &head), in_force, replay_floor);
-}
-
-/// The body of an entry that configures the service: the version in two bytes, then 0, or 1 and the settings.
-pub(crate) fn configure_body(version: u16, settings: Option<&str>) -> Vec<u8> {
-    let text = settings.unwrap_or_default().as_bytes();
-    [&version.to_be_bytes()[..], &[settings.is_some().into()], text].concat()
-}
-
-fn parse_configure(body: &[u8]) -> Option<Event<'_>> {
-    let (version, rest) = body.split_first_chunk()?;
-    let settings = match rest {
-        [0] => None,
-        [1, text @ ..] if text.len() <= SETTINGS_MAX => Some(str::from_utf8(text).ok()?),
-        _ => return None,
-    };
-    Some(Event::Configure { version: u16::from_be_bytes(*version), settings })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_configuration_has_the_documented_bytes() {
-        let event = |version, settings| Some(Event::Configure { version, settings });
-        assert_eq!(configure_body(258, Some("a")), [1, 2, 1, b'a']);
-        assert_eq!(configure_body(1, None), [0, 1, 0]);
-        assert_eq!(parse_configure(&[1, 2, 1, b'a']), event(258, Some("a")));
-        assert_eq!(parse_configure(&[0, 0, 1]), event(0, Some("")));
-        assert_eq!(parse_configure(&[0, 1, 0]), event(1, None));
-        let too_long = configure_body(1, Some(&"a".repeat(SETTINGS_MAX + 1)));
-        for body in [&[0, 1][..], &[0, 1, 2], &[0, 1, 0, 0], &[0, 1, 1, 0xFF], &too_long] {
-            assert_eq!(parse_configure(body), None);
-        }
-    }
+    adopt(service, context, (cluster, &head), in_force.as_ref(), replay_floor);
 }

@@ -28,6 +28,8 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher13;
 use thiserror::Error;
 
+pub mod calls;
+pub mod change;
 pub mod events;
 
 use events::{Event, MachineInfo};

@@ -248,6 +248,12 @@ impl AsyncClient {
         self.inbox.builder.request_timeout
     }
 
+    /// See [`Client::service`].
+    #[must_use]
+    pub fn service(&self) -> &str {
+        self.inbox.builder.service()
+    }
+
     /// The ID of the cluster in which the latest session was opened. See [`Client::cluster_id`].
     #[must_use]
     pub fn cluster_id(&self) -> Option<u64> {

@@ -123,6 +123,12 @@ impl ClientBuilder {
         Ok(self.group(group))
     }
 
+    /// The name of the service that cluster.ron gives for the selected group.
+    #[must_use]
+    pub fn service(&self) -> &str {
+        self.cluster.groups.get(self.group).map_or("", |group| &group.service)
+    }
+
     /// Selects the client key, by its name in `clients.keys` or by the path of its file. The default is
     /// `HOVERCRAFT_KEY`, or else the weakest readable key that may write, or else one that may read. An empty text
     /// ignores the variable. For a call that needs `operate`, name such a key.

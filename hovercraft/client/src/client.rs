@@ -66,6 +66,7 @@ pub struct Client<Q = Udp> {
     address: SocketAddr,
     /// The longest request that the cluster accepts, in bytes.
     pub(crate) request_max: usize,
+    service: Box<str>,
     /// The request timeout.
     timeout: Duration,
     /// Requests carry no policy tag, because standard R2P2 servers and routers exit when they receive one.
@@ -137,6 +138,7 @@ impl<Q: Queue> Client<Q> {
             shares,
             address,
             request_max,
+            service: builder.service().into(),
             timeout,
             untagged,
             is_replicated: group.mode != Mode::Unreplicated,
@@ -197,6 +199,12 @@ impl<Q: Queue> Client<Q> {
     fn check_length(&self, body: &[u8]) -> Result<(), SubmitError> {
         let (len, max) = (body.len(), self.request_max);
         if len > max { Err(SubmitError::TooLarge { len, max }) } else { Ok(()) }
+    }
+
+    /// The name of the service that cluster.ron gives for this client's group.
+    #[must_use]
+    pub fn service(&self) -> &str {
+        &self.service
     }
 
     /// Sends submitted requests and due retries. Does not block.

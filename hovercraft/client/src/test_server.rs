@@ -270,8 +270,11 @@ impl TestServer {
     #[must_use]
     #[allow(clippy::expect_used, reason = "for tests, which fail by panicking")]
     pub fn cluster(&self, before: &[SocketAddr]) -> Cluster {
-        Cluster::from_str_at(Path::new("test.ron"), &self.config(before))
-            .expect("a valid configuration")
+        let mut cluster = Cluster::from_str_at(Path::new("test.ron"), &self.config(before))
+            .expect("a valid configuration");
+        // This server's service has no name, so the client of any typed service may call it.
+        cluster.groups[0].service.clear();
+        cluster
     }
 }
 

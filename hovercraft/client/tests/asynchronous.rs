@@ -108,7 +108,11 @@ fn f2_every_call_ends() {
     assert_eq!(of(CallError::Unknown) + of(CallError::NotSent), 10, "{ends:?}");
     let long = vec![0; 64 << 20];
     let refused = client.call_within(Kind::Write, &long, Duration::ZERO);
-    assert_matches!(block_on(refused), Err(CallError::Submit(_)), "the length counts before the time");
+    assert_matches!(
+        block_on(refused),
+        Err(CallError::Submit(_)),
+        "the length counts before the time"
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use hovercraft_integrity::comparison::Comparison;
 use crate::check::Check;
 use crate::facts::{Denial, Failure};
 use crate::known_observers::KnownObserver;
+use crate::noticed::TimerPanic;
 use crate::noticed::{Namesake, Problem};
 use crate::paths::Ends;
 use crate::probe::ProbeError;
@@ -185,6 +186,7 @@ pub enum Cause {
         changed: Vec<u8>,
         kept: Vec<u8>,
     },
+    TimerPanic(TimerPanic),
     Switch(SwitchFailure),
 }
 
@@ -273,6 +275,7 @@ impl Cause {
             Self::Disk { .. } => Check::DiskRoom,
             Self::WrongAddress { .. } => Check::Address,
             Self::CertificateUnusable { .. } | Self::CertificateExpiry { .. } => Check::Certificate,
+            Self::TimerPanic(_) => Check::TimerPanic,
             Self::UndoneChange { .. } => Check::UndoneChange,
             Self::SplitChange { .. } => Check::SplitChange,
             Self::Switch(failure) => failure.check,

@@ -346,6 +346,10 @@ checks! {
             cause: "A change of the service's version or settings took effect on only some members.",
             remedy: "Stop the minority, move its data directories aside, and start it with the majority's program.",
         }
+        TimerPanic = "timer-panic" {
+            cause: "A [timer](../guide/typed.md#set-a-timer) of a typed service has panicked in the last ten minutes.",
+            remedy: "Make up for its work with a call, and correct its method in a new version.",
+        }
         RestoreOrder = "restore-order" {
             cause: "The state of a [trial restore](snapshots.md#trial-restores) gave the same bytes in another order.",
             remedy: "Correct `restore`. If it is correct, sort the snapshot or declare it unordered.",

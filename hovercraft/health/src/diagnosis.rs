@@ -16,6 +16,7 @@ mod notes;
 mod remedies;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod versions;
 
 use std::net::SocketAddr;

@@ -46,6 +46,8 @@ pub struct Noticed {
     pub service_versions: Option<(u16, u16)>,
     /// The version and settings of a state machine, unless its thread is busy.
     pub machine: Option<MachineReport>,
+    /// The last timer of a typed service that has panicked on this node.
+    pub timer_panic: Option<TimerPanic>,
     /// Its repairs of a diverged state, if its service has an output hash.
     pub repairs: Option<Repairs>,
     /// The state of its server, if it runs the service `server`.
@@ -338,6 +340,16 @@ pub struct MachineReport {
     /// The last change that it has undone since then, or 0.
     #[serde(default)]
     pub undone_index: u64,
+}
+
+/// A timer that has panicked, and was dropped.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct TimerPanic {
+    /// The name of its method.
+    pub timer: String,
+    pub index: u64,
+    /// The log time since then.
+    pub seconds_ago: u64,
 }
 
 /// Something that is wrong with the NIC.

@@ -1,12 +1,14 @@
 //! What a machine can see and do during a call.
 
 use core::cell::Cell;
+use std::sync::Arc;
 
 use hovercraft_streams::{StreamError, StreamOptions, Streams};
 use r2p2::service::Context;
 use r2p2::service::events::Caller;
 use thiserror::Error;
 
+use crate::calendar::Calendar;
 use crate::timers::Timers;
 
 /// The default limit on pending timers. Each takes about 100 bytes.
@@ -22,7 +24,19 @@ pub struct Env<S = ()> {
     pub(crate) version: u16,
     pub(crate) settings: S,
     pub(crate) timers: Timers,
+    /// The timers whose times are dates. An ID is in at most one of the two sets, and `timers.max` limits their sum.
+    pub(crate) dated_timers: Timers,
     pub(crate) streams: Streams,
+    pub(crate) calendar: Option<Calendar>,
+    /// The last description that the log has stored.
+    pub(crate) description: Option<Description>,
+}
+
+/// The description of one version of a typed service (design HC23d).
+#[derive(Clone, Debug)]
+pub(crate) struct Description {
+    pub(crate) version: u16,
+    pub(crate) text: Arc<str>,
 }
 
 /// The limit on pending timers is reached. Every node gets this error at the same call.
@@ -33,9 +47,18 @@ pub struct TooManyTimers;
 
 impl<S: Default> Env<S> {
     pub(crate) fn new() -> Self {
-        let (context, caller, settings, streams) = Default::default();
-        let timers = Timers::new(TIMERS_MAX);
-        Self { context, caller, cluster: 0, version: 0, settings, timers, streams }
+        Self {
+            context: Cell::default(),
+            caller: Cell::default(),
+            cluster: 0,
+            version: 0,
+            settings: S::default(),
+            timers: Timers::new(TIMERS_MAX),
+            dated_timers: Timers::new(u32::MAX),
+            streams: Streams::default(),
+            calendar: None,
+            description: None,
+        }
     }
 }
 
@@ -88,6 +111,10 @@ impl<S> Env<S> {
     ///
     /// [`TooManyTimers`] at the limit, and always in version 0. Moving a timer never fails.
     pub fn set_timer(&mut self, id: u64, due_us: u64) -> Result<(), TooManyTimers> {
+        if self.dated_timers.next_us().is_some() {
+            self.check_room_for(id)?;
+            self.dated_timers.cancel(id);
+        }
         let is_set = self.version > 0 && self.timers.set(id, due_us);
         if is_set { Ok(()) } else { Err(TooManyTimers) }
     }
@@ -95,6 +122,7 @@ impl<S> Env<S> {
     /// Cancels a timer, which then never fires. Returns whether it was pending.
     pub fn cancel_timer(&mut self, id: u64) -> bool {
         self.timers.cancel(id)
+            || (self.dated_timers.next_us().is_some() && self.dated_timers.cancel(id))
     }
 
     /// The time of the pending timer with this ID.
@@ -107,6 +135,7 @@ impl<S> Env<S> {
     #[doc(hidden)]
     pub fn roll_back(&mut self) {
         self.timers.roll_back();
+        self.dated_timers.roll_back();
         self.streams.roll_back();
     }
 
@@ -116,6 +145,66 @@ impl<S> Env<S> {
         if self.version > 0 {
             self.timers.max = max;
         }
+    }
+}
+
+/// What only a typed service has.
+#[doc(hidden)]
+impl<S> Env<S> {
+    /// Whether the log has stored a description. The rules of protocol level 9 apply from that entry on.
+    #[inline]
+    #[must_use]
+    pub fn is_described(&self) -> bool {
+        self.description.is_some()
+    }
+
+    /// The stored description of the version in force.
+    #[inline]
+    #[must_use]
+    pub fn interface(&self) -> Option<&str> {
+        let description = self.description.as_ref()?;
+        (description.version == self.version).then_some(&description.text)
+    }
+
+    /// The date of the current entry in microseconds since 1970, once the log has one.
+    #[must_use]
+    pub fn date_us(&self) -> Option<u64> {
+        Some(self.calendar?.date_at(self.log_time_us()))
+    }
+
+    /// Like [`Self::set_timer`], for a date.
+    pub fn set_dated_timer(&mut self, id: u64, date_us: u64) -> Result<(), TooManyTimers> {
+        self.check_room_for(id)?;
+        self.timers.cancel(id);
+        self.dated_timers.set(id, date_us).ok_or(TooManyTimers)
+    }
+
+    /// The bytes of the events that a stream retains.
+    #[must_use]
+    pub fn retained_bytes(&self, id: u64) -> u64 {
+        self.streams.retained_bytes(id)
+    }
+
+    /// Drops a stream's oldest events until it retains at most this many bytes.
+    pub fn shrink_stream(&mut self, id: u64, bytes: u64) {
+        self.streams.shrink(id, bytes);
+    }
+
+    pub(crate) fn timer_count(&self) -> usize {
+        self.timers.by_id.len() + self.dated_timers.by_id.len()
+    }
+
+    fn check_room_for(&self, id: u64) -> Result<(), TooManyTimers> {
+        let is_pending = || self.timers.due_us(id).or(self.dated_timers.due_us(id)).is_some();
+        (self.timer_count() < self.timers.max as usize || is_pending()).ok_or(TooManyTimers)
+    }
+
+    /// The log time at which the next timer of either kind is due.
+    #[inline]
+    pub(crate) fn next_timer_us(&self) -> Option<u64> {
+        let Some(date_us) = self.dated_timers.next_us() else { return self.timers.next_us() };
+        let dated_us = self.calendar.map(|calendar| calendar.log_time_of(date_us));
+        dated_us.into_iter().chain(self.timers.next_us()).min()
     }
 }
 

@@ -21,7 +21,8 @@ use std::collections::BTreeSet;
 
 use hovercraft_streams::Streams;
 use r2p2::request_id::ClientAddress;
-use r2p2::service::events::{Caller, Event};
+use r2p2::service::change::{Change, SIMULATED_START_US};
+use r2p2::service::events::{Caller, Event, MachineInfo, Support};
 use r2p2::service::{Context, Outcome, Service, Snapshot, state_hash};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -202,9 +203,17 @@ impl Harness {
     ///
     /// [`Failure`], also if the machine rejects the settings.
     pub fn configure(&mut self, version: u16, settings: &str) -> Result<(), Failure> {
-        let entry = self.next_entry(Input::Configure(version, settings.to_owned()));
-        let highest = self.replicas[0].machine_info().map_or(0, |it| *it.support().versions.end());
-        if self.has_old_release && version > highest {
+        let support_of = |replica: &dyn Service| {
+            replica.machine_info().map_or(Support::new(0..=0, false), MachineInfo::support)
+        };
+        let old = support_of(&*self.replicas[0]);
+        let needs_new_release = self.has_old_release && version > *old.versions.end();
+        // The old release describes the versions that it has, as it did in a cluster that is being upgraded.
+        let leader = if needs_new_release { support_of(&*self.replicas[1]) } else { old };
+        let date_us = SIMULATED_START_US.saturating_add(self.log_time_us() + STEP_US);
+        let entry =
+            self.next_entry(Input::Configure(Change::of(&leader, version, settings, date_us)));
+        if needs_new_release {
             self.replicas[0] = self.restore(&mut *self.replicas[0].snapshot(), &entry)?;
             self.has_old_release = false;
         }
@@ -393,7 +402,7 @@ impl Harness {
 }
 
 const NOT_DETERMINISTIC: &str = "The service is not deterministic, an earlier read has changed it, or two releases \
-     differ. Look for clocks, random numbers, iteration over a HashMap, or a change without `#[since]`";
+     differ. Look for clocks, random numbers, iteration over a HashMap, or a change without a new version";
 const NOT_RESTORED: &str =
     "Only a replica that was restored differs, so the snapshot or `restore` probably omits state";
 const READS_DIFFER: &str = "The old and the new release execute this read differently";

@@ -6,6 +6,7 @@
 //! The documentation of `hovercraft_sdk::service` has an example.
 #![forbid(unsafe_code)]
 
+mod calendar;
 mod env;
 pub mod harness;
 pub mod io;

@@ -2,6 +2,7 @@
 
 use core::ops::RangeInclusive;
 
+use r2p2::service::calls::CallReport;
 use r2p2::service::events::Caller;
 use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot, Upcoming};
 
@@ -155,6 +156,31 @@ pub trait Machine {
 
     /// Reports metrics, like [`Service::export_metrics`](r2p2::service::Service::export_metrics).
     fn export_metrics(&self, _report: &mut dyn FnMut(Metric)) {}
+
+    /// See [`Support::reads_date`](r2p2::service::events::Support::reads_date).
+    #[doc(hidden)]
+    const READS_DATE: bool = false;
+
+    /// A typed service's description of each of its versions.
+    #[doc(hidden)]
+    #[must_use]
+    fn interfaces() -> &'static [String] {
+        &[]
+    }
+
+    /// Compares this program with a stored description. The error names the difference and the remedy.
+    #[doc(hidden)]
+    fn check_interface(_stored: &str) -> Result<(), String> {
+        Err("the cluster stores the interface of a typed service, and this program is none. Start the \
+             previous program"
+            .to_owned())
+    }
+
+    /// See [`MachineInfo::calls`](r2p2::service::events::MachineInfo::calls).
+    #[doc(hidden)]
+    fn calls(&self) -> CallReport {
+        CallReport::default()
+    }
 }
 
 /// A machine's settings. The log carries their text, so every node applies an entry under the same settings.

@@ -8,23 +8,26 @@
 //! - R3. `sessions` holds exactly the sessions whose opening the machine has seen, and whose end it has not.
 //! - R4. In version 0 there are no timers, streams, sessions or settings.
 
-use core::any::Any;
 use core::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use hovercraft_streams::cow_map::CowMap;
 use planted::Bug;
 use r2p2::request_id::ClientAddress;
-use r2p2::service::events::{Caller, Event, MachineInfo, MachineStatus, Support};
+use r2p2::service::events::{Caller, Event, MachineInfo, Support};
 use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 
 use self::checks::{needs, parse};
+use crate::env::Description;
 use crate::snapshot::{self, Header};
 use crate::{CloseReason, Env, Machine};
 
 mod checks;
+mod described;
+mod firing;
+mod info;
 
 /// A [`Machine`] with its version, settings, timers and sessions. It implements [`Service`].
 pub struct Runtime<M: Machine> {
@@ -41,6 +44,10 @@ pub struct Runtime<M: Machine> {
     /// Whether the last panic left the machine consistent.
     has_survived: bool,
     restore_error: Option<String>,
+    /// The description of the current entry, until its configuration takes it.
+    offered: Option<Description>,
+    /// How this program differs from a description in the log or in a snapshot.
+    contradiction: Option<String>,
     timers_fired: u64,
     callback_panics: u64,
     settings_rejected: u64,
@@ -83,6 +90,8 @@ impl<M: Machine> Runtime<M> {
             began: 0,
             has_survived: false,
             restore_error: None,
+            offered: None,
+            contradiction: None,
             timers_fired: 0,
             callback_panics: 0,
             settings_rejected: 0,
@@ -126,6 +135,7 @@ impl<M: Machine> Runtime<M> {
                 catch_unwind(AssertUnwindSafe(|| machine.undo_panicked())).unwrap_or(false);
         }
         env.timers.commit();
+        env.dated_timers.commit();
         env.streams.commit();
         result
     }
@@ -144,25 +154,6 @@ impl<M: Machine> Runtime<M> {
     fn stop_at(&mut self, context: &Context, version: u16) -> ! {
         self.has_survived = false;
         panic!("log entry {} {}", context.index, needs(version, &self.support()));
-    }
-
-    /// R1.
-    #[inline]
-    fn begin(&mut self, context: &Context) {
-        self.env.context.set(*context);
-        let is_first = core::mem::replace(&mut self.began, context.index) != context.index;
-        if is_first && self.env.timers.next_us().is_some_and(|due| due <= context.log_time_us) {
-            self.fire_timers(context.log_time_us);
-        }
-    }
-
-    #[inline(never)]
-    fn fire_timers(&mut self, now_us: u64) {
-        let mut round = self.env.timers.begin_round(now_us);
-        while let Some(id) = self.env.timers.pop(&mut round) {
-            self.timers_fired += 1;
-            self.notify(|machine, env| machine.on_timer(env, id));
-        }
     }
 
     /// Ends the sessions of an earlier cluster.
@@ -238,7 +229,7 @@ impl<M: Machine> Runtime<M> {
     #[cold]
     fn skip(&mut self, context: &Context, is_request: bool) {
         self.env.context.set(*context);
-        let is_due = self.env.timers.next_us().is_some_and(|due| due <= context.log_time_us);
+        let is_due = self.is_timer_due(context);
         if self.env.version > 0 {
             self.notify(|machine, env| machine.on_skip(env, is_request && !is_due));
         }
@@ -253,12 +244,22 @@ impl<M: Machine> Runtime<M> {
         };
         // A machine without version 0 is empty until it is configured.
         let is_empty = header.as_ref().is_some_and(|it| it.version == 0);
-        let Header { version, cluster, settings, sessions, timers, streams } =
+        let Header { version, cluster, settings, sessions, timers, streams, described } =
             header.unwrap_or_default();
         if !M::VERSIONS.contains(&version) && !is_empty {
             let support = Support::new(M::VERSIONS, false);
             return Err(reject(format!("the snapshot {}", needs(version, &support))));
         }
+        if let Some(stored) =
+            described.description.as_ref().filter(|stored| stored.version == version)
+            && let Err(contradiction) = M::check_interface(&stored.text)
+        {
+            self.contradiction = Some(contradiction.clone());
+            return Err(reject(contradiction));
+        }
+        env.description = described.description;
+        env.calendar = described.calendar;
+        env.dated_timers = described.dated_timers;
         if version > 0 {
             env.settings = parse(version, &settings).map_err(|reason| {
                 reject(format!("the service rejects the snapshot's settings: {reason}"))
@@ -326,6 +327,7 @@ impl<M: Machine> Service for Runtime<M> {
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         self.restore_error = None;
+        self.contradiction = None;
         self.restore_parts(snapshot)
     }
 
@@ -333,25 +335,8 @@ impl<M: Machine> Service for Runtime<M> {
         self.has_survived
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
     fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
-        let (timers, panics) = (self.env.timers.by_id.len() as f64, self.callback_panics);
-        report(Metric::gauge("version", "The version in force", self.env.version.into()));
-        report(Metric::gauge("timers", "Pending timers", timers));
-        report(Metric::counter("timers_fired", "Timers that fired", self.timers_fired));
-        let (streams, reserved) = (self.env.streams.count(), self.env.streams.reserved());
-        report(Metric::gauge("streams", "Open event streams", streams as f64));
-        report(Metric::gauge("stream_bytes", "Bytes that they have reserved", reserved as f64));
-        report(Metric::counter("callback_panics", "Panics in callbacks that it survived", panics));
-        let help =
-            "Changes of version or settings that it ignored, because it rejects the settings";
-        report(Metric::counter("settings_rejected", help, self.settings_rejected));
-        let help = "1 if the last change of version or settings has panicked, and was not undone";
-        report(Metric::gauge("configure_panicked", help, self.has_configure_failed.into()));
-        let help = "The log index of the last change that was executed, or 0";
-        report(Metric::gauge("configure_last_index", help, self.configured_at as f64));
-        let help = "The log index of the last change that was undone after a panic, or 0";
-        report(Metric::gauge("configure_undone_index", help, self.undone_at as f64));
+        self.export_own_metrics(report);
         self.machine.export_metrics(report);
     }
 
@@ -378,10 +363,14 @@ impl<M: Machine> Service for Runtime<M> {
 
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
         match event {
-            Event::Configure { version, settings } => self.configure(context, version, settings),
+            Event::Configure { version, settings } => {
+                self.configure_and_describe(context, version, settings);
+            }
+            Event::Described { version, interface } => self.offer_description(version, interface),
+            Event::Clocks(clocks) => self.correct_date(context, clocks),
             Event::Undoable => self.undoable_at = Some(context.index),
             Event::Tick { cluster } => {
-                self.begin(context);
+                self.begin_tick(context);
                 if self.tracks_clients() {
                     self.enter_cluster(cluster);
                 }
@@ -392,6 +381,8 @@ impl<M: Machine> Service for Runtime<M> {
             }
             Event::Loaded { version, replay_floor } => {
                 self.replaced_floor = replay_floor;
+                // The backup's date belongs to another log time. The cluster's own follows.
+                self.env.calendar = None;
                 self.machine.on_backup_loaded(context.index, version);
             }
             Event::Restored { cluster, backup } if self.env.version > 0 => {
@@ -428,43 +419,6 @@ impl<M: Machine> Service for Runtime<M> {
     }
 }
 
-impl<M: Machine> MachineInfo for Runtime<M> {
-    fn support(&self) -> Support {
-        let mut support = Support::new(M::VERSIONS, M::TRACKS_CLIENTS_FROM.is_some());
-        support.operator_requests = M::OPERATOR_REQUESTS;
-        support.permissions_from = M::PERMISSIONS_FROM;
-        support
-    }
-
-    #[inline]
-    fn status(&self) -> MachineStatus {
-        let mut status = MachineStatus::default();
-        status.version = self.env.version;
-        status.next_timer_us = self.env.timers.next_us();
-        status.has_sessions = !self.sessions.is_empty();
-        // HC23a: a corrected program would not undo that entry.
-        status.replay_floor =
-            self.machine.replay_floor().max(self.undone_at).max(self.replaced_floor);
-        status
-    }
-
-    fn settings(&self) -> &str {
-        &self.settings
-    }
-
-    fn check_settings(&self, version: u16, settings: &str) -> Result<(), String> {
-        parse::<M::Settings>(version, settings).map(drop)
-    }
-
-    fn restore_error(&self) -> Option<&str> {
-        self.restore_error.as_deref()
-    }
-
-    fn streams(&self) -> Option<&dyn Any> {
-        Some(&self.env.streams)
-    }
-}
-
 impl<M: Machine + Default> Default for Runtime<M> {
     fn default() -> Self {
         Self::new(M::default())
@@ -480,6 +434,8 @@ impl<M: Machine<Settings: Clone> + Clone> Clone for Runtime<M> {
             sessions: self.sessions.clone(),
             next_caller: self.next_caller.clone(),
             restore_error: self.restore_error.clone(),
+            offered: self.offered.clone(),
+            contradiction: self.contradiction.clone(),
             ..*self
         }
     }

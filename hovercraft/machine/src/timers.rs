@@ -33,6 +33,13 @@ pub(crate) struct Round {
     from: Position,
 }
 
+/// A timer whose time has come.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Due {
+    pub(crate) due_us: u64,
+    pub(crate) id: u64,
+}
+
 impl Timers {
     pub(crate) fn new(max: u32) -> Self {
         let (by_time, next_us, sequence, undo) = Default::default();
@@ -90,13 +97,17 @@ impl Timers {
         Round { now_us, set_before: self.sequence + 1, from: (0, 0) }
     }
 
-    /// Removes the round's next timer, and returns its ID.
-    pub(crate) fn pop(&mut self, round: &mut Round) -> Option<u64> {
+    /// The time and the ID of the round's next timer.
+    pub(crate) fn peek(&self, round: &mut Round) -> Option<Due> {
         let mut due = self.by_time.range(round.from..=(round.now_us, u64::MAX));
         let (&position, &id) = due.find(|((_, sequence), _)| *sequence < round.set_before)?;
         round.from = position;
+        Some(Due { due_us: position.0, id })
+    }
+
+    /// Removes a timer that fires. No call can take that back.
+    pub(crate) fn consume(&mut self, id: u64) {
         self.put(id, None);
-        Some(id)
     }
 
     fn put(&mut self, id: u64, new: Option<Position>) -> Option<Position> {

@@ -10,10 +10,11 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use hovercraft_sdk::service::{
-    Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes, SnapshotReader,
+    Context, MachineInfo as _, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
+    SnapshotReader,
 };
 use hovercraft_sdk::typed::{Map, Request, Runtime, State, TypedService, service};
-use r2p2::service::events::Event;
+use r2p2::service::change::Change;
 
 const EXTRA_INSTRUCTIONS_MAX: u64 = 300;
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_millis(1);
@@ -94,9 +95,8 @@ impl Driver {
 
     fn typed<S: TypedService>() -> Self {
         let mut driver = Self::new(Runtime::<S>::default());
-        driver
-            .service
-            .handle_event(&driver.context, Event::Configure { version: 1, settings: None });
+        let support = Runtime::<S>::default().support();
+        Change::of(&support, 1, "", 0).deliver(&mut *driver.service, &driver.context);
         driver
     }
 

@@ -40,6 +40,7 @@
 //! | `node` | yes | The modules `service` and `node`. A program that is only a client builds faster without them. |
 //! | `testing` | yes | The module `testing`. |
 //! | `jemalloc` | no | The macro `node::use_jemalloc!`, for production. Building it needs a C compiler and `make`. |
+//! | `uuid`, `rust_decimal` | no | `Uuid` and `Decimal` of those crates in a typed service. |
 //! | `xdp` | no | `--xdp`, `connect_xdp`, and the BPF offloads `fan_out: tc`, `fast_ack` and `kernel_quorum`. |
 //! | `dpdk` | no | `--dpdk` and `connect_dpdk`. It needs Debian's packages `dpdk libdpdk-dev libclang-dev clang`. |
 //!

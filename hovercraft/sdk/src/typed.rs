@@ -53,6 +53,7 @@
 //! | `versions = 1..=2` | the versions that this program can run | `1..=1` |
 //! | `events = Type` | what [`Context::emit`] takes | `()` |
 //! | `event_bytes = 1 << 20` | how many bytes of events the nodes retain. It must never change. | 16 MiB |
+//! | `acknowledged_from = 1` | the first version that keeps its events until [`Context::acknowledge`] | none |
 //! | `callers_from = 1` | the first version with [`Caller`], `#[operator]` and `#[session_closed]` | none |
 //! | `settings = Type` | the [`Settings`] in cluster.ron | none |
 //!
@@ -62,8 +63,9 @@
 //! | attribute | meaning |
 //! |---|---|
 //! | `#[since(2)]` | The call exists from this version on. |
+//! | `#[removed_in(3)]` | The call or the timer is no part of this version. A release without earlier versions can delete it. |
 //! | `#[operator]` | The call needs a client key with `may: operate`. |
-//! | `#[timer]` | [`Context::set_timer`] calls it with a key of its argument's type. |
+//! | `#[timer]` | [`Context::set_timer`] and [`Context::set_timer_at`] call it with a key of its argument's type. |
 //! | `#[migrate(to = 2)]` | It runs once when that version takes effect, also in a new cluster. |
 //! | `#[session_closed]` | It gets the [`Caller`] of each session that ends. |
 //! | `#[metrics]` | It gets a `&mut dyn FnMut(Metric)` at each scrape. |
@@ -79,6 +81,11 @@
 //! # `#[derive(State)]`
 //!
 //! It saves every field. A field that a later version adds has the type [`Since`].
+//!
+//! # The stored interface
+//!
+//! The cluster stores an [`Interface`] of each version, and refuses a program that contradicts it. [`Interface::check`]
+//! makes that comparison in a test.
 
 #[allow(clippy::disallowed_methods, reason = "a deadline is a real time")]
 mod call;
@@ -91,7 +98,8 @@ mod request;
 pub use hovercraft_machine::{Caller, Settings};
 pub use hovercraft_macros::{State, service};
 pub use hovercraft_typed::{
-    Context, EVENT_STREAM, Map, OnTimer, Rejection, Set, Since, State, Typed, TypedService, map,
+    Context, Contradiction, Date, EVENT_STREAM, Interface, Map, OnTimer, Rejection, Serde, Set,
+    Since, State, Typed, TypedService, map,
 };
 pub use r2p2::service::Metric;
 
@@ -109,6 +117,9 @@ pub mod macro_support {
     pub use dataplane::backend::Queue;
     pub use dataplane::udp::Udp;
     pub use hovercraft_client::{AsyncClient, Client, Kind};
+    pub use hovercraft_typed::interface::{
+        Call as DescribedCall, Describer, Field, Shape, Types, Variant, describe_all,
+    };
     pub use hovercraft_typed::message::{ByteString, reply_with_result, reply_with_value};
     pub use hovercraft_typed::service::{
         AnyReturnType, EVENT_BYTES, Fallible, Method, Returns, TimerHandler, check,

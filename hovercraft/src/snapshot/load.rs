@@ -1,5 +1,6 @@
 //! Loads a backup into the service of a running cluster (design HC31).
 
+use r2p2::service::change::Change;
 use r2p2::service::events::{Event, MACHINE_MAGIC};
 use r2p2::service::{Context, RestoreError, Service, Snapshot, SnapshotReader};
 
@@ -48,18 +49,18 @@ fn read(
     whole.then_some(head).ok_or(SnapshotError::Hash)
 }
 
-/// Continues a state from [`load`] in this cluster. `in_force` is the version and the settings of a state machine.
+/// Continues a state from [`load`] in this cluster. `in_force` is the configuration of a state machine.
 /// `replay_floor` is that of the replaced state (HC26d).
 pub fn adopt(
     service: &mut dyn Service,
     context: &Context,
     (cluster, backup): (u64, &SnapshotHead),
-    in_force: Option<(u16, &str)>,
+    in_force: Option<&Change>,
     replay_floor: u64,
 ) {
-    if let Some((version, settings)) = in_force {
-        service.handle_event(context, Event::Loaded { version, replay_floor });
-        service.handle_event(context, Event::Configure { version, settings: Some(settings) });
+    if let Some(change) = in_force {
+        service.handle_event(context, Event::Loaded { version: change.version, replay_floor });
+        change.deliver(service, context);
     }
     // The indexes of another cluster say nothing about this one's history.
     let backup = if backup.cluster_id == cluster { backup.point.index.to_wire() } else { 0 };

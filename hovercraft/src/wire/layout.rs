@@ -156,6 +156,7 @@ pub(super) enum Kind {
     RetryQuery = 36,
     RetryReply = 37,
     Holds = 38,
+    Clock = 39,
 }
 
 const REQUEST: u8 = 5;
@@ -175,7 +176,7 @@ mod uses {
 }
 
 impl Kind {
-    const ALL: [Self; 38] = [
+    const ALL: [Self; 39] = [
         Self::RequestVote,
         Self::Vote,
         Self::Append,
@@ -214,6 +215,7 @@ impl Kind {
         Self::RetryQuery,
         Self::RetryReply,
         Self::Holds,
+        Self::Clock,
     ];
 
     /// The kind with this number.
@@ -246,6 +248,7 @@ impl Kind {
                 (ONE_WAY, 0, COUNT | TERM | PREVIOUS_INDEX | PREVIOUS_TERM | COMMIT | ROUND)
             }
             Self::Holds => (ONE_WAY, 0, COUNT | PREVIOUS_INDEX),
+            Self::Clock => (ONE_WAY, 0, TERM | ROUND),
             Self::Half => (ONE_WAY, LAST, ROUND),
             Self::RequestsWait => (ONE_WAY, 0, COUNT | TERM | ROUND),
             Self::Configure => (REQUEST, 0, COUNT | EPOCH | TERM | COMMIT | ROUND),

@@ -92,7 +92,9 @@ pub const VERSION: u8 = 1;
 ///   Its messages 36 and 37 check the retries of reads. Its nodes can undo a change of the service's version.
 /// - 8 adds keys that HKDF derives. Its upgrade entry enables them.
 ///   It also enables the entries of a restore.
-pub const PROTOCOL: u16 = 8;
+/// - 9 adds message 39, which reports a voter's clock. Its upgrade entry enables the descriptions and the date of typed
+///   services.
+pub const PROTOCOL: u16 = 9;
 
 /// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.
 pub(crate) const ORDERED_SESSIONS: u16 = 5;
@@ -106,12 +108,15 @@ pub(crate) const HKDF_KEYS: u16 = 8;
 /// The protocol level that introduced restores into a running cluster.
 pub(crate) const ONLINE_RESTORES: u16 = 8;
 
+/// The protocol level that introduced the descriptions and the date of typed services (design HC23d, HC23e).
+pub(crate) const DESCRIPTIONS: u16 = 9;
+
 /// The level to which this release upgrades a cluster: the last one that changed entries or how they are applied.
-pub(crate) const NEWEST_RULES: u16 = HKDF_KEYS;
+pub(crate) const NEWEST_RULES: u16 = DESCRIPTIONS;
 
 /// Whether an upgrade entry may name this level. The other levels add only messages.
 pub(crate) const fn is_upgrade_level(level: u16) -> bool {
-    matches!(level, ORDERED_SESSIONS | FAST_HASHES | HKDF_KEYS)
+    matches!(level, ORDERED_SESSIONS | FAST_HASHES | HKDF_KEYS | DESCRIPTIONS)
 }
 
 /// Bytes before the entries.

@@ -8,7 +8,8 @@ use super::encode::{flag, of_term};
 use super::layout::{Kind, LONG, RawHead, TROUBLE};
 use super::parse::{open, read_head};
 use super::{
-    Encoder, Head, MAC_LEN, MacKey, Occupancy, PACKET_MAX, Packet, RETRY_CHECKS, RetryQuery,
+    DESCRIPTIONS, Encoder, Head, MAC_LEN, MacKey, Occupancy, PACKET_MAX, Packet, RETRY_CHECKS,
+    RetryQuery,
 };
 use crate::verdict::Position;
 
@@ -89,6 +90,13 @@ pub enum Notice {
     },
     /// To the leader: the sender has not used this step of its service, and will not without a verdict.
     Holds(Position),
+    /// The sender's wall clock, for the leader of this term.
+    Clock {
+        /// The leader's term.
+        term: Term,
+        /// Microseconds since 1970.
+        date_us: u64,
+    },
 }
 
 /// What a leader knows about the log of a follower that rejects entries which it has acknowledged.
@@ -140,6 +148,7 @@ impl Notice {
             Self::RetryQuery(_) | Self::RetryReply(..) => RETRY_CHECKS,
             Self::RolledBack(_) => ROLLBACKS,
             Self::Holds(_) => PROMISES,
+            Self::Clock { .. } => DESCRIPTIONS,
             Self::Counted { .. }
             | Self::Probe { .. }
             | Self::Echo { .. }
@@ -193,6 +202,7 @@ pub fn parse_notice(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Notice
             acknowledged_term: Term::from_wire(raw.previous_term.get()),
             required: LogIndex::from_wire(raw.commit.get()),
         }),
+        Kind::Clock => Notice::Clock { term, date_us: number },
         Kind::Holds => {
             let index = LogIndex::from_wire(raw.previous_index.get());
             Notice::Holds(Position::new(index, raw.count.get()))
@@ -260,6 +270,9 @@ impl Encoder {
                 let (count, previous_index) = (step.step().into(), step.index().to_wire().into());
                 (Kind::Holds, RawHead { count, previous_index, ..RawHead::default() })
             }
+            Notice::Clock { term, date_us } => {
+                (Kind::Clock, RawHead { round: U64::new(date_us), ..of_term(term) })
+            }
             Notice::Relay(term, host) => {
                 (Kind::Relay, RawHead { round: U64::new(host), ..of_term(term) })
             }
@@ -294,6 +307,7 @@ mod tests {
             (Notice::Relay(term, 5), 0x71, 31, 79),
             (Notice::RolledBack(rollback), 0x71, 35, 71),
             (Notice::Holds(Position::new(required, 2)), 0x71, 38, 47),
+            (Notice::Clock { term, date_us: 5 }, 0x71, 39, 79),
         ] {
             let len = Encoder::new(None).notice(&mut packet, &head, notice);
             assert_eq!((len, packet[2], packet[9], packet[at]), (HEAD_LEN, r2p2, kind, 5));

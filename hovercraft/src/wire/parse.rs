@@ -252,6 +252,7 @@ fn read_message<'a>(
         | Kind::RetryReply
         | Kind::RolledBack
         | Kind::Holds
+        | Kind::Clock
         | Kind::Half => return Err(WireError::Kind(raw.kind)),
         Kind::Aggregate => NodeMessage::Aggregate(read_aggregate(raw, tail)?),
         Kind::Configure => NodeMessage::Configure(Configure::parse(raw, tail)?),

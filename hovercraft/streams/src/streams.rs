@@ -322,6 +322,12 @@ impl Streams {
         free.saturating_sub(EVENT_OVERHEAD).min(EVENT_MAX)
     }
 
+    /// The bytes of a stream's retained events, each with its [`EVENT_OVERHEAD`].
+    #[must_use]
+    pub fn retained_bytes(&self, id: u64) -> u64 {
+        self.open.get(id).map_or(0, |stream| stream.retained.bytes)
+    }
+
     /// Appends an event of the entry at `index`, and returns its number. Its body is the concatenation of `body`.
     ///
     /// # Errors
@@ -356,6 +362,13 @@ impl Streams {
             note_freeable(&mut self.to_free, id, stream);
         }
         self.journal.record(id, &Change::Acknowledge(number));
+    }
+
+    /// Drops the oldest events until at most this many bytes are retained.
+    pub fn shrink(&mut self, id: u64, bytes: u64) {
+        while let Some(stream) = self.open.get(id).filter(|stream| stream.retained.bytes > bytes) {
+            self.acknowledge(id, stream.retained.first);
+        }
     }
 
     /// Drops the events of the entries before this log index.

@@ -22,6 +22,7 @@ use core::cell::{Ref, RefCell};
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::SystemTime;
 
 use dataplane::sim::Weather;
 use evidence::history::OperationOutcome;
@@ -133,6 +134,15 @@ impl TestCluster<Simulated> {
                 is_in_force()
             },
         );
+    }
+}
+
+impl TestCluster<Simulated> {
+    /// Sets a running node's wall clock, until it restarts. All clocks begin at 2030-01-01T00:00:00Z.
+    pub fn set_clock(&self, node: u8, date: impl Into<SystemTime>) {
+        let since_1970 = date.into().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let date_us = u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX);
+        self.backend.0.borrow_mut().set_wall_clock(node, date_us);
     }
 }
 

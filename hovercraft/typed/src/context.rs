@@ -2,15 +2,24 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::panic::resume_unwind;
 
-use hovercraft_machine::{Caller, Env, StreamOptions};
+use hovercraft_machine::{Caller, EVENT_OVERHEAD, Env, StreamOptions};
 
-use crate::message::{Rejection, encode};
+use crate::message::encode;
+use crate::rejection::{Rejected, Rejection};
 use crate::timers::Timers;
-use crate::{OnTimer, State, TypedService};
+use crate::{Date, OnTimer, State, TypedService};
 
 /// The ID of the stream that has a typed service's events.
 pub const EVENT_STREAM: u64 = 1;
+
+/// The payload that unwinds a method whose event finds no room. It prints nothing, because it is no fault of the method.
+pub(crate) struct EventsFull;
+
+/// Calls and timers leave this fraction of an acknowledged stream free. The end of a session or a migration cannot be
+/// tried again, and may use it.
+const RESERVE_DIVISOR: u64 = 8;
 
 /// The time, the version, the settings, the timers and the events of a service.
 ///
@@ -28,6 +37,8 @@ pub(crate) struct Effects<'a, T> {
     pub(crate) timers: &'a mut Timers,
     /// Holds an event while it is encoded.
     pub(crate) buffer: &'a mut Vec<u8>,
+    /// Whether the method runs again if its event finds no room.
+    pub(crate) can_retry: bool,
 }
 
 impl<'a, S: TypedService> Context<'a, S> {
@@ -46,6 +57,11 @@ impl<'a, S: TypedService> Context<'a, S> {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_described(&self) -> bool {
+        self.env().is_described()
+    }
+
     fn effects(&mut self) -> &mut Effects<'a, S::Settings> {
         match &mut self.0 {
             Access::Read(_) => unreachable!("a read gets no mutable context"),
@@ -54,10 +70,26 @@ impl<'a, S: TypedService> Context<'a, S> {
     }
 
     /// The log time, which counts from the cluster's bootstrap. It is equal on every node and never decreases. It stops
-    /// while the cluster is down, so it is no calendar time.
+    /// while the cluster is down. For calendar time, use [`Self::date`].
     #[must_use]
     pub fn now(&self) -> Duration {
         Duration::from_micros(self.env().log_time_us())
+    }
+
+    /// The date by the clocks of a majority of the voters. It is equal on every node, never decreases, and includes the
+    /// time while the cluster was down.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster began with release 0.4, and `hovercraft-ctl upgrade` has not run since.
+    #[must_use]
+    pub fn date(&self) -> Date {
+        let Some(date_us) = self.env().date_us() else {
+            panic!(
+                "the cluster follows the rules of release 0.4, which has no date. Run `hovercraft-ctl upgrade`"
+            );
+        };
+        Date::from_unix_ms(date_us / 1_000)
     }
 
     /// The log index of the current entry.
@@ -97,6 +129,22 @@ impl<'a, S: TypedService> Context<'a, S> {
         }
     }
 
+    /// Like [`Self::set_timer`], but the timer fires once [`Self::date`] has reached `date`.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::set_timer`] and [`Self::date`].
+    pub fn set_timer_at<K: State>(&mut self, key: K, date: Date)
+    where
+        S: OnTimer<K>,
+    {
+        let date_us = date.max(self.date()).unix_ms() * 1_000;
+        let Effects { env, timers, .. } = self.effects();
+        if let Err(error) = env.set_dated_timer(timers.insert(S::METHOD, &key), date_us) {
+            panic!("cannot set a timer: {error}");
+        }
+    }
+
     /// Cancels the timer of this key. Returns whether it was pending.
     pub fn cancel_timer<K: State>(&mut self, key: K) -> bool
     where
@@ -107,6 +155,9 @@ impl<'a, S: TypedService> Context<'a, S> {
     }
 
     /// Sends an event to all listeners.
+    ///
+    /// With `acknowledged_from`, a full stream undoes the method. A call then gets [`Rejection::EventsFull`], and a timer
+    /// fires again a second later.
     ///
     /// # Panics
     ///
@@ -121,7 +172,7 @@ impl<'a, S: TypedService> Context<'a, S> {
     ///
     /// As [`Self::emit`], or if the key is longer than 65,535 bytes.
     pub fn emit_with_key(&mut self, key: impl AsRef<[u8]>, event: S::Event) {
-        let Effects { env, buffer, .. } = self.effects();
+        let Effects { env, buffer, can_retry, .. } = self.effects();
         // The first event opens the stream, so that a later version can begin to emit events.
         if !env.is_stream_open(EVENT_STREAM) {
             let opened = env.open_stream(EVENT_STREAM, StreamOptions::newest(S::EVENT_BYTES));
@@ -129,6 +180,10 @@ impl<'a, S: TypedService> Context<'a, S> {
         }
         buffer.clear();
         let emitted = encode(buffer, &event).and_then(|()| {
+            if S::ACKNOWLEDGED_FROM.is_some_and(|first| env.version() >= first) {
+                let size = (EVENT_OVERHEAD + key.as_ref().len() + buffer.len()) as u64;
+                check_room::<S>(env.retained_bytes(EVENT_STREAM), size, *can_retry)?;
+            }
             env.emit(EVENT_STREAM, key.as_ref(), buffer).map_err(|error| error.to_string())
         });
         if let Err(error) = emitted {
@@ -136,16 +191,36 @@ impl<'a, S: TypedService> Context<'a, S> {
         }
     }
 
+    /// Drops the events up to this number, which is `event.cursor.number()`. Call
+    /// it in a write by which their consumer confirms that it has handled them.
+    pub fn acknowledge(&mut self, number: u64) {
+        self.effects().env.acknowledge(EVENT_STREAM, number);
+    }
+
     /// The argument for a parameter of the type [`Caller`].
     #[doc(hidden)]
-    pub fn require_caller(&self) -> Result<Caller, Rejection> {
-        self.env().caller().ok_or(Rejection::Forbidden)
+    pub fn require_caller(&self) -> Result<Caller, Rejected> {
+        Ok(self.env().caller().ok_or(Rejection::Forbidden)?)
     }
 
     /// The check of `#[operator]`.
     #[doc(hidden)]
-    pub fn require_operator(&self) -> Result<(), Rejection> {
-        if self.require_caller()?.may_operate() { Ok(()) } else { Err(Rejection::Forbidden) }
+    pub fn require_operator(&self) -> Result<(), Rejected> {
+        Ok(self.require_caller()?.may_operate().ok_or(Rejection::Forbidden)?)
+    }
+}
+
+/// Keeps an event of this size from displacing unacknowledged ones.
+fn check_room<S: TypedService>(retained: u64, size: u64, can_retry: bool) -> Result<(), String> {
+    let reserve = if can_retry { S::EVENT_BYTES / RESERVE_DIVISOR } else { 0 };
+    let capacity = S::EVENT_BYTES - reserve;
+    match retained + size <= capacity {
+        true => Ok(()),
+        false if size > capacity => {
+            Err(format!("it has {size} bytes, and the stream has room for {capacity}"))
+        }
+        false if can_retry => resume_unwind(Box::new(EventsFull)),
+        false => Err("the stream is full of unacknowledged events".to_owned()),
     }
 }
 

@@ -7,18 +7,26 @@
 //! |---|---|
 //! | `state` | the trait [`State`] and the encoding of snapshots |
 //! | `map`, `set` | ordered copy-on-write collections |
-//! | `since` | fields of later versions |
+//! | `since`, `serde_value` | fields of later versions, and values that only have serde's traits |
 //! | `message` | the encoding of requests, replies and events |
+//! | `rejection` | why a call was not completed |
+//! | `interface` | the description of a version, and its comparison with a program |
 //! | `service` | what `#[service]` implements |
 //! | `context`, `timers` | what a method can see and do |
 //! | `machine` | runs each write as a transaction |
+//! | `counts` | the metrics of each method |
 #![forbid(unsafe_code)]
 
 mod context;
+mod counts;
+#[doc(hidden)]
+pub mod interface;
 mod machine;
 pub mod map;
 #[doc(hidden)]
 pub mod message;
+mod rejection;
+mod serde_value;
 #[doc(hidden)]
 pub mod service;
 mod set;
@@ -28,9 +36,12 @@ pub mod state;
 mod timers;
 
 pub use context::{Context, EVENT_STREAM};
+pub use hovercraft_types::date::Date;
+pub use interface::{Contradiction, Interface};
 pub use machine::Typed;
 pub use map::Map;
-pub use message::Rejection;
+pub use rejection::Rejection;
+pub use serde_value::Serde;
 pub use service::{OnTimer, TypedService};
 pub use set::Set;
 pub use since::Since;

@@ -3,100 +3,34 @@
 //! ```text
 //! request            [method, argument, …]
 //! reply, done        value
-//! reply, failed      ["error", value]  or  ["rejected", reason]
+//! reply, failed      ["error", value]  or  ["rejected", reason]  or  ["rejected", "malformed", text]
 //! event              value
 //! ```
 //!
 //! Invariants:
-//! - W1. A reply never has a library's error text, because all releases of a service must give the same bytes.
-//! - W2. A method runs only after its whole request was decoded.
+//! - W1. A method runs only after its whole request was decoded.
+
+mod decoder;
+mod mismatch;
+#[cfg(test)]
+mod tests;
 
 use core::convert::Infallible;
 
-use cbor4ii::core::dec::{self, Decode as _};
-use cbor4ii::core::{enc, types};
-use cbor4ii::serde::{Deserializer, Serializer};
+use cbor4ii::core::enc;
+use cbor4ii::serde::Serializer;
 use r2p2::service::{Outcome, Reply};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
-/// The deepest nesting of a message. It bounds the stack that a recursive type needs.
-const DEPTH_MAX: u8 = 64;
+pub(crate) use self::decoder::Decoder;
+pub(crate) use self::mismatch::{Mismatch, quoted};
+use crate::rejection::{Rejected, Rejection};
+
+/// The read that returns the description of the version in force, as JSON in a string. No Rust method has this name.
+pub const DESCRIBE: &str = "$interface";
 
 const ERROR: &str = "error";
-const REJECTED: &str = "rejected";
-
-/// Why the service did not complete a call. The call has changed nothing.
-#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[non_exhaustive]
-pub enum Rejection {
-    /// The request is not valid CBOR, is nested more than 64 levels deep, or does not fit the method's arguments.
-    #[error("the request does not fit the method's arguments")]
-    Malformed,
-    /// The version in force has no such method.
-    #[error(
-        "the service has no such method. If a new version adds it, run `hovercraft-ctl upgrade` first"
-    )]
-    UnknownMethod,
-    /// The method needs the permission `operate` or a caller, and the request lacks it.
-    #[error("the method needs a client key with `may: operate`, or needs to know its caller")]
-    Forbidden,
-    /// The method has panicked.
-    #[error("the method has panicked, and changed nothing. The nodes' logs have the message")]
-    Panicked,
-}
-
-impl Rejection {
-    const ALL: [Self; 4] = [Self::Malformed, Self::UnknownMethod, Self::Forbidden, Self::Panicked];
-
-    fn word(self) -> &'static str {
-        match self {
-            Self::Malformed => "malformed",
-            Self::UnknownMethod => "unknown-method",
-            Self::Forbidden => "forbidden",
-            Self::Panicked => "panicked",
-        }
-    }
-
-    #[cold]
-    pub(crate) fn write(self, reply: &mut Reply<'_>) -> Outcome {
-        reply.clear();
-        write_reply(reply, &(REJECTED, self.word()));
-        Outcome::Failed
-    }
-}
-
-/// The unread bytes of a message.
-struct Input<'a> {
-    bytes: &'a [u8],
-    depth: u8,
-}
-
-impl<'a> dec::Read<'a> for Input<'a> {
-    type Error = Infallible;
-
-    #[inline]
-    fn fill<'b>(&'b mut self, _want: usize) -> Result<dec::Reference<'a, 'b>, Infallible> {
-        Ok(dec::Reference::Long(self.bytes))
-    }
-
-    #[inline]
-    fn advance(&mut self, len: usize) {
-        self.bytes = self.bytes.get(len..).unwrap_or_default();
-    }
-
-    #[inline]
-    fn step_in(&mut self) -> bool {
-        let has_room = self.depth < DEPTH_MAX;
-        self.depth += u8::from(has_room);
-        has_room
-    }
-
-    #[inline]
-    fn step_out(&mut self) {
-        self.depth -= 1;
-    }
-}
+pub(crate) const REJECTED: &str = "rejected";
 
 struct Output<F>(F);
 
@@ -120,22 +54,22 @@ pub fn encode(bytes: &mut Vec<u8>, value: &impl Serialize) -> Result<(), String>
     value.serialize(&mut serializer).map_err(|error| error.to_string())
 }
 
-/// Reads a value that fills `bytes`.
+/// Reads a value that fills `bytes`. It skips unknown fields, so that an older client can read a newer value.
 ///
 /// # Errors
 ///
 /// A description of the mismatch.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
-    let mut deserializer = Deserializer::new(Input { bytes, depth: 0 });
-    let value = T::deserialize(&mut deserializer).map_err(|error| error.to_string())?;
-    match deserializer.into_inner().bytes.len() {
+    let mut decoder = Decoder::new(bytes, false);
+    let value = T::deserialize(&mut decoder).map_err(|mismatch| mismatch.to_string())?;
+    match decoder.unread().len() {
         0 => Ok(value),
         len => Err(format!("{len} bytes follow the value")),
     }
 }
 
 #[inline]
-fn write_reply(reply: &mut Reply<'_>, value: &impl Serialize) {
+pub(crate) fn write_reply(reply: &mut Reply<'_>, value: &impl Serialize) {
     let mut serializer = Serializer::new(Output(|more: &[u8]| reply.write(more)));
     if let Err(error) = value.serialize(&mut serializer) {
         panic!("cannot serialize the reply: {error}");
@@ -156,55 +90,66 @@ impl<'a> Failure<'a> {
     /// Returns `None` if the reply is not that of a typed service.
     #[must_use]
     pub fn parse(reply: &'a [u8]) -> Option<Self> {
-        let (kind, rest) = Arguments::parse(reply).ok().filter(|(_, rest)| rest.left == 1)?;
-        if kind == ERROR.as_bytes() {
-            return Some(Self::Error(rest.input.bytes));
+        let (kind, mut rest) = Arguments::parse(reply, false).ok()?;
+        if kind == ERROR.as_bytes() && rest.left == 1 {
+            return Some(Self::Error(rest.decoder.unread()));
         }
-        let word: &str = decode(rest.input.bytes).ok().filter(|_| kind == REJECTED.as_bytes())?;
-        Rejection::ALL.into_iter().find(|it| it.word() == word).map(Self::Rejected)
+        let word = rest.take("reason").ok().filter(|_| kind == REJECTED.as_bytes())?;
+        Rejection::of_reply(word, rest.take("text").ok()).map(Self::Rejected)
     }
 }
 
 /// The arguments of a request that were not yet read.
 pub struct Arguments<'a> {
-    input: Input<'a>,
+    decoder: Decoder<'a>,
     left: usize,
 }
 
 impl<'a> Arguments<'a> {
     /// Reads a request up to its first argument, and returns the method's name.
     #[inline]
-    pub(crate) fn parse(bytes: &'a [u8]) -> Result<(&'a [u8], Self), Rejection> {
-        let mut input = Input { bytes, depth: 1 };
-        let len = types::Array::len(&mut input).ok().flatten();
-        let left = len.and_then(|len| len.checked_sub(1)).ok_or(Rejection::Malformed)?;
-        let types::UncheckedStr(name) =
-            types::UncheckedStr::<&[u8]>::decode(&mut input).map_err(|_| Rejection::Malformed)?;
-        Ok((name, Self { input, left }))
+    pub(crate) fn parse(bytes: &'a [u8], is_strict: bool) -> Result<(&'a [u8], Self), Rejected> {
+        let mut decoder = Decoder::new(bytes, is_strict);
+        let (name, left) = decoder.request_head().ok_or(Rejection::Malformed)?;
+        Ok((name, Self { decoder, left }))
     }
 
     /// Reads the next argument.
     ///
     /// # Errors
     ///
-    /// [`Rejection::Malformed`]
+    /// [`Rejection::Argument`]
     #[inline]
-    pub fn take<T: Deserialize<'a>>(&mut self) -> Result<T, Rejection> {
-        self.left = self.left.checked_sub(1).ok_or(Rejection::Malformed)?;
-        T::deserialize(&mut Deserializer::new(&mut self.input)).map_err(|_| Rejection::Malformed)
+    pub fn take<T: Deserialize<'a>>(&mut self, name: &'static str) -> Result<T, Rejected> {
+        let Some(left) = self.left.checked_sub(1) else {
+            return Err(Rejected::argument(name, &Mismatch::absent()));
+        };
+        self.left = left;
+        T::deserialize(&mut self.decoder).map_err(|mismatch| Rejected::argument(name, &mismatch))
     }
 
-    /// W2.
+    /// W1.
     ///
     /// # Errors
     ///
-    /// [`Rejection::Malformed`] if anything is left.
+    /// If anything is left.
     #[inline]
-    pub fn end(&self) -> Result<(), Rejection> {
-        if self.left == 0 && self.input.bytes.is_empty() {
+    pub fn end(&self) -> Result<(), Rejected> {
+        if self.left == 0 && self.decoder.unread().is_empty() {
             Ok(())
         } else {
-            Err(Rejection::Malformed)
+            Err(self.surplus())
+        }
+    }
+
+    #[cold]
+    fn surplus(&self) -> Rejected {
+        match self.left {
+            0 => Rejection::Malformed.into(),
+            left => Rejection::Argument(format!(
+                "the request has too many arguments: {left} more than the method"
+            ))
+            .into(),
         }
     }
 }

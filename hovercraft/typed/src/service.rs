@@ -7,7 +7,9 @@ use r2p2::service::{Metric, Outcome, Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::message::{Arguments, Rejection};
+use crate::interface::Describer;
+use crate::message::Arguments;
+use crate::rejection::Rejected;
 use crate::state::{Decoder, LoadError};
 use crate::{Context, State};
 
@@ -45,8 +47,33 @@ pub trait TypedService: State + Default {
     #[doc(hidden)]
     const CALLERS_FROM: Option<u16>;
 
+    /// The first version that keeps its events until they are acknowledged.
     #[doc(hidden)]
-    fn method(name: &[u8], version: u16) -> Option<Method<Self>>;
+    const ACKNOWLEDGED_FROM: Option<u16>;
+
+    /// Whether a read has a [`Context`].
+    #[doc(hidden)]
+    const READS_CONTEXT: bool;
+
+    /// Whether the crate that defines the service was built with `panic = "unwind"`.
+    #[doc(hidden)]
+    const PANICS_UNWIND: bool;
+
+    /// The names of the calls of all versions.
+    #[doc(hidden)]
+    const CALLS: &'static [&'static str];
+
+    /// A call, and its position in [`Self::CALLS`].
+    #[doc(hidden)]
+    fn method(name: &[u8], version: u16) -> Option<(usize, Method<Self>)>;
+
+    /// Adds the methods to the description of a version.
+    #[doc(hidden)]
+    fn describe(describer: &mut Describer);
+
+    /// The description of each version. It is made once per process.
+    #[doc(hidden)]
+    fn interfaces() -> &'static [String];
 
     #[doc(hidden)]
     fn timer(name: &str) -> Option<TimerHandler<Self>>;
@@ -72,7 +99,7 @@ pub trait OnTimer<K: State>: TypedService {
 }
 
 /// The result of a method that has written its reply, or the reason that it was not called.
-pub type Handled = Result<Outcome, Rejection>;
+pub type Handled = Result<Outcome, Rejected>;
 
 /// Decodes the key, and calls a `#[timer]` method. Without a state and a context, it only decodes the key.
 pub type TimerHandler<S> =
@@ -129,6 +156,7 @@ pub const fn check<S: TypedService>(newest: u16) {
     let (first, last) = (*versions.start(), *versions.end());
     assert!(1 <= first && first <= last, "`versions` must be a range such as `1..=2`");
     assert!(!matches!(S::CALLERS_FROM, Some(0)), "`callers_from` must be 1 or higher");
+    assert!(!matches!(S::ACKNOWLEDGED_FROM, Some(0)), "`acknowledged_from` must be 1 or higher");
     assert!(
         S::NEWEST <= last && newest <= last,
         "a field or a method names a version that the service lacks. Add it to `#[service(versions = 1..=N)]`"

@@ -13,6 +13,7 @@ use core::{fmt, iter};
 use serde::ser::SerializeSeq as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::interface::{Shape, Types};
 use crate::map::{IntoIter, Iter, Map};
 use crate::state::{Decoder, Encoder, LoadError, State};
 
@@ -211,6 +212,10 @@ impl<K: State + Ord> Set<K> {
 
 impl<K: State + Ord> State for Set<K> {
     const NEWEST: u16 = Map::<K, ()>::NEWEST;
+
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Set(K::shape(types).into())
+    }
 
     fn save(&self, output: &mut Encoder) {
         output.array(self.len());

@@ -6,6 +6,7 @@
 
 use core::ops::Deref;
 
+use crate::interface::{Shape, Types};
 use crate::state::{Decoder, Encoder, LoadError, State, newest};
 use crate::{Context, TypedService};
 
@@ -37,6 +38,10 @@ impl<const VERSION: u16, T: State + Default> State for Since<VERSION, T> {
     const SINCE: u16 = VERSION;
     const NEWEST: u16 = newest(&[VERSION, T::NEWEST]);
     const COPIED: Option<&'static str> = T::COPIED;
+
+    fn shape(types: &mut Types) -> Shape {
+        T::shape(types)
+    }
 
     fn save(&self, output: &mut Encoder) {
         self.0.save(output);

@@ -5,6 +5,7 @@
 //! - S2. A clone shares nothing that can change. It therefore serves as a snapshot, and to undo a write.
 //! - S3. No type contains itself, so the depth of a value is bounded and no input can overflow the stack.
 
+mod converted;
 mod decoder;
 mod encoder;
 mod standard;
@@ -15,22 +16,29 @@ pub use decoder::{Decoder, Fields, LoadError};
 pub use encoder::Encoder;
 pub(crate) use encoder::{Deferred, Serialized};
 
+use crate::interface::{Shape, Types};
+
 /// A value that can be part of a replicated state. Derive it with `#[derive(Clone, State)]`.
 ///
 /// It is implemented for:
 ///
-/// - `bool`, `char`, integers, floating-point numbers, `String` and `Duration`,
-/// - [`Map`](crate::Map), [`Set`](crate::Set) and [`Since`](crate::Since),
-/// - `Option`, `Box`, `Arc`, arrays and tuples of up to six such values, and `Arc<str>` and `Arc<[T]>`,
-/// - `Vec`, `VecDeque`, `BTreeMap` and `BTreeSet`. These must be inside a `Map` or an `Arc`, because each write copies
+/// - `bool`, `char`, integers and their `NonZero`, floating-point numbers, `String`, `Box<str>` and `Arc<str>`,
+/// - `Duration`, [`Date`](crate::Date), IP addresses and socket addresses,
+/// - `Uuid` and `Decimal`, with the SDK's features `uuid` and `rust_decimal`,
+/// - [`Map`](crate::Map), [`Set`](crate::Set) and [`Since`](crate::Since), and [`Serde`](crate::Serde) for any other type,
+/// - `Option`, `Result`, `Box`, `Arc`, `Arc<[T]>`, `Reverse`, `Wrapping`, `Saturating`, `Range`, arrays,
+///   and tuples of up to six such values,
+/// - `Vec`, `Box<[T]>`, `VecDeque`, `BTreeMap` and `BTreeSet`. These must be inside a `Map` or an `Arc`, because each write copies
 ///   all other fields of the service.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of a replicated state",
     label = "does not implement `State`",
     note = "instead of `HashMap` or `HashSet`, use `Map` or `Set` of `hovercraft_sdk::typed`, which have the same order on every node",
-    note = "instead of `Instant` or `SystemTime`, store the `Duration` that `Context::now` returns",
+    note = "instead of `Instant` or `SystemTime`, store the `Duration` that `Context::now` returns, or the `Date` of `Context::date`",
     note = "instead of `Cell`, `RefCell`, `Mutex`, `Rc` or an atomic, use a plain value, and change it in a method that takes `&mut self`",
-    note = "for a type of your own, add `#[derive(Clone, State)]`"
+    note = "for a type of your own, add `#[derive(Clone, State)]`",
+    note = "for `Uuid` or `Decimal`, enable the feature `uuid` or `rust_decimal` of `hovercraft-sdk`",
+    note = "for another type that implements serde's traits, use `Serde<T>` of `hovercraft_sdk::typed`"
 )]
 pub trait State: Clone + Send + Sync + 'static {
     /// The first version whose snapshots have a field of this type.
@@ -50,6 +58,10 @@ pub trait State: Clone + Send + Sync + 'static {
 
     #[doc(hidden)]
     fn load(input: &mut Decoder<'_>) -> Result<Self, LoadError>;
+
+    /// The form of the encoding, for the service's description.
+    #[doc(hidden)]
+    fn shape(types: &mut Types) -> Shape;
 
     /// The value of a field, if the snapshots of this version omit it.
     #[doc(hidden)]
@@ -72,6 +84,11 @@ pub trait State: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     fn load_all(input: &mut Decoder<'_>) -> Result<Vec<Self>, LoadError> {
         (0..input.array()?).map(|_| Self::load(input)).collect()
+    }
+
+    #[doc(hidden)]
+    fn shape_of_all(types: &mut Types) -> Shape {
+        Shape::List(Self::shape(types).into())
     }
 }
 

@@ -32,7 +32,10 @@ fn name<K: State>(method: &str, key: &K) -> Vec<u8> {
 impl Timers {
     /// Returns the ID of a pending timer, or else a new one.
     pub(crate) fn insert(&mut self, method: &str, key: &impl State) -> u64 {
-        let name = Arc::<[u8]>::from(name(method, key));
+        self.insert_named(name(method, key).into())
+    }
+
+    pub(crate) fn insert_named(&mut self, name: Arc<[u8]>) -> u64 {
         *self.ids.entry(Arc::clone(&name)).or_insert_with(|| {
             let id = self.names.last_key_value().map_or(0, |(last, _)| last + 1);
             self.names.insert(id, name);
@@ -72,6 +75,11 @@ impl Timers {
         }
         Ok(Self { names, ids })
     }
+}
+
+/// The name of a timer's method.
+pub(crate) fn method_of(mut name: &[u8]) -> String {
+    Decoder::new(ANY_VERSION, &mut name).text().unwrap_or_default()
 }
 
 /// Calls the method of a timer. Without a `target`, it only checks that it could.

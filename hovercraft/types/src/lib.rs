@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod date;
 pub mod fast_mac;
 pub mod keys;
 pub mod limits;

@@ -9,11 +9,15 @@ use core::any::Any;
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 
+use super::calls::CallReport;
 use crate::request_id::ClientAddress;
 use crate::signed::KeyId;
 
 /// The longest settings text, in bytes.
 pub const SETTINGS_MAX: usize = 4 << 10;
+
+/// The longest description of a service's interface, in bytes.
+pub const INTERFACE_MAX: usize = 256 << 10;
 
 /// The beginning of a state machine's snapshot. Its format and its version follow, in two bytes each. The second half is
 /// random, so that no service's own snapshot begins with these bytes.
@@ -60,6 +64,16 @@ pub enum Event<'a> {
         /// The new settings, or `None` to keep those in force.
         settings: Option<&'a str>,
     },
+    /// The [`Self::Configure`] that follows in the same entry stores this description, if it leaves `version` in force
+    /// and that version has none yet.
+    Described {
+        /// The version that it describes.
+        version: u16,
+        /// The description.
+        interface: &'a str,
+    },
+    /// The leader reports the voters' clocks. Another event follows in the same entry.
+    Clocks(Clocks),
     /// An operator skips this entry in a recovery, because it hangs or kills the service. No running node sends this.
     Skipped {
         /// Whether this replaces the entry's request. Otherwise it precedes another event.
@@ -91,6 +105,23 @@ pub enum Event<'a> {
         /// The last index whose effects the state has. It is 0 for a backup of another cluster.
         backup: u64,
     },
+}
+
+/// What a majority of the voters' clocks say at a log entry, in microseconds since 1970 (design HC23e).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Clocks {
+    /// The latest date that a majority has reached.
+    pub earliest_us: u64,
+    /// The earliest date that a majority has not passed.
+    pub latest_us: u64,
+}
+
+impl Clocks {
+    /// All clocks show this date.
+    #[must_use]
+    pub fn at(date_us: u64) -> Self {
+        Self { earliest_us: date_us, latest_us: date_us }
+    }
 }
 
 /// The client that sent a request. Comparisons ignore its permission, which belongs to one request.
@@ -172,13 +203,31 @@ pub struct Support {
     pub operator_requests: &'static [(u16, &'static [u8])],
     /// The first version that needs [`Caller::may_operate`].
     pub permissions_from: Option<u16>,
+    /// The description of each version, lowest first. Only a typed service has any, and only it gets a date.
+    pub interfaces: &'static [String],
+    /// Whether a read can ask for the date, which must then advance in an idle cluster too.
+    pub reads_date: bool,
 }
 
 impl Support {
-    /// Creates a value without operator requests and permissions.
+    /// Creates a value without operator requests, permissions and descriptions.
     #[must_use]
     pub fn new(versions: RangeInclusive<u16>, tracks_clients: bool) -> Self {
-        Self { versions, tracks_clients, operator_requests: &[], permissions_from: None }
+        Self {
+            versions,
+            tracks_clients,
+            operator_requests: &[],
+            permissions_from: None,
+            interfaces: &[],
+            reads_date: false,
+        }
+    }
+
+    /// The program's description of this version.
+    #[must_use]
+    pub fn interface(&self, version: u16) -> Option<&'static str> {
+        let position = version.checked_sub(*self.versions.start())?;
+        self.interfaces.get(usize::from(position)).map(String::as_str)
     }
 }
 
@@ -192,6 +241,8 @@ pub struct MachineStatus {
     pub next_timer_us: Option<u64>,
     /// Whether the machine awaits the end of a session.
     pub has_sessions: bool,
+    /// Whether the state has a description of the version in force.
+    pub is_described: bool,
     /// The index of the last entry that a node should take from a snapshot instead of executing it later, or 0.
     pub replay_floor: u64,
 }
@@ -216,6 +267,26 @@ pub trait MachineInfo {
 
     /// Why the last `restore` failed, if the runtime knows more than the offset.
     fn restore_error(&self) -> Option<&str>;
+
+    /// The stored description of the version in force.
+    fn interface(&self) -> Option<&str> {
+        None
+    }
+
+    /// How this program contradicts a stored description. It cannot execute that log or restore that snapshot.
+    fn contradiction(&self) -> Option<&str> {
+        None
+    }
+
+    /// The replicated date at this log time, in microseconds since 1970.
+    fn date_us(&self, _log_time_us: u64) -> Option<u64> {
+        None
+    }
+
+    /// What this instance has counted about the calls of a typed service.
+    fn calls(&self) -> CallReport {
+        CallReport::default()
+    }
 
     /// The machine's event streams (design HC24). Their type is `Streams` of the crate `hovercraft-streams`, which
     /// depends on this one.

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::sync::atomic::Ordering::Relaxed;
 
 use r2p2::reassembly::Request;
+use r2p2::service::change::{Change, SIMULATED_START_US};
 use r2p2::service::events::{Caller, Event};
 use r2p2::service::{Context, Service};
 
@@ -19,7 +20,8 @@ pub(super) fn configure(
     let Some(machine) = service.machine_info() else {
         return Err("the service is not a state machine. Use `TestServer::start`".to_owned());
     };
-    let versions = machine.support().versions;
+    let support = machine.support();
+    let versions = support.versions.clone();
     let (first, last) = (*versions.start(), *versions.end());
     let check = |version| match version {
         0 if settings.is_empty() => Ok(()),
@@ -34,7 +36,7 @@ pub(super) fn configure(
     check(version).map_err(|reason| format!("the service rejects the settings: {reason}"))?;
     if version > 0 {
         let context = Context { index: 0, log_time_us: 0 };
-        service.handle_event(&context, Event::Configure { version, settings: Some(settings) });
+        Change::of(&support, version, settings, SIMULATED_START_US).deliver(service, &context);
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use hovercraft::snapshot::Beginning;
 use hovercraft_health::known_observers::KnownObserver;
+use hovercraft_health::noticed::TimerPanic;
 use hovercraft_health::of_replica;
 use hovercraft_integrity::schedule::Schedule;
 use raft_core::ids::NodeId;
@@ -110,6 +111,11 @@ impl Notices {
         noticed.comparison_failure = failure.map(|(_, why)| why);
         noticed.divergence = open.map(|(_, open)| open);
         noticed.output_divergence = handle.boards().divergence.of_output();
+        noticed.timer_panic = service.as_ref().zip(view.as_ref()).and_then(|(service, view)| {
+            let fault = service.calls.last_timer_panic.clone()?;
+            let seconds_ago = view.status.log_time_us.saturating_sub(fault.log_time_us) / 1_000_000;
+            Some(TimerPanic { timer: fault.text, index: fault.index, seconds_ago })
+        });
         noticed.namesake = view.and_then(|view| view.namesake);
         noticed.disk = handle.boards().disk.as_ref().map(|disk| disk.report());
         // A wrong route can be the reason why a queue receives nothing, so it comes first.

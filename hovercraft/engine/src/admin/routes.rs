@@ -37,7 +37,7 @@ use crate::http::{Answer, Content, Request, Respond, Status, Upgrade, json, writ
 use crate::shipping::Shipping;
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 25] = [
+const QUERIES: [&str; 26] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -61,6 +61,7 @@ const QUERIES: [&str; 25] = [
     "/restore",
     "/limits",
     "/service",
+    "/service/interfaces",
     "/progress",
     "/paths",
 ];
@@ -159,6 +160,7 @@ impl Respond for Routes {
             "/limits" => self.limits(),
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
             "/service" => self.service(may).unwrap_or_else(|refused| refused),
+            "/service/interfaces" => json(&self.handle.boards().interfaces),
             "/service/check" => self.check_service(request).unwrap_or_else(|refused| refused),
             "/service/try" => self.try_settings(request).unwrap_or_else(|refused| refused),
             "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),

@@ -86,6 +86,8 @@ pub(crate) struct Boards {
     pub(crate) gateway: Arc<crate::gateway::Statistics>,
     /// `None` if the service has no version and no metrics.
     pub(crate) service_view: Option<LastView>,
+    /// The program's description of each version of a typed service.
+    pub(crate) interfaces: &'static [String],
     /// The lowest and the highest version of a state machine that the program supports.
     pub(crate) service_versions: Option<(u16, u16)>,
 }

@@ -4,12 +4,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError, TryLockError};
 
 use r2p2::service::Context;
-use r2p2::service::events::Event;
+use r2p2::service::change::Change;
+use r2p2::service::events::{MachineInfo, Support};
 use tracing::{info, warn};
 
 use super::checksums::state_at;
 use super::handle::{Handle, unavailable};
 use crate::http::{Answer, Status};
+use crate::os::wall_clock;
 use crate::service::machine::ServiceView;
 
 /// Runs the trial on the caller's thread. The service keeps serving.
@@ -50,8 +52,9 @@ pub(crate) fn try_change(
         ))
     })?;
     let context = Context { index: index.next().to_wire(), log_time_us };
-    let event = Event::Configure { version, settings: Some(settings) };
-    let handled = catch_unwind(AssertUnwindSafe(|| copy.handle_event(&context, event)));
+    let support = copy.machine_info().map_or(Support::new(0..=0, false), MachineInfo::support);
+    let change = Change::of(&support, version, settings, wall_clock::date_us());
+    let handled = catch_unwind(AssertUnwindSafe(|| change.deliver(&mut *copy, &context)));
     if handled.is_err() || ServiceView::of(&*copy, context.index).has_configure_panicked() {
         return Err(refuse(&format!(
             "the service panicked in a trial of version {version} and its settings, on a copy of the state. This \

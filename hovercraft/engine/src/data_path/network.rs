@@ -34,6 +34,7 @@ use super::questions::{
 };
 use super::snapshot_io::SnapshotPort;
 use crate::access::{InForce, Publishing};
+use crate::os::wall_clock;
 use crate::service::machine::SharedStatus;
 use crate::shipping::tap::Tap;
 use crate::storage::disk::DiskPort;
@@ -373,6 +374,12 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::KeyUses(to) => _ = to.try_send(replica.key_uses(now)),
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
+        }
+        NetworkQuestion::ReadClock(to) => {
+            // In this order, a stall between the two clocks cannot move the date forward.
+            let date_us = wall_clock::date_us();
+            replica.set_wall_clock(queue.now(), date_us);
+            let _ = to.try_send(());
         }
         NetworkQuestion::Restores(to) => _ = to.try_send(RestoreView::of(replica)),
         NetworkQuestion::Upload(to) => _ = to.try_send(replica.restores().1.upload.clone()),

@@ -22,6 +22,7 @@ use self::aborted_read::AbortedRead;
 use self::groups::Groups;
 use self::losses::Losses;
 use self::requests::{ReloadReply, Request, Requests};
+use self::typed::TypedWatch;
 use crate::admin_client::responses::Namesake;
 use crate::control_plane::handle::Handle;
 use crate::data_path::questions::View;
@@ -33,6 +34,7 @@ mod groups;
 mod losses;
 mod progress;
 pub(crate) mod requests;
+mod typed;
 
 /// Interval at which the control thread polls the node.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -70,6 +72,8 @@ pub(crate) enum Ended {
     Broken,
     /// A thread did not stop.
     Stuck,
+    /// The program contradicts the cluster's description of its service.
+    Contradicted,
 }
 
 /// Supervises a node until a request or a failure ends it. The caller then passes the result to [`stop`].
@@ -93,6 +97,10 @@ pub(crate) fn supervise(node: &mut Node, requests: &dyn Requests) -> Ended {
         }
         if !node.is_whole() {
             return broken(&handle);
+        }
+        if let Some(contradiction) = handle.plan().execution.contradiction.get() {
+            error!("{contradiction}");
+            return Ended::Contradicted;
         }
         watch.look(&handle, Instant::now());
     }
@@ -187,6 +195,7 @@ pub(crate) struct Watch {
     logged_bootstrap: LoggedBootstrap,
     aborted_read: AbortedRead,
     groups: Groups,
+    typed: TypedWatch,
     losses: Losses,
     progress: Progress,
     /// Since when this incarnation is not a member of the running cluster. `None` if it is one, or after the warning.
@@ -217,6 +226,7 @@ impl Watch {
             logged_bootstrap: LoggedBootstrap::default(),
             aborted_read: AbortedRead::default(),
             groups: Groups::default(),
+            typed: TypedWatch::new(now),
             losses: Losses::new(now),
             progress: Progress::default(),
             silenced: None,
@@ -226,6 +236,7 @@ impl Watch {
     pub(crate) fn look(&mut self, handle: &Handle, now: Instant) {
         self.aborted_read.poll(handle);
         self.groups.look(handle, now);
+        self.typed.look(handle, now);
         let board = handle.boards().network.read();
         progress::log_changes(&mut self.progress, handle.progress_to_report(&board), &board);
         let news = NEWS.map(|name| board.get(name));
@@ -234,7 +245,10 @@ impl Watch {
             (self.news, self.ask_at) = (news, now + ASK_EVERY);
             self.ask(handle);
         }
-        if !handle.is_serving() && !self.told_stopped {
+        if !handle.is_serving()
+            && !self.told_stopped
+            && handle.plan().execution.contradiction.get().is_none()
+        {
             self.told_stopped = true;
             let remedy = if handle.boards().disk.is_some() {
                 "your data is in their data directories. Fix the service and restart them, or skip the entry \

@@ -47,9 +47,14 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     make: Make<S>,
     ends: Ends<Q>,
 ) -> Result<Halves<S, Q>, StartFailure> {
-    let (mut replica, mut application, disk) =
-        beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
+    let begun = beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone());
+    if let Some(contradiction) = plan.execution.contradiction.get() {
+        return Err(StartError::Contradiction(contradiction.clone()).into());
+    }
+    let (mut replica, mut application, disk) = begun?;
     let service = ServiceView::of(application.service(), 0);
+    let interfaces =
+        application.service().machine_info().map(|machine| machine.support().interfaces);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
     let divergence = divergences(&plan, application.service(), &mut replica);
     let faults = Arc::clone(&plan.execution.snapshots);
@@ -123,6 +128,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         migration_trial: ().into(),
         gateway: Arc::default(),
         service_versions: service.machine.as_ref().map(|machine| machine.supports),
+        interfaces: interfaces.unwrap_or_default(),
         service_view: (!service.is_empty()).then(|| LastView::new(service)),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);

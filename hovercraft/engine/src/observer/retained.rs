@@ -21,9 +21,9 @@ use std::path::{Path, PathBuf};
 use hovercraft::snapshot::{Front, front};
 use hovercraft::wire::ClusterKeys;
 use hovercraft_storage::{Name, Point};
+use hovercraft_types::date::Date;
 
 use crate::shipping::frames::{Frame, FrameReader, FrameWriter, Record};
-use crate::storage::date::Date;
 use crate::storage::file_bytes::FileBytes;
 
 /// Release 0.3.0 refuses a data directory with this subdirectory, and names it.

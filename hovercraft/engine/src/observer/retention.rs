@@ -19,12 +19,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use hovercraft_storage::{Folder, Name, Point, survey};
+use hovercraft_types::date::Date;
 use serde::Serialize;
 use tracing::{info, warn};
 
 use super::retained::{Moment, Retained, frame_writer};
+use crate::os::wall_clock;
 use crate::shipping::frames::{FrameWriter, Record};
-use crate::storage::date::Date;
 
 /// A frame takes no more records once it has this many bytes. It then has room for the longest entry.
 const FRAME_BYTES: usize = 512 << 10;
@@ -96,7 +97,9 @@ impl Retention {
         let shortened = || format!("its oldest entries were removed early, because {NO_SPACE}");
         RetentionStatus {
             first_index: first,
-            seconds: first.and_then(|it| self.age(it, Date::now())).map_or(0, |it| it.as_secs()),
+            seconds: first
+                .and_then(|it| self.age(it, wall_clock::date()))
+                .map_or(0, |it| it.as_secs()),
             bytes: self.bytes(),
             problem: self.failure.clone().or_else(|| self.is_shortened.then(shortened)),
         }
@@ -138,7 +141,7 @@ impl Retention {
         let tail = self.tail.as_mut().filter(|tail| record.index == tail.last.index + 1);
         let Some(tail) = tail else { return Ok(()) };
         record.write(&mut tail.records);
-        tail.last = Moment { index: record.index, time: Date::now() };
+        tail.last = Moment { index: record.index, time: wall_clock::date() };
         if tail.records.len() >= FRAME_BYTES { self.write() } else { Ok(()) }
     }
 
@@ -238,7 +241,7 @@ impl Retention {
                     warn!(after, up_to = covered, "the retained log has a gap");
                 }
                 self.link(snapshot)?;
-                self.begin(Moment { index: covered, time: Date::now() })?;
+                self.begin(Moment { index: covered, time: wall_clock::date() })?;
             }
         }
         let copied = stored.replay(folder, |it| {
@@ -254,7 +257,8 @@ impl Retention {
     /// The last readable entry. It is durable afterwards.
     fn end(&self) -> io::Result<Option<Moment>> {
         let Some((&index, _)) = self.log.parts.last_key_value() else { return Ok(None) };
-        let (mut frames, mut end) = (self.log.frames(index), Moment { index, time: Date::now() });
+        let (mut frames, mut end) =
+            (self.log.frames(index), Moment { index, time: wall_clock::date() });
         while let Some((moment, _)) = frames.next()? {
             end = moment;
         }
@@ -319,7 +323,7 @@ mod tests {
         let mut retention = Retention::new(directory, HOUR);
         fs::create_dir(&retention.log.path).unwrap();
         retention.link((snapshot(10), snapshot_bytes)).unwrap();
-        retention.begin(Moment { index: 10, time: Date::now() }).unwrap();
+        retention.begin(Moment { index: 10, time: wall_clock::date() }).unwrap();
         for index in [20, 30] {
             retention.append(&records(index - 9..=index, 24));
             retention.before_snapshot();
@@ -349,7 +353,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let retention = &mut retention(directory.path(), 100, 0);
         let trim = |retention: &mut Retention, is_saving| {
-            (0..3).for_each(|_| retention.trim(Date::now(), 1_000, 1_000, is_saving));
+            (0..3).for_each(|_| retention.trim(wall_clock::date(), 1_000, 1_000, is_saving));
             retention.shorten_at = Instant::now();
             indexes(retention)
         };

@@ -27,12 +27,12 @@ use super::migration::{self, OldDirectory};
 use super::retained;
 use super::retention::{Retention, RetentionStatus};
 use super::start::spawn;
+use crate::os::wall_clock;
 use crate::plan::Plan;
 use crate::service::snapshot_faults::caught;
 use crate::service::steps::Steps;
 use crate::service::trial::Trials;
 use crate::shipping::frames::Record;
-use crate::storage::date::Date;
 use crate::storage::disk::{OBSERVER_MODE, OBSERVER_REMEDY, refuse_volatile, retry_pause};
 use crate::storage::replay_time::LastSnapshot;
 
@@ -319,7 +319,7 @@ impl Store {
     fn tend_retention(&mut self) {
         let Some(retention) = &mut self.retention else { return };
         let (Ok(free), wanted) = (self.folder.free(), self.ledger.usage().wanted) else { return };
-        retention.trim(Date::now(), free, wanted, self.checkpoint.is_some());
+        retention.trim(wall_clock::date(), free, wanted, self.checkpoint.is_some());
         if self.checkpoint.is_none() && self.last > LogIndex::ZERO {
             retention.resume(&self.folder, free, wanted);
         }

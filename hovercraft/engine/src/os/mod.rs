@@ -10,3 +10,4 @@ pub mod notify;
 pub mod predecessor;
 pub(crate) mod stderr;
 pub mod threads;
+pub(crate) mod wall_clock;

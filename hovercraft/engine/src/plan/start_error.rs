@@ -77,6 +77,9 @@ pub enum StartError {
         /// The problem and its remedy.
         cause: StorageError,
     },
+    /// The program contradicts the description of its service in the data directory or in the backup.
+    #[error("{0}")]
+    Contradiction(String),
     /// A thread cannot be pinned to its core.
     #[error(
         "cores: cannot use core {core}: {cause}; choose cores that this machine has and this process may use"

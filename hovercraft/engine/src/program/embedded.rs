@@ -9,6 +9,7 @@
 
 use core::time::Duration;
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 
@@ -76,6 +77,7 @@ pub fn run(
     let mut node =
         launch::start(known, plan, None).map_err(|error| Failure::Start(text(&*error)))?;
     let handle = node.handle();
+    let execution = Arc::clone(&handle.plan().execution);
     let ended = thread::scope(|scope| {
         // Supervision can wait a second for a busy service, so it cannot do this job.
         let (_running, ended) = mpsc::channel();
@@ -86,6 +88,7 @@ pub fn run(
     let ended = ended.map_err(|error| Failure::Start(text(&error)))?;
     let why = match control::stop(node, requests, ended) {
         Ended::Asked => return Ok(()),
+        Ended::Contradicted => execution.contradiction.get().map_or("", String::as_str),
         Ended::DiskFailed => {
             "a write to the data directory failed, and the log has the details. Repair the disk, and start the node \
              again (docs/reference/storage.md)"

@@ -28,7 +28,7 @@ use crate::node::logs;
 use crate::observer;
 use crate::os::ffi::Signals;
 use crate::os::notify;
-use crate::plan::start_error::StartFailure;
+use crate::plan::start_error::{StartError, StartFailure};
 use crate::plan::{self, Plan, features};
 use crate::service::Make;
 use crate::service::machine;
@@ -255,7 +255,12 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
     };
     let mut node = match launch::start(known, plan, Some(&signals)) {
         Ok(node) => node,
-        Err(error) if matches!(error.downcast_ref(), Some(StartFailure::Config(_))) => {
+        Err(error)
+            if matches!(
+                error.downcast_ref(),
+                Some(StartFailure::Config(_) | StartFailure::Node(StartError::Contradiction(_)))
+            ) =>
+        {
             return refuse(&*error);
         }
         Err(error) => return fail(&*error),
@@ -264,6 +269,7 @@ fn serve(known: &Known, plan: Plan) -> ExitCode {
     let ended = control::supervise(&mut node, &signals);
     match control::stop(node, &signals, ended) {
         Ended::Asked => ExitCode::SUCCESS,
+        Ended::Contradicted => ExitCode::from(WRONG),
         Ended::DiskFailed | Ended::Broken | Ended::Stuck => ExitCode::from(FAILED),
     }
 }

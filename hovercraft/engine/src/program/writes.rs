@@ -5,12 +5,12 @@ use std::path::Path;
 use hovercraft::entry::EntryKind;
 use hovercraft::wire::entries;
 use hovercraft_storage::{Folder, StorageError};
+use hovercraft_types::date::Date;
 use raft_core::entry::Payload;
 
 use crate::admin_client::trace;
 use crate::observer::retained::Retained;
 use crate::shipping::frames::Record;
-use crate::storage::date::Date;
 use crate::storage::disk::refuse_unconverted;
 
 /// A client's write in the log.

@@ -57,6 +57,8 @@ pub(crate) struct Execution {
     /// The warning, if the state of that restore differs from the backup.
     pub(crate) changed_backup: OnceLock<String>,
     pub(crate) trials: TrialRecord,
+    /// How the program contradicts a description in its log or in a snapshot. The node then ends (HC23d).
+    pub(crate) contradiction: OnceLock<String>,
 }
 
 #[derive(Debug)]
@@ -200,6 +202,15 @@ impl Watched {
         }
     }
 
+    /// Publishes the service's contradiction, if it has one.
+    #[cold]
+    fn note_contradiction(&self) -> bool {
+        let contradiction = self.service.machine_info().and_then(MachineInfo::contradiction);
+        contradiction
+            .inspect(|&text| _ = self.execution.contradiction.set(text.to_owned()))
+            .is_some()
+    }
+
     /// Only a state machine learns of a skip.
     #[cold]
     fn report_skip(&mut self, context: &Context, is_request: bool) {
@@ -253,6 +264,7 @@ impl Service for Watched {
             // A `RestoreError` has no room for the reason.
             if let Some(reason) = self.service.machine_info().and_then(|it| it.restore_error())
                 && !INPUT_HAS_ENDED.get()
+                && !self.note_contradiction()
             {
                 tracing::error!("{reason}");
             }
@@ -300,6 +312,10 @@ impl Service for Watched {
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
         if matches!(event, Event::Restoring) {
             return self.begin_restore(context.index);
+        }
+        // The service stops here. The entry is not at fault, so the file `executing` must not name it.
+        if matches!(event, Event::Configure { .. }) && self.note_contradiction() {
+            return self.service.handle_event(context, event);
         }
         if self.skipped.contains(&context.index) && !matches!(event, Event::Caller { .. }) {
             self.report_skip(context, false);

@@ -11,9 +11,11 @@ use crossbeam_channel::{self as channel, Receiver, Sender, TryRecvError};
 use hovercraft_config::{Group, Mode};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use r2p2::service::events::MachineStatus;
+use r2p2::service::calls::CallReport;
+use r2p2::service::events::{INTERFACE_MAX, MachineInfo, MachineStatus};
 use r2p2::service::{Metric, Service};
 
+use super::call_metrics;
 use crate::admin_client::responses::MachineReport;
 use crate::http::metrics::describe;
 
@@ -31,6 +33,7 @@ pub(crate) struct SharedStatus {
     /// The complement of the next timer's time, so that 0 means none.
     next_timer: AtomicU64,
     has_sessions: AtomicBool,
+    is_described: AtomicBool,
     replay_floor: AtomicU64,
 }
 
@@ -41,6 +44,7 @@ impl SharedStatus {
         // A timer at the end of time is still a timer.
         self.next_timer.store(status.next_timer_us.map_or(0, |due| (!due).max(1)), Relaxed);
         self.has_sessions.store(status.has_sessions, Relaxed);
+        self.is_described.store(status.is_described, Relaxed);
         self.replay_floor.store(status.replay_floor, Relaxed);
     }
 
@@ -50,6 +54,7 @@ impl SharedStatus {
         status.version = self.version.load(Relaxed);
         status.next_timer_us = Some(!self.next_timer.load(Relaxed)).filter(|&due| due != u64::MAX);
         status.has_sessions = self.has_sessions.load(Relaxed);
+        status.is_described = self.is_described.load(Relaxed);
         status.replay_floor = self.replay_floor.load(Relaxed);
         status
     }
@@ -60,6 +65,7 @@ impl SharedStatus {
 pub(crate) struct ServiceView {
     pub(crate) applied: u64,
     pub(crate) machine: Option<MachineReport>,
+    pub(crate) calls: CallReport,
     metrics: Vec<Metric>,
 }
 
@@ -69,7 +75,8 @@ impl ServiceView {
         let mut metrics = Vec::new();
         let _ =
             catch_unwind(AssertUnwindSafe(|| service.export_metrics(&mut |it| metrics.push(it))));
-        let view = Self { applied, machine: None, metrics };
+        let calls = service.machine_info().map(MachineInfo::calls).unwrap_or_default();
+        let view = Self { applied, machine: None, calls, metrics };
         let count = |name| view.count(name).unwrap_or(0);
         let machine = service.machine_info().map(|machine| {
             let mut report = MachineReport::default();
@@ -108,7 +115,10 @@ impl ServiceView {
             Some(
                 "needs a name of lowercase letters, digits and underscores, without the suffix _total",
             )
-        } else if name == RESERVED || self.metrics[..at].iter().any(|other| other.name == name) {
+        } else if name == RESERVED
+            || call_metrics::has_name(&self.calls, name)
+            || self.metrics[..at].iter().any(|other| other.name == name)
+        {
             Some("has a name that is already in use")
         } else if help.contains(['\n', '\\', '"']) {
             Some("needs a description without line breaks, backslashes and double quotes")
@@ -131,7 +141,7 @@ impl ServiceView {
                     .encode_gauge(&metric.value)?;
             }
         }
-        Ok(())
+        call_metrics::encode(&self.calls, encoder)
     }
 }
 
@@ -184,6 +194,13 @@ pub(crate) fn check(service: &dyn Service, group: &Group) -> Result<(), String> 
     if is_short && machine.support().tracks_clients {
         return Err(format!("the service {name} needs resources.in_system_max to be at least 4"));
     }
+    if let Some(long) = machine.support().interfaces.iter().find(|text| text.len() > INTERFACE_MAX)
+    {
+        return Err(format!(
+            "the description of the service {name} has {} bytes, and the limit is {INTERFACE_MAX}. Split the service",
+            long.len()
+        ));
+    }
     // During an upgrade, the file may be written for the old version or for the new one.
     let (first, last) = machine.support().versions.into_inner();
     machine.check_settings(last, text).or_else(|reason| {
@@ -211,7 +228,12 @@ mod tests {
 
     #[test]
     fn a_thread_that_hangs_is_asked_once_and_its_last_view_is_served() {
-        let at = |applied| ServiceView { applied, machine: None, metrics: Vec::new() };
+        let at = |applied| ServiceView {
+            applied,
+            machine: None,
+            calls: CallReport::default(),
+            metrics: Vec::new(),
+        };
         let (last, mut mailbox) = (LastView::new(at(0)), Vec::new());
         assert_eq!(last.refresh(|to| to.send(at(1)).unwrap()).applied, 1);
         for _ in 0..3 {
@@ -228,7 +250,7 @@ mod tests {
         let names = ["orders", "orders", "serving", "Orders", "", "a b", "a_total", "b"];
         let mut metrics = names.map(|name| Metric::gauge(name, "Help", 1.0)).to_vec();
         metrics.push(Metric::counter("c", "Two\nlines", 1));
-        let view = ServiceView { applied: 0, machine: None, metrics };
+        let view = ServiceView { applied: 0, machine: None, calls: CallReport::default(), metrics };
         let valid: Vec<_> =
             (0..view.metrics.len()).filter(|&at| view.defect(at).is_none()).collect();
         assert_eq!(valid, [0, 7]);

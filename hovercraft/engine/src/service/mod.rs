@@ -1,6 +1,7 @@
 //! The service as the engine sees it: boxed, so that the engine is compiled once for all services.
 
 pub(crate) mod by_name;
+mod call_metrics;
 pub mod execution;
 pub(crate) mod machine;
 pub mod profile;

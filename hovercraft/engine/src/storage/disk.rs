@@ -265,13 +265,15 @@ fn replay_log<S: Service + Send + 'static>(
     let applied =
         recorded.iter().map(|it| it.index).fold(LogIndex::from_wire(beyond_ring), Ord::max);
     let safe = decided.max(applied).min(committed);
-    steps::replaying(verdicts, || {
+    let replayed = steps::replaying(verdicts, || {
         survey.replay(files, |one| {
             let end = if replay.replica.has_steps() { safe } else { committed };
             replay.entry(end, (one.index, one.entry), one.bytes).map_err(|it| it.to_string())?;
+            plan.execution.contradiction.get().cloned().map_or(Ok(()), Err)?;
             recorded.iter().try_for_each(|it| it.check(one.index, &mut replay))
         })
-    })?;
+    });
     plan.execution.end_replay();
+    replayed?;
     replay.replica.found_all().map_err(unusable)
 }

@@ -1,7 +1,6 @@
 //! The data directory and backup files: starting from them, writing to them, and replaying a stored log.
 
 pub mod backup;
-pub mod date;
 pub mod disk;
 pub(crate) mod file_bytes;
 pub(crate) mod marks;

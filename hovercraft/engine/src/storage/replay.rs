@@ -12,6 +12,7 @@ use hovercraft_storage::{Folder, Opened, StorageError};
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 
+use crate::os::wall_clock;
 use crate::plan::Plan;
 
 /// Creates both halves of a node, around a service in its initial state.
@@ -23,6 +24,7 @@ pub(crate) fn new_halves<S: Service + 'static>(
     let mut replica = Replica::new(plan.replica.clone(), now);
     if let Some(machine) = service.machine_info() {
         replica.undo_failed_changes();
+        replica.set_wall_clock(now, wall_clock::date_us());
         replica.set_machine(now, machine, plan.group.settings.as_deref().unwrap_or_default());
     }
     plan.execution.steps.first_version.get().inspect(|&&version| replica.enable_steps(version));

@@ -201,6 +201,12 @@ impl Cause {
                     "node {node} has no snapshot yet that covers the undone change at index {index}"
                 )
             }
+            Self::TimerPanic(panic) => write!(
+                f,
+                "the timer `{}` of the service panicked at index {}, {} s ago. Its work was undone, and it does not fire \
+                 again",
+                panic.timer, panic.index, panic.seconds_ago
+            ),
             Self::SplitChange { changed, kept } => write!(
                 f,
                 "a change of the service's version or settings took effect on {}, but not on {}",

@@ -296,6 +296,10 @@ fn standard_of_cluster(check: Check) -> &'static str {
         Check::UndoneChange => {
             "Wait, and keep its program until then. Another program could apply that change on this node alone"
         }
+        Check::TimerPanic => {
+            "The nodes' logs have the panic. Make up for the timer's work with a call, and correct its method in a new \
+             version of the service. The nodes can be restarted despite this finding, which ends after ten minutes"
+        }
         Check::SplitChange => {
             "Keep the side that has a majority of the voters. Stop the other nodes, move their data directories aside \
              if they have any, and start them with the program of the majority"

@@ -54,13 +54,13 @@ impl Comparison {
                     "Check that node {node} runs the same program as the others. During an upgrade, check that the new \
                      program behaves like the old one until the version changes (`#[since]`). {restart}. It then \
                      receives the others' state. Run `hovercraft-ctl compare` afterwards. If the states differ again, the service \
-                     is not deterministic: look for clocks, randomness or a varying iteration order"
+                     is not deterministic: look for clocks, randomness or a varying iteration order. {FLOATS}"
                 )
             }
             [_, _] if compared == 2 && !self.missing.is_empty() => THIRD_OPINION.to_owned(),
             _ => format!(
                 "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
-                 randomness or a varying iteration order. {SAVE_FIRST} (docs/operations/recovery.md)"
+                 randomness or a varying iteration order. {FLOATS}. {SAVE_FIRST} (docs/operations/recovery.md)"
             ),
         }
     }
@@ -106,6 +106,9 @@ impl Comparison {
         text
     }
 }
+
+const FLOATS: &str = "`powf`, `exp`, `ln`, `sin` and the like also differ between processors, so use those of the \
+    crate `libm`";
 
 const THIRD_OPINION: &str = "Only two members were compared. Start the others, and run `hovercraft-ctl compare`. If \
     they are lost, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it \

@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use r2p2::service::change::Change;
 use r2p2::service::events::{Caller, Event};
 use r2p2::service::{Context, Reply, Service};
 
@@ -20,7 +21,7 @@ pub(super) struct Entry {
 pub(super) enum Input {
     Write(Caller, Vec<u8>),
     Read(Caller, Vec<u8>),
-    Configure(u16, String),
+    Configure(Change),
     Event(Event<'static>),
 }
 
@@ -34,8 +35,9 @@ impl Entry {
                 Input::Write(caller, _) | Input::Read(caller, _) => {
                     Event::Caller { cluster: CLUSTER, caller }
                 }
-                Input::Configure(version, ref settings) => {
-                    Event::Configure { version, settings: Some(settings) }
+                Input::Configure(ref change) => {
+                    change.deliver(service, context);
+                    return None;
                 }
                 Input::Event(event) => event,
             };
@@ -53,7 +55,9 @@ impl Entry {
             Input::Configure(..) | Input::Event(_) => false,
         };
         if !survives {
-            return Err(self.failure("the service panicked, and a node would stop".to_owned()));
+            let contradiction = service.machine_info().and_then(|machine| machine.contradiction());
+            let problem = contradiction.unwrap_or("the service panicked, and a node would stop");
+            return Err(self.failure(problem.to_owned()));
         }
         let outcome = result.ok().flatten().filter(|_| !reply.overflowed());
         Ok(outcome.map_or_else(Answer::default, |_| Answer { body, outcome }))
@@ -81,7 +85,7 @@ impl Entry {
         let entry = match &self.input {
             Input::Write(_, request) => format!("the write {}", quote(request)),
             Input::Read(_, request) => format!("the read {}", quote(request)),
-            Input::Configure(version, _) => format!("the configuration for version {version}"),
+            Input::Configure(change) => format!("the configuration for version {}", change.version),
             Input::Event(Event::Tick { .. }) => {
                 format!("the timers at {} us", self.context.log_time_us)
             }

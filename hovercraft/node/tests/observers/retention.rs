@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use hovercraft_config::Encryption;
-use hovercraft_engine::storage::date::Date;
+use hovercraft_types::date::Date;
 
 use super::{OBSERVER, Observer, files_in, flip_bit};
 use crate::support::*;

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use hovercraft_engine::storage::date::Date;
+use hovercraft_types::date::Date;
 
 use crate::support::*;
 

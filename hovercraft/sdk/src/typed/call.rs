@@ -21,7 +21,12 @@ pub struct Call<'a, Q, T, E = Infallible> {
 }
 
 #[doc(hidden)]
-pub fn call<Q, T, E>(client: &mut Client<Q>, request: Request<T, E>) -> Call<'_, Q, T, E> {
+pub fn call<'a, Q: Queue, T, E>(
+    client: &'a mut Client<Q>,
+    service: &'static str,
+    request: Request<T, E>,
+) -> Call<'a, Q, T, E> {
+    let request = request.only_for(service, client.service());
     Call { client, request, timeout: None }
 }
 
@@ -77,7 +82,12 @@ struct Timeout {
 }
 
 #[doc(hidden)]
-pub fn async_call<T, E>(client: &AsyncClient, request: Request<T, E>) -> AsyncCall<T, E> {
+pub fn async_call<T, E>(
+    client: &AsyncClient,
+    service: &'static str,
+    request: Request<T, E>,
+) -> AsyncCall<T, E> {
+    let request = request.only_for(service, client.service());
     AsyncCall { client: client.clone(), request, timeout: None }
 }
 

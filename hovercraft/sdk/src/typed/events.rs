@@ -16,7 +16,7 @@ use hovercraft_typed::message::decode;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::{EVENT_STREAM, TypedService};
+use super::{EVENT_STREAM, Rejection, TypedService};
 
 /// An event with the value `T`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -73,6 +73,11 @@ pub enum EventError {
     /// The listener has no node.
     #[error(transparent)]
     Listen(#[from] ListenError),
+}
+
+fn check_service<S: TypedService>(builder: &ClientBuilder) -> Result<(), ListenError> {
+    Rejection::check_service(S::NAME, builder.service())
+        .map_err(|rejection| ListenError::Setup(rejection.to_string()))
 }
 
 /// Returns `None` for a report of progress.
@@ -145,6 +150,7 @@ impl<S: TypedService> Subscription<S> {
     ///
     /// [`ListenError`]
     pub fn listen(self, builder: &ClientBuilder) -> Result<Events<S>, ListenError> {
+        check_service::<S>(builder)?;
         Ok(Events { listener: builder.listen(self.listen, &self.sources)?, service: PhantomData })
     }
 
@@ -157,6 +163,7 @@ impl<S: TypedService> Subscription<S> {
         self,
         builder: &ClientBuilder,
     ) -> Result<AsyncEvents<S>, ListenError> {
+        check_service::<S>(builder)?;
         let listener = builder.listen_async(self.listen, &self.sources).await?;
         Ok(AsyncEvents { listener, service: PhantomData })
     }

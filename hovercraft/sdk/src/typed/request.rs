@@ -72,6 +72,13 @@ pub struct Indexed<T> {
     pub index: u64,
 }
 
+/// Why a request cannot be sent.
+#[derive(Debug)]
+enum Unsent {
+    Argument(String),
+    Rejected(Rejection),
+}
+
 /// A reply before it is decoded.
 struct Raw<'a> {
     body: &'a [u8],
@@ -86,7 +93,7 @@ struct Raw<'a> {
 #[must_use]
 pub struct Request<T, E = Infallible> {
     kind: Kind,
-    body: Result<Vec<u8>, String>,
+    body: Result<Vec<u8>, Unsent>,
     decode_value: fn(&Raw<'_>) -> Result<T, String>,
     decode_error: fn(&[u8]) -> Result<E, String>,
 }
@@ -111,7 +118,7 @@ impl<T: DeserializeOwned, E> Request<T, E> {
         decode_error: fn(&[u8]) -> Result<E, String>,
     ) -> Self {
         let mut body = Vec::with_capacity(64);
-        let body = encode(&mut body, call).map(|()| body);
+        let body = encode(&mut body, call).map(|()| body).map_err(Unsent::Argument);
         Self { kind, body, decode_value: |raw| decode(raw.body), decode_error }
     }
 
@@ -127,6 +134,14 @@ impl<T: DeserializeOwned, E> Request<T, E> {
 }
 
 impl<T, E> Request<T, E> {
+    /// Makes it fail unless the client's group runs the service that it was generated for.
+    pub(super) fn only_for(mut self, service: &'static str, found: &str) -> Self {
+        if let Err(rejection) = Rejection::check_service(service, found) {
+            self.body = Err(Unsent::Rejected(rejection));
+        }
+        self
+    }
+
     /// Whether the method is a write or a read.
     #[must_use]
     pub fn kind(&self) -> Kind {
@@ -139,7 +154,10 @@ impl<T, E> Request<T, E> {
     ///
     /// [`Error::Argument`]
     pub fn body(&self) -> Result<&[u8], Error<E>> {
-        self.body.as_deref().map_err(|why| Error::Argument(why.clone()))
+        self.body.as_deref().map_err(|unsent| match unsent {
+            Unsent::Argument(why) => Error::Argument(why.clone()),
+            Unsent::Rejected(rejection) => Error::Rejected(rejection.clone()),
+        })
     }
 
     /// Reads the reply to this request, or to any other call of the same method.
@@ -216,7 +234,7 @@ mod testing {
     impl<T, E> From<Request<T, E>> for testing::Request {
         fn from(request: Request<T, E>) -> Self {
             let body =
-                request.body.unwrap_or_else(|why| panic!("cannot serialize an argument: {why}"));
+                request.body.unwrap_or_else(|why| panic!("cannot make the request: {why:?}"));
             match request.kind {
                 Kind::Write => Self::write(body),
                 Kind::Read => Self::read(body),

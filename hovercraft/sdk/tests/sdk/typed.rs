@@ -2,6 +2,8 @@
 
 mod calls;
 mod clusters;
+mod dates;
+mod edits;
 mod guide;
 #[allow(dead_code, unreachable_pub, reason = "it is a program")]
 #[path = "../../examples/ledger.rs"]
@@ -9,6 +11,8 @@ mod ledger;
 mod outside;
 mod simulated;
 mod snapshots;
+mod streams;
+mod strict;
 
 use hovercraft_sdk::testing::{Harness, Session};
 use hovercraft_sdk::typed::{Error, Request, Runtime, TypedService};

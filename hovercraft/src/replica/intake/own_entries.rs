@@ -9,7 +9,7 @@ use crate::entry::{EntryKind, Request};
 use crate::replica::{NotNewer, Replica};
 use crate::replier::Work;
 use crate::store::BodyKey;
-use crate::wire::HKDF_KEYS;
+use crate::wire::{HKDF_KEYS, is_upgrade_level};
 
 /// The part of the log that an entry may use.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ impl Replica {
         proposed.map_err(|_| NotNewer::Busy)?;
         self.bind_own(index, &request, at, term, now);
         self.ordering.appended(Work::Write);
-        if level == HKDF_KEYS {
+        if is_upgrade_level(level) && level >= HKDF_KEYS {
             self.consider_rewrap(now);
         }
         Ok(index)

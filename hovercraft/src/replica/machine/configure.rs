@@ -2,6 +2,7 @@
 
 use planted::Bug;
 use r2p2::Instant;
+use r2p2::service::change::Change;
 use r2p2::service::events::SETTINGS_MAX;
 use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
@@ -10,7 +11,7 @@ use super::Appended;
 use crate::entry::ServiceEntry;
 use crate::replica::Replica;
 use crate::replica::peers::{answered_recently, has_yet_to_answer};
-use crate::ring::configure_body;
+use crate::service_body;
 
 /// Why the service's version and settings were not changed.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -103,9 +104,12 @@ impl Replica {
         let (lowest, highest) = (*support.versions.start(), self.machine.first_version);
         let can_run = self.machine.status.version >= lowest;
         let permissions_from = support.permissions_from;
+        let is_typed = !support.interfaces.is_empty();
         let is_started = (can_run && self.machine.bootstraps_in.is_none())
             || self.start_service(now, lowest, highest);
-        is_started && permissions_from.is_none_or(|first| self.knows_permissions(first))
+        is_started
+            && (!is_typed || self.is_described_and_dated(now))
+            && permissions_from.is_none_or(|first| self.knows_permissions(first))
     }
 
     /// Configures the service with the highest version that all members support and that accepts the settings.
@@ -119,6 +123,10 @@ impl Replica {
             if can_run || !self.is_status_current() || has_appended || self.dispatch.is_stopped() {
                 return can_run;
             }
+        }
+        // The first upgrade decides whether the entry describes the service.
+        if self.is_typed() && self.membership.wants_first_upgrade() {
+            return false;
         }
         let versions =
             self.core.followers().iter().map(|it| self.membership.service_version(it.member));
@@ -141,8 +149,15 @@ impl Replica {
         version: u16,
         settings: Option<&str>,
     ) -> Option<LogIndex> {
-        let body = configure_body(version, settings);
+        let mut change =
+            Change { version, settings: settings.map(str::to_owned), ..Change::default() };
+        if self.describes_service() {
+            change.clocks = Some(self.clocks(now)?);
+            change.interface = self.missing_interface(version).map(str::to_owned);
+        }
+        let body = service_body::configure(&change);
         let index = self.append_for_service(now, ServiceEntry::Configure, &body)?;
+        change.clocks.inspect(|&clocks| self.note_dated(now, index, clocks));
         let term = self.core.term();
         let value = version.max(self.machine.configured.in_term(term).value);
         self.machine.configured = Appended { term, index, value };

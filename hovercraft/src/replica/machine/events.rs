@@ -9,6 +9,7 @@ use crate::entry::{Request, ServiceEntry, UNDOABLE};
 use crate::log_time::micros;
 use crate::replica::Replica;
 use crate::ring::{Command, EventKind, Events};
+use crate::service_body::take_clocks;
 use crate::table::Decision;
 use crate::verdict;
 
@@ -78,7 +79,7 @@ impl Replica {
             ServiceEntry::Tick if verdict::is_silent(number) => return,
             ServiceEntry::Tick => {
                 self.note_leases((index, stamp_us), number);
-                EventKind::Tick
+                take_clocks(&mut &*body).map_or(EventKind::Tick, EventKind::Clocks)
             }
             ServiceEntry::Configure => {
                 EventKind::Configure { body: body.to_vec(), is_undoable: number & UNDOABLE != 0 }

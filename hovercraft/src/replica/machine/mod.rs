@@ -2,8 +2,10 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `clocks.rs` | entries with the date of a majority's clocks (HC23e) |
 //! | `configure.rs` | entries that set the version and the settings (HC23a) |
 //! | `events.rs` | commands for callers, sessions, ticks and configurations (HC23b) |
+//! | `interface.rs` | when a typed service's description enters the log (HC23d) |
 //! | `leases.rs` | which members may use a step without a verdict (HC29d) |
 //! | `permissions.rs` | whether a caller may operate (HC16f) |
 //! | `steps.rs` | verdicts on slow steps, and the renewal of sessions during a backlog (HC29) |
@@ -21,13 +23,16 @@ use super::{Replica, Stage};
 use crate::entry::{ServiceEntry, UNDOABLE};
 use crate::verdict::Verdict;
 
+mod clocks;
 mod configure;
 mod events;
+mod interface;
 mod leases;
 mod permissions;
 mod steps;
 mod ticks;
 
+use clocks::{Offsets, WallClocks};
 pub use configure::ConfigureError;
 use leases::Leases;
 pub(super) use permissions::Callers;
@@ -63,6 +68,9 @@ pub(super) struct Machine {
     configured: Appended<u16>,
     /// This node's last tick, with its log time.
     ticked: Appended<u64>,
+    /// This node's last entry with the clocks.
+    dated: Appended<Offsets>,
+    clocks: Box<WallClocks>,
     /// When the next tick is due.
     tick_at: Instant,
     steps: Steps,
@@ -97,6 +105,8 @@ impl Machine {
             bootstraps_in: None,
             configured: Appended::default(),
             ticked: Appended::default(),
+            dated: Appended::default(),
+            clocks: Box::default(),
             tick_at: Instant::MAX,
             steps: Steps::new(),
             leases: Box::default(),
@@ -184,7 +194,7 @@ impl Replica {
         settings.clone_into(&mut self.machine.first_settings);
         if is_alone {
             let appended = self.append_configure(now, self.machine.first_version, Some(settings));
-            assert!(appended.is_some(), "the command ring is empty");
+            assert!(appended.is_some(), "the command ring is empty, and the wall clock is set");
         }
     }
 

@@ -21,6 +21,15 @@ impl Replica {
     /// Appends a tick if one is due, and otherwise notes when it will be.
     #[inline(never)]
     pub(in crate::replica) fn tick_service(&mut self, now: Instant) {
+        self.tick_if_due(now);
+        if self.is_typed() {
+            self.follow_clocks(now);
+            self.machine.tick_at = self.machine.tick_at.min(self.machine.clocks.due);
+        }
+    }
+
+    #[inline(always)]
+    fn tick_if_due(&mut self, now: Instant) {
         self.machine.tick_at = Instant::MAX;
         if self.has_steps() {
             self.renew_sessions(now);
@@ -51,7 +60,13 @@ impl Replica {
         let (status, limits) = (self.machine.status, self.dispatch.limits());
         // HC29: any entry can be slow on a follower, which then waits for the verdict of the next tick.
         let settles = self.has_steps() && !self.is_alone();
-        if status.next_timer_us.is_none() && !status.has_sessions && !settles {
+        // A read gets the date of the last entry.
+        let reads_date = || self.machine.support.as_ref().is_some_and(|support| support.reads_date);
+        if status.next_timer_us.is_none()
+            && !status.has_sessions
+            && !settles
+            && !(status.is_described && reads_date())
+        {
             return None;
         }
         let has_new_entries = settles && self.dispatch.applied() > last.index;

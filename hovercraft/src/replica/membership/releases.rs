@@ -19,8 +19,8 @@ use crate::replica::keys::ONLY_PREFERS;
 use crate::replica::machine::HAS_LISTENERS;
 use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{
-    FAST_HASHES, HKDF_KEYS, Head, NEWEST_RULES, ORDERED_SESSIONS, PROTOCOL, WrappedHashKey,
-    configuration,
+    DESCRIPTIONS, FAST_HASHES, HKDF_KEYS, Head, NEWEST_RULES, ORDERED_SESSIONS, PROTOCOL,
+    WrappedHashKey, configuration,
 };
 
 const NODES: usize = NodeId::MAX_NODES as usize;
@@ -189,7 +189,7 @@ impl Replica {
     #[cold]
     pub(in crate::replica) fn append_first_upgrade(&mut self, now: Instant) {
         let is_due = self.membership.first_upgrade == FirstUpgrade::Due(self.core.term());
-        let level = if self.has_derived_hash_key() { Some(HKDF_KEYS) } else { self.first_level() };
+        let level = self.first_level().max(self.has_derived_hash_key().then_some(HKDF_KEYS));
         if level.filter(|_| is_due).is_none_or(|level| self.append_own(now, &[], level).is_ok()) {
             self.membership.first_upgrade = FirstUpgrade::Enabled;
         }
@@ -198,7 +198,8 @@ impl Replica {
     /// The highest level of an upgrade entry that all nodes support. Level 7 has no such entry.
     fn first_level(&self) -> Option<u16> {
         let least = self.membership.senders.protocols.least();
-        let level = [HKDF_KEYS, FAST_HASHES, ORDERED_SESSIONS].into_iter().find(|&it| it <= least);
+        let levels = [DESCRIPTIONS, HKDF_KEYS, FAST_HASHES, ORDERED_SESSIONS];
+        let level = levels.into_iter().find(|&level| level <= least);
         level.filter(|&level| self.all_understand(level).is_ok())
     }
 

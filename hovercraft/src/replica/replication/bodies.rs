@@ -8,7 +8,7 @@ use r2p2::buffer::Body;
 use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
 
-use crate::entry::{EntryKind, Request, ServiceEntry};
+use crate::entry::{EntryKind, Request};
 use crate::recovery::{Ask, LostBody};
 use crate::replica::catch_up::FAR;
 use crate::replica::log::key_of;
@@ -49,15 +49,15 @@ impl Replica {
             let key = BodyKey { id: request.id, hash: request.hash };
             if self.store.find(&key).is_none() {
                 let pool = &mut self.pool;
-                // No client sends the entries of a restore, so they say nothing about multicast.
-                let is_restore = request.service_entry() == Some(ServiceEntry::Restore);
-                let pulled = is_restore
+                // No client sends the entries for the service, so they say nothing about multicast.
+                let is_own = request.service_entry().is_some();
+                let pulled = is_own
                     || (self.settings.mode == Mode::Raft && !self.inlining.covers(request.len));
                 if self.replication.recovery.want(now, key, request.len, from.id, index, pool) {
                     self.trace.record(Phase::Missed, index, &request.id);
                     self.counters.bodies_pulled += u64::from(pulled);
                     self.counters.bodies_missed += u64::from(!pulled);
-                    if self.settings.mode == Mode::Hovercraft && !is_restore {
+                    if self.settings.mode == Mode::Hovercraft && !is_own {
                         let age_us = self.heard.in_term_us().saturating_sub(request.stamp_us);
                         self.multicast_watch.miss(now, age_us);
                     }

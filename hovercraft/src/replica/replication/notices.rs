@@ -94,13 +94,19 @@ impl Replica {
             }
             Notice::RolledBack(notice) => return self.on_rolled_back(now, head.sender, notice),
             Notice::Holds(step) => self.note_promise(head.sender, step),
+            Notice::Clock { term, date_us } if is_recent && term == self.core.term() => {
+                self.on_clock(now, from, date_us);
+            }
             Notice::ReadQuery(number) => self.on_read_query(now, from, number),
             Notice::ReadReply(reply) => self.on_read_reply(now, head, reply),
             Notice::RetryQuery(query) => self.on_retry_query(now, from, query),
             Notice::RetryReply(query, occupancy) => {
                 self.on_retry_reply(now, from, query, occupancy)
             }
-            Notice::CatchingUp(..) | Notice::Counted { .. } | Notice::Relay(..) => return false,
+            Notice::CatchingUp(..)
+            | Notice::Clock { .. }
+            | Notice::Counted { .. }
+            | Notice::Relay(..) => return false,
         }
         true
     }

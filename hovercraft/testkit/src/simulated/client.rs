@@ -80,6 +80,8 @@ fn config(nodes: u8) -> hovercraft_config::Cluster {
     let config = hovercraft_config::Cluster::from_str_at(Path::new("simulated.ron"), &text);
     let mut config = config.unwrap_or_else(|error| unreachable!("{error}"));
     config.own_key = Some("none".to_owned());
+    // A simulated service has no name, so the client of any typed service may call it.
+    config.groups[0].service.clear();
     config
 }
 

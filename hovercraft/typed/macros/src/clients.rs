@@ -112,6 +112,7 @@ fn functions(state: &Ident, requests: &Ident, method: &Method) -> Functions {
         if argument.is_bytes() { quote!(#support::ByteString::new(#name)) } else { quote!(#name) }
     });
     let request = quote!(#requests::#ident(#(#names),*));
+    let service = quote!(<#state as #support::TypedService>::NAME);
     Functions {
         request: quote! {
             #[doc = #about]
@@ -122,13 +123,13 @@ fn functions(state: &Ident, requests: &Ident, method: &Method) -> Functions {
         blocking: quote! {
             #[doc = #about]
             pub fn #ident(&mut self, #parameters) -> #support::Call<'_, BackEnd, #results> {
-                #support::call(&mut self.0, #request)
+                #support::call(&mut self.0, #service, #request)
             }
         },
         asynchronous: quote! {
             #[doc = #about]
             pub fn #ident(&self, #parameters) -> #support::AsyncCall<#results> {
-                #support::async_call(&self.0, #request)
+                #support::async_call(&self.0, #service, #request)
             }
         },
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
-use quote::{ToTokens, format_ident};
+use quote::{ToTokens, format_ident, quote};
 use syn::ext::IdentExt as _;
 use syn::parse::Parser as _;
 use syn::{
@@ -12,8 +12,8 @@ use syn::{
 };
 
 /// The attributes of methods that this macro consumes.
-const ATTRIBUTES: [&str; 6] =
-    ["since", "operator", "timer", "migrate", "session_closed", "metrics"];
+const ATTRIBUTES: [&str; 7] =
+    ["since", "removed_in", "operator", "timer", "migrate", "session_closed", "metrics"];
 
 pub(crate) struct Definition {
     /// The service's struct.
@@ -30,6 +30,7 @@ pub(crate) struct Options {
     pub(crate) settings: Type,
     pub(crate) events: Type,
     pub(crate) event_bytes: Option<Expr>,
+    pub(crate) acknowledged_from: Option<u16>,
     pub(crate) callers_from: Option<u16>,
 }
 
@@ -39,6 +40,8 @@ pub(crate) struct Method {
     pub(crate) role: Role,
     /// The first version that has it. For a migration, it is the version that it migrates to.
     pub(crate) since: u16,
+    /// The first version that no longer has it.
+    pub(crate) removed_in: Option<u16>,
     pub(crate) needs_operator: bool,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) returns: Type,
@@ -138,6 +141,7 @@ impl Options {
             settings: parse_quote!(()),
             events: parse_quote!(()),
             event_bytes: None,
+            acknowledged_from: None,
             callers_from: None,
         };
         let parser = syn::meta::parser(|option| {
@@ -147,12 +151,16 @@ impl Options {
                 "settings" => options.settings = option.value()?.parse()?,
                 "events" => options.events = option.value()?.parse()?,
                 "event_bytes" => options.event_bytes = Some(option.value()?.parse()?),
+                "acknowledged_from" => {
+                    options.acknowledged_from =
+                        Some(option.value()?.parse::<LitInt>()?.base10_parse()?);
+                }
                 "callers_from" => {
                     options.callers_from = Some(option.value()?.parse::<LitInt>()?.base10_parse()?);
                 }
                 _ => {
-                    let text = "the options are `name`, `versions`, `settings`, `events`, `event_bytes` and \
-                                `callers_from`";
+                    let text = "the options are `name`, `versions`, `settings`, `events`, `event_bytes`, \
+                                `acknowledged_from` and `callers_from`";
                     return Err(option.error(text));
                 }
             }
@@ -177,7 +185,7 @@ impl Method {
     ) -> Result<Option<Self>> {
         let signature = &function.sig;
         let fail = |text| Err(Error::new(signature.ident.span(), text));
-        let Marks { role, since, needs_operator } = Marks::parse(attributes)?;
+        let Marks { role, since, removed_in, needs_operator } = Marks::parse(attributes)?;
         let is_public = matches!(function.vis, Visibility::Public(_));
         if role.is_none() && !(is_public && signature.receiver().is_some()) {
             let text = "only a `pub` method with `&self` or `&mut self` is a call";
@@ -207,6 +215,7 @@ impl Method {
             ident: signature.ident.clone(),
             role: role.unwrap_or(if is_mutable { Role::Write } else { Role::Read }),
             since,
+            removed_in,
             needs_operator,
             parameters: typed.enumerate().map(parse).collect::<Result<_>>()?,
             returns,
@@ -224,6 +233,12 @@ impl Method {
         let has_hash_table =
             self.arguments().any(|it| is_hashed(&it.ty)) || is_hashed(&self.returns);
         Some(match self.role {
+            _ if self.removed_in.is_some_and(|version| version <= self.since) => {
+                "`#[removed_in]` must name a version after the first one that has this method"
+            }
+            Role::Migration | Role::SessionClosed | Role::Metrics if self.removed_in.is_some() => {
+                "`#[removed_in]` applies only to a call or a timer"
+            }
             Role::Write | Role::Read if self.arguments().any(is_borrowed) => {
                 "an argument must be an owned value, `&str` or `&[u8]`"
             }
@@ -258,8 +273,19 @@ impl Method {
         self.ident.unraw().to_string()
     }
 
+    /// The condition under which the variable `version` names a version that has this method.
+    pub(crate) fn exists(&self) -> TokenStream {
+        let since = self.since;
+        let end = self.removed_in.iter();
+        quote!(version >= #since #(&& version < #end)*)
+    }
+
     fn is_call(&self) -> bool {
         matches!(self.role, Role::Write | Role::Read)
+    }
+
+    pub(crate) fn has_context(&self) -> bool {
+        self.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context))
     }
 
     pub(crate) fn has_caller(&self) -> bool {
@@ -283,14 +309,20 @@ impl Method {
 struct Marks {
     role: Option<Role>,
     since: u16,
+    removed_in: Option<u16>,
     needs_operator: bool,
 }
 
 impl Marks {
     fn parse(attributes: &[Attribute]) -> Result<Self> {
         let (mut role, mut since, mut needs_operator) = (None, None, false);
+        let mut removed_in = None;
         for attribute in attributes {
             let name = attribute.path().require_ident()?.to_string();
+            if name == "removed_in" {
+                removed_in = Some(attribute.parse_args::<LitInt>()?.base10_parse()?);
+                continue;
+            }
             let version = match name.as_str() {
                 "since" => Some(attribute.parse_args::<LitInt>()?.base10_parse()?),
                 "migrate" => Some(migration_version(attribute)?),
@@ -312,7 +344,7 @@ impl Marks {
             (role, since) = (role.or(marked), since.or(version));
             needs_operator |= name == "operator";
         }
-        Ok(Self { role, since: since.unwrap_or(1), needs_operator })
+        Ok(Self { role, since: since.unwrap_or(1), removed_in, needs_operator })
     }
 }
 
@@ -344,6 +376,11 @@ impl Parameter {
 }
 
 impl Argument {
+    /// The name in descriptions and rejections. A leading underscore only silences the compiler.
+    pub(crate) fn label(&self) -> String {
+        self.name.unraw().to_string().trim_start_matches('_').to_owned()
+    }
+
     fn borrows(&self, name: &str) -> bool {
         matches!(&self.ty, Type::Reference(it) if it.elem.to_token_stream().to_string() == name)
     }

@@ -5,13 +5,14 @@ use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned as _;
 
 use crate::definition::{Definition, Method, Options, Parameter, Role};
-use crate::support;
+use crate::{description, support};
 
 pub(crate) fn generate(service: &Definition) -> TokenStream {
     let (state, support) = (&service.state, support());
     let Options { settings, events, .. } = &service.options;
     let constants = constants(service);
-    let calls = service.calls().map(call_arm);
+    let calls = service.calls().enumerate().map(|(position, method)| call_arm(position, method));
+    let description = description::generate(service);
     let timers = service.with_role(Role::Timer).map(timer_arm);
     let callbacks = |role, comparison: TokenStream| {
         service.with_role(role).map(move |method| {
@@ -39,9 +40,11 @@ pub(crate) fn generate(service: &Definition) -> TokenStream {
             #constants
 
             #[inline]
-            fn method(name: &[u8], version: u16) -> ::core::option::Option<#support::Method<Self>> {
+            fn method(name: &[u8], version: u16) -> ::core::option::Option<(usize, #support::Method<Self>)> {
                 match name { #(#calls)* _ => ::core::option::Option::None }
             }
+
+            #description
 
             fn timer(name: &str) -> ::core::option::Option<#support::TimerHandler<Self>> {
                 match name { #(#timers)* _ => ::core::option::Option::None }
@@ -67,10 +70,14 @@ pub(crate) fn generate(service: &Definition) -> TokenStream {
 
 fn constants(service: &Definition) -> TokenStream {
     let (Options { name, versions, event_bytes, .. }, support) = (&service.options, support());
-    let callers_from = match service.options.callers_from {
-        Some(version) => quote!(::core::option::Option::Some(#version)),
+    let optional = |version| match version {
+        Some::<u16>(version) => quote!(::core::option::Option::Some(#version)),
         None => quote!(::core::option::Option::None),
     };
+    let callers_from = optional(service.options.callers_from);
+    let acknowledged_from = optional(service.options.acknowledged_from);
+    let reads_context = service.with_role(Role::Read).any(Method::has_context);
+    let calls = service.calls().map(Method::name);
     let has_timers = service.with_role(Role::Timer).next().is_some();
     let event_bytes = event_bytes.as_ref().map_or(quote!(#support::EVENT_BYTES), |it| quote!(#it));
     quote! {
@@ -80,13 +87,22 @@ fn constants(service: &Definition) -> TokenStream {
         const EVENT_BYTES: u64 = #event_bytes;
         const HAS_TIMERS: bool = #has_timers;
         const CALLERS_FROM: ::core::option::Option<u16> = #callers_from;
+        const ACKNOWLEDGED_FROM: ::core::option::Option<u16> = #acknowledged_from;
+        const READS_CONTEXT: bool = #reads_context;
+        const PANICS_UNWIND: bool = ::core::cfg!(panic = "unwind");
+        const CALLS: &'static [&'static str] = &[#(#calls),*];
     }
 }
 
 /// The rules that need the compiler's knowledge of types.
 fn checks(service: &Definition) -> TokenStream {
     let (state, support) = (&service.state, support());
-    let newest = service.methods.iter().map(|method| method.since).max().unwrap_or(1);
+    let newest = service
+        .methods
+        .iter()
+        .map(|method| method.removed_in.unwrap_or(method.since))
+        .max()
+        .unwrap_or(1);
     let aliases = service.calls().filter(|method| !method.returns_result()).map(|method| {
         let returns = &method.returns;
         quote_spanned! {returns.span()=>
@@ -117,28 +133,30 @@ fn invocation(method: &Method, receiver: &TokenStream) -> TokenStream {
     quote!(Self::#ident(#receiver, #(#values),*))
 }
 
-fn call_arm(method: &Method) -> TokenStream {
+fn call_arm(position: usize, method: &Method) -> TokenStream {
     let support = support();
-    let (name, since) = (Literal::byte_string(method.name().as_bytes()), method.since);
+    let name = Literal::byte_string(method.name().as_bytes());
+    let exists = method.exists();
     let kind = if method.role == Role::Write { quote!(Write) } else { quote!(Read) };
     let operator = method.needs_operator.then(|| quote!(context.require_operator()?;));
     let caller = method.has_caller().then(|| quote!(let caller = context.require_caller()?;));
     let arguments = method.arguments().enumerate().map(|(place, argument)| {
         let (variable, ty) = (format_ident!("argument_{place}"), &argument.ty);
-        quote!(let #variable = arguments.take::<#ty>()?;)
+        let label = argument.label();
+        quote!(let #variable = arguments.take::<#ty>(#label)?;)
     });
     let invocation = invocation(method, &quote!(state));
     let write =
         if method.returns_result() { quote!(reply_with_result) } else { quote!(reply_with_value) };
     quote! {
-        #name if version >= #since => {
-            ::core::option::Option::Some(#support::Method::#kind(|state, context, arguments, reply| {
+        #name if #exists => {
+            ::core::option::Option::Some((#position, #support::Method::#kind(|state, context, arguments, reply| {
                 #operator
                 #caller
                 #(#arguments)*
                 arguments.end()?;
                 ::core::result::Result::Ok(#support::#write(reply, &#invocation))
-            }))
+            })))
         }
     }
 }

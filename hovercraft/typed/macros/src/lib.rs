@@ -5,6 +5,7 @@
 
 mod clients;
 mod definition;
+mod description;
 mod dispatch;
 mod state;
 

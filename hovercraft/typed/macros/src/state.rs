@@ -24,6 +24,8 @@ struct Shape {
 struct Field {
     member: Member,
     name: String,
+    /// Its position in the source.
+    place: usize,
     /// Its variable in a pattern.
     binding: Ident,
     ty: Type,
@@ -47,6 +49,7 @@ pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
     let patterns: Vec<_> = shapes.iter().map(Shape::pattern).collect();
     let saves = shapes.iter().map(Shape::save);
     let commits = shapes.iter().map(Shape::commit);
+    let shape = shape(name, &item.data, &shapes);
     let load = match &item.data {
         Data::Struct(_) => shapes[0].load(),
         _ => load_variant(&name.to_string(), &shapes),
@@ -56,6 +59,10 @@ pub(crate) fn derive(item: &DeriveInput) -> Result<TokenStream> {
         #[allow(unused_variables, reason = "a type may have no fields")]
         impl #parameters #support::State for #name #arguments #conditions {
             #constants
+
+            fn shape(types: &mut #support::Types) -> #support::Shape {
+                #shape
+            }
 
             fn save(&self, output: &mut #support::Encoder) {
                 match self { #(#patterns => { #saves })* }
@@ -111,6 +118,25 @@ fn constants(shapes: &[Shape]) -> TokenStream {
         };
         const COPIED: ::core::option::Option<&'static str> = #support::first_message(&[#(#messages),*]);
     }
+}
+
+/// The expression for the type's form in a description.
+fn shape(name: &Ident, data: &Data, shapes: &[Shape]) -> TokenStream {
+    let support = support();
+    let variants = shapes.iter().map(|shape| {
+        let name = &shape.variant;
+        let content = shape.describe();
+        match shape.is_plain_variant() {
+            true => quote!(#support::Variant::new(#name, ::core::option::Option::None)),
+            false => quote!(#support::Variant::new(#name, ::core::option::Option::Some(#content))),
+        }
+    });
+    let content = match data {
+        Data::Struct(_) => shapes[0].describe(),
+        _ => quote!(#support::Shape::Enum(::std::vec![#(#variants),*])),
+    };
+    let name = name.unraw().to_string();
+    quote!(types.of_derived::<Self>(#name, |types| #content))
 }
 
 fn load_variant(owner: &str, shapes: &[Shape]) -> TokenStream {
@@ -207,6 +233,26 @@ impl Shape {
         quote!(#statements ::core::result::Result::Ok(#pattern))
     }
 
+    fn describe(&self) -> TokenStream {
+        let support = support();
+        let mut fields = Vec::from_iter(&self.fields);
+        fields.sort_by_key(|field| field.place);
+        let states = fields.iter().map(|field| field.as_state());
+        if self.is_map() {
+            let described =
+                fields.iter().map(|Field { name, ty, .. }| quote!(types.field::<#ty>(#name)));
+            let len = fields.len();
+            quote!({
+                let fields: [::core::option::Option<#support::Field>; #len] = [#(#described),*];
+                #support::Shape::Struct(fields.into_iter().flatten().collect())
+            })
+        } else if fields.len() == 1 {
+            quote!(#(#states::shape(types))*)
+        } else {
+            quote!(#support::Shape::Tuple(::std::vec![#(#states::shape(types)),*]))
+        }
+    }
+
     fn commit(&self) -> TokenStream {
         let commit = |field: &Field| {
             let (state, binding) = (field.as_state(), &field.binding);
@@ -228,7 +274,7 @@ impl Field {
             Member::Unnamed(place) => place.index.to_string(),
         };
         let binding = format_ident!("field_{place}");
-        Ok(Self { member, name, binding, ty: field.ty.clone() })
+        Ok(Self { member, name, place, binding, ty: field.ty.clone() })
     }
 
     /// An error about a missing implementation points at the field's type.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Map;
 use super::tree::NODE_LEN;
+use crate::interface::{Shape, Types};
 use crate::state::{Decoder, Deferred, Encoder, LoadError, Major, State, newest};
 
 /// An insert moves the entries of a node, and the first write after a snapshot copies them.
@@ -20,6 +21,10 @@ impl<K: State + Ord, V: State> State for Map<K, V> {
         );
         newest(&[K::NEWEST, V::NEWEST])
     };
+
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Map { key: K::shape(types).into(), value: V::shape(types).into() }
+    }
 
     fn save(&self, output: &mut Encoder) {
         output.head(Major::Map, self.len as u64);

@@ -6,6 +6,7 @@ use core::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
+use crate::interface::{Shape, Types};
 use crate::state::{Decoder, Encoder, LoadError};
 
 /// Changes a state as a successful write does.
@@ -68,6 +69,10 @@ impl PartialEq for Letter {
 impl Eq for Letter {}
 
 impl State for Letter {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Unknown
+    }
+
     fn save(&self, output: &mut Encoder) {
         self.0.save(output);
     }
@@ -174,6 +179,10 @@ impl PartialOrd for Fragile {
 }
 
 impl State for Fragile {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Unknown
+    }
+
     fn save(&self, output: &mut Encoder) {
         self.0.save(output);
     }

@@ -8,12 +8,17 @@ use super::{
     Decoder, Encoder, FALSE, FLOAT_32, FLOAT_64, LoadError, Major, State, TRUE, first_message,
     newest,
 };
+use crate::interface::{Shape, Types};
 
 const COPIED: Option<&str> = Some("it is a collection of the standard library");
 
 macro_rules! unsigned {
     ($($type:ty),*) => {$(
         impl State for $type {
+            fn shape(types: &mut Types) -> Shape {
+                types.of_message::<$type>()
+            }
+
             fn save(&self, output: &mut Encoder) {
                 output.integer(false, *self as u128);
             }
@@ -29,6 +34,10 @@ unsigned!(u16, u32, u64, u128, usize);
 macro_rules! signed {
     ($($type:ty),*) => {$(
         impl State for $type {
+            fn shape(types: &mut Types) -> Shape {
+                types.of_message::<$type>()
+            }
+
             fn save(&self, output: &mut Encoder) {
                 let is_negative = *self < 0;
                 output.integer(is_negative, self.unsigned_abs() as u128 - u128::from(is_negative));
@@ -43,6 +52,10 @@ macro_rules! signed {
 signed!(i8, i16, i32, i64, i128, isize);
 
 impl State for u8 {
+    fn shape(types: &mut Types) -> Shape {
+        types.of_message::<Self>()
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.integer(false, (*self).into());
     }
@@ -58,11 +71,19 @@ impl State for u8 {
     fn load_all(input: &mut Decoder<'_>) -> Result<Vec<Self>, LoadError> {
         input.byte_string()
     }
+
+    fn shape_of_all(_: &mut Types) -> Shape {
+        Shape::Bytes
+    }
 }
 
 macro_rules! float {
     ($type:ty, $first:ident) => {
         impl State for $type {
+            fn shape(types: &mut Types) -> Shape {
+                types.of_message::<$type>()
+            }
+
             fn save(&self, output: &mut Encoder) {
                 output.raw(&[$first]);
                 output.raw(&self.to_be_bytes());
@@ -81,6 +102,10 @@ float!(f32, FLOAT_32);
 float!(f64, FLOAT_64);
 
 impl State for bool {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Bool
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.raw(&[if *self { TRUE } else { FALSE }]);
     }
@@ -95,6 +120,10 @@ impl State for bool {
 }
 
 impl State for char {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Char
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.text(self.encode_utf8(&mut [0; 4]));
     }
@@ -105,6 +134,10 @@ impl State for char {
 }
 
 impl State for String {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Text
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.text(self);
     }
@@ -115,6 +148,10 @@ impl State for String {
 }
 
 impl State for Arc<str> {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Text
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.text(self);
     }
@@ -125,6 +162,10 @@ impl State for Arc<str> {
 }
 
 impl State for Duration {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Duration
+    }
+
     fn save(&self, output: &mut Encoder) {
         (self.as_secs(), self.subsec_nanos()).save(output);
     }
@@ -141,6 +182,10 @@ impl State for Duration {
 impl<T: State> State for Option<T> {
     const NEWEST: u16 = T::NEWEST;
     const COPIED: Option<&'static str> = T::COPIED;
+
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Option(T::shape(types).into())
+    }
 
     fn save(&self, output: &mut Encoder) {
         output.array(self.is_some().into());
@@ -165,6 +210,10 @@ impl<T: State, const N: usize> State for [T; N] {
     const NEWEST: u16 = T::NEWEST;
     const COPIED: Option<&'static str> = T::COPIED;
 
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Array { item: T::shape(types).into(), len: N }
+    }
+
     fn save(&self, output: &mut Encoder) {
         T::save_all(self, output);
     }
@@ -184,6 +233,10 @@ impl<T: State> State for Vec<T> {
     const NEWEST: u16 = T::NEWEST;
     const COPIED: Option<&'static str> = COPIED;
 
+    fn shape(types: &mut Types) -> Shape {
+        T::shape_of_all(types)
+    }
+
     fn save(&self, output: &mut Encoder) {
         T::save_all(self, output);
     }
@@ -202,6 +255,10 @@ impl<T: State> State for VecDeque<T> {
     const NEWEST: u16 = T::NEWEST;
     const COPIED: Option<&'static str> = COPIED;
 
+    fn shape(types: &mut Types) -> Shape {
+        T::shape_of_all(types)
+    }
+
     fn save(&self, output: &mut Encoder) {
         T::save_all(self.clone().make_contiguous(), output);
     }
@@ -219,6 +276,10 @@ impl<T: State> State for VecDeque<T> {
 impl<K: State + Ord, V: State> State for BTreeMap<K, V> {
     const NEWEST: u16 = newest(&[K::NEWEST, V::NEWEST]);
     const COPIED: Option<&'static str> = COPIED;
+
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Map { key: K::shape(types).into(), value: V::shape(types).into() }
+    }
 
     fn save(&self, output: &mut Encoder) {
         output.head(Major::Map, self.len() as u64);
@@ -242,6 +303,10 @@ impl<K: State + Ord> State for BTreeSet<K> {
     const NEWEST: u16 = K::NEWEST;
     const COPIED: Option<&'static str> = COPIED;
 
+    fn shape(types: &mut Types) -> Shape {
+        Shape::Set(K::shape(types).into())
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.array(self.len());
         self.iter().for_each(|key| key.save(output));
@@ -256,6 +321,10 @@ impl<K: State + Ord> State for BTreeSet<K> {
 impl<T: State> State for Box<T> {
     const NEWEST: u16 = T::NEWEST;
     const COPIED: Option<&'static str> = T::COPIED;
+
+    fn shape(types: &mut Types) -> Shape {
+        T::shape(types)
+    }
 
     fn save(&self, output: &mut Encoder) {
         T::save(self, output);
@@ -273,6 +342,10 @@ impl<T: State> State for Box<T> {
 impl<T: State> State for Arc<T> {
     const NEWEST: u16 = T::NEWEST;
 
+    fn shape(types: &mut Types) -> Shape {
+        T::shape(types)
+    }
+
     fn save(&self, output: &mut Encoder) {
         T::save(self, output);
     }
@@ -285,6 +358,10 @@ impl<T: State> State for Arc<T> {
 impl<T: State> State for Arc<[T]> {
     const NEWEST: u16 = T::NEWEST;
 
+    fn shape(types: &mut Types) -> Shape {
+        T::shape_of_all(types)
+    }
+
     fn save(&self, output: &mut Encoder) {
         T::save_all(self, output);
     }
@@ -295,6 +372,10 @@ impl<T: State> State for Arc<[T]> {
 }
 
 impl State for () {
+    fn shape(_: &mut Types) -> Shape {
+        Shape::Unit
+    }
+
     fn save(&self, output: &mut Encoder) {
         output.array(0);
     }
@@ -309,6 +390,10 @@ macro_rules! tuple {
         impl<$($type: State),*> State for ($($type,)*) {
             const NEWEST: u16 = newest(&[$($type::NEWEST),*]);
             const COPIED: Option<&'static str> = first_message(&[$($type::COPIED),*]);
+
+            fn shape(types: &mut Types) -> Shape {
+                Shape::Tuple(vec![$($type::shape(types)),*])
+            }
 
             fn save(&self, output: &mut Encoder) {
                 output.array($len);

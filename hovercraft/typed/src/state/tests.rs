@@ -87,3 +87,35 @@ fn nested_maps_are_written_in_short_pieces() {
     assert!(all == encoded(&model).into_bytes());
     assert!(load(&all) == Ok(map));
 }
+
+#[test]
+fn converted_types_have_their_documented_bytes() {
+    use core::cmp::Reverse;
+    use core::net::{IpAddr, SocketAddr};
+    use core::num::{NonZeroU32, Wrapping};
+
+    use crate::{Date, Serde};
+
+    #[track_caller]
+    fn assert_stored<T: State + PartialEq + Debug>(value: T, mut bytes: &[u8]) {
+        let mut output = Encoder::new(1);
+        value.save(&mut output);
+        assert_eq!(output.into_bytes(), bytes);
+        assert_eq!(T::load(&mut Decoder::new(1, &mut bytes)).unwrap(), value);
+    }
+    assert_stored(Date::from_unix_ms(1_000), b"\x19\x03\xe8");
+    assert_stored(
+        (Reverse(1_u8), Wrapping(2_u8), NonZeroU32::MIN, 3..4_u8),
+        b"\x84\x01\x02\x01\x82\x03\x04",
+    );
+    assert_stored((Box::<str>::from("a"), Box::<[u8]>::from([7])), b"\x82\x61a\x41\x07");
+    assert_stored(Err::<u8, bool>(true), b"\xa1\x63Err\xf5");
+    assert_stored(IpAddr::from([10, 0, 0, 1]), b"\xa1\x62V4\x44\x0a\0\0\x01");
+    assert_stored(SocketAddr::from(([10, 0, 0, 1], 7)), b"\xa1\x62V4\x82\x44\x0a\0\0\x01\x07");
+    assert_stored(Serde(std::path::PathBuf::from("/a")), b"\x43\x62/a");
+    assert!(NonZeroU32::load(&mut Decoder::new(1, &mut &[0_u8][..])).is_err());
+    #[cfg(feature = "uuid")]
+    assert_stored(uuid::Uuid::from_u128(1), b"\x50\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01");
+    #[cfg(feature = "rust_decimal")]
+    assert_stored(rust_decimal::Decimal::new(-150, 2), b"\x83\xf5\x18\x96\x02");
+}

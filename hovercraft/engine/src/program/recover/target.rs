@@ -8,10 +8,10 @@ use std::path::Path;
 
 use hovercraft::wire::entries;
 use hovercraft_storage::{Folder, Opened, Point, StorageError};
+use hovercraft_types::date::Date;
 
 use crate::observer::retained::{Moment, Range, Retained};
 use crate::shipping::frames::Record;
-use crate::storage::date::Date;
 
 /// The value of `--until`.
 #[derive(Clone, Copy, Debug)]

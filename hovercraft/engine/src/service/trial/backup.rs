@@ -6,9 +6,10 @@ use std::thread;
 use hovercraft::restore::Backup;
 use hovercraft::snapshot::{SnapshotError, adopt, load, service_version};
 use r2p2::service::Context;
+use r2p2::service::change::Change;
 
 use super::{NotPassed, RESERVE, STACK_BYTES, Trials, spare};
-use crate::os::{ffi, memory};
+use crate::os::{ffi, memory, wall_clock};
 use crate::service::machine::ServiceView;
 
 /// A higher version would come into force, and stop the members that lack it.
@@ -56,7 +57,11 @@ impl Trials {
             check_version(service.machine_info().map_or(0, |it| it.status().version), in_force)?;
             // An isolated instance can only restore.
             if isolated.is_none() {
-                adopt(&mut *service, &context, (cluster, &head), in_force, 0);
+                let change =
+                    in_force.zip(service.machine_info()).map(|((version, settings), machine)| {
+                        Change::of(&machine.support(), version, settings, wall_clock::date_us())
+                    });
+                adopt(&mut *service, &context, (cluster, &head), change.as_ref(), 0);
                 if ServiceView::of(&*service, context.index).has_configure_panicked() {
                     let why =
                         "the service panicked at the change to the version and settings in force";

@@ -7,10 +7,11 @@ use core::fmt;
 use std::fs::{File, Metadata};
 use std::path::Path;
 
+use hovercraft_types::date::Date;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use serde_json::Value;
 
-use crate::storage::date::Date;
+use crate::os::wall_clock;
 
 /// Its value is the date, a space, and the hash in hexadecimal.
 const ATTRIBUTE: &str = "user.hovercraft.saved";
@@ -25,7 +26,7 @@ pub struct SavedAt {
 impl SavedAt {
     /// Records the present time in a backup with this hash, if its file system allows that.
     pub(super) fn record(file: &File, hash: u64) -> Self {
-        let now = Date::now();
+        let now = wall_clock::date();
         let value = format!("{now} {hash:016x}");
         let _ = fsetxattr(file, ATTRIBUTE, value.as_bytes(), XattrFlags::empty());
         Self { recorded: Some(now), modified: None }

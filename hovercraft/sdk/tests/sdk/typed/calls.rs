@@ -178,7 +178,7 @@ fn requests_and_replies_have_their_documented_encoding() {
 }
 
 #[test]
-fn w2_a_bad_request_gets_an_error_reply() {
+fn w1_a_bad_request_gets_an_error_reply() {
     let Replicas { mut harness, session } = Replicas::of::<Notes>(1);
     let valid = NotesRequest::schedule(1, 1).body().unwrap().to_vec();
     let nested = |depth| [&b"\x83\x63len\x41\x00"[..], &vec![0x81; depth], b"\x80"].concat();
@@ -203,12 +203,9 @@ fn w2_a_bad_request_gets_an_error_reply() {
     for (request, reason) in malformed.chain(others) {
         let answer = harness.write(session, request).unwrap();
         assert!(answer.is_failed());
-        assert_eq!(
-            answer.body,
-            [b"\x82\x68rejected", reason].concat(),
-            "{}",
-            request.escape_ascii()
-        );
+        // A text may follow the reason.
+        let expected = [b"\x68rejected", reason].concat();
+        assert!(answer.body[1..].starts_with(&expected), "{}", request.escape_ascii());
     }
 }
 

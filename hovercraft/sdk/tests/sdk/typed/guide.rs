@@ -118,8 +118,7 @@ fn the_commands_start_a_bank_that_the_clients_call() {
     let file = site.path("bank-cluster/cluster.ron");
     run(program(&site, "typed::call").env("HOVERCRAFT_CONFIG", &file)).succeeds().prints("15 left");
 
-    // The package cbor2 may be missing, so these are the bytes of the Python listing, from RFC 8949.
-    assert!(read("docs/guide/clients.md").contains(r#"cbor2.dumps(["withdraw", "ann", 5])"#));
+    // A request of another language, from RFC 8949.
     let mut client = patient(&Cluster::load(&file).unwrap()).connect().unwrap();
     assert_eq!(*client.call(Kind::Write, b"\x83\x68withdraw\x63ann\x05").unwrap().body, [10]);
 }

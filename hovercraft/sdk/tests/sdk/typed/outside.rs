@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use super::ledger::*;
 
 const LEDGER: &str = include_str!("../../../examples/ledger.rs");
+const RESERVATIONS: &str = include_str!("../../../../../apps/reservations/src/lib.rs");
 
 /// A field, the content of the `#[service]` block, and a part of the compiler's message.
 const MISTAKES: [(&str, &str, &str); 16] = [
@@ -54,7 +55,8 @@ impl UserCrate {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap();
         let manifest = format!(
             "[package]\nname = \"ledger\"\nversion = \"7.0.0\"\nedition = \"2024\"\n\n[dependencies]\n\
-             hovercraft-sdk = {{ git = \"file://{}\" }}\nserde = {{ version = \"1\", features = [\"derive\"] }}\n\n\
+             hovercraft-sdk = {{ git = \"file://{}\", features = [\"rust_decimal\", \"uuid\"] }}\n\
+             serde = {{ version = \"1\", features = [\"derive\"] }}\nrust_decimal = \"1\"\nuuid = \"1\"\n\n\
              [profile.dev]\ndebug = false\n",
             root.display()
         );
@@ -65,11 +67,16 @@ impl UserCrate {
 
     /// Returns the program, or the compiler's errors.
     fn build(&self, name: &str, source: &str) -> Result<PathBuf, String> {
+        self.build_with(name, source, &[])
+    }
+
+    fn build_with(&self, name: &str, source: &str, flags: &[&str]) -> Result<PathBuf, String> {
         let path = self.0.path();
         fs::write(path.join(format!("src/bin/{name}.rs")), source).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside");
-        cargo.args(["build", "--bin", name, "--target-dir"]).arg(&target).current_dir(path);
+        cargo.args(["rustc", "--bin", name, "--target-dir"]).arg(&target).current_dir(path);
+        cargo.arg("--").args(flags);
         let output = cargo.output().unwrap();
         let program = output.status.success().then(|| target.join("debug").join(name));
         program.ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
@@ -114,7 +121,22 @@ fn mistakes_do_not_compile_and_a_ledger_is_upgraded_under_load() {
         let errors = user.build("mistake", &source(field, method)).unwrap_err();
         assert!(errors.contains(message), "{field}{method}\n{errors}");
     }
+    let errors = user.build_with("mistake", LEDGER, &["-Cpanic=abort"]).unwrap_err();
+    assert!(errors.contains("cannot be built with `panic = \"abort\"`"), "{errors}");
     upgrade_under_load(&old, &new);
+
+    let main = "fn main() -> std::process::ExitCode { hovercraft_sdk::node::Node::of::<Reservations>().run() }";
+    sell_a_seat(&build("reservations", &format!("{RESERVATIONS}{main}")));
+}
+
+fn sell_a_seat(program: &Path) {
+    let cluster = TestCluster::processes(program).service("reservations").on_disk();
+    let cluster = cluster.encryption(Encryption::Required).start();
+    let customer = "67e55044-10b1-426f-9247-bb680e5fe0c8";
+    cluster.ctl("call offer A1 19.90").succeeds();
+    cluster.ctl(&format!("call hold A1 {customer} 600")).succeeds();
+    cluster.ctl(&format!("call pay A1 {customer}")).succeeds().prints(customer);
+    cluster.ctl("call revenue").succeeds().prints("\"19.90\"");
 }
 
 fn upgrade_under_load(old: &Path, new: &Path) {

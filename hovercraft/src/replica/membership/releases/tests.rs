@@ -85,16 +85,21 @@ fn add(replica: &mut Replica, now: Instant, incarnation: u64) {
 
 #[test]
 fn hc14_a_cluster_is_born_with_what_all_understand() {
-    assert_eq!(rules(&bootstrapped_beside(None).0), (2, 8));
-    assert_eq!(rules(&bootstrapped_beside(Some(2)).0), (2, 8));
-    assert_eq!(rules(&bootstrapped_beside(Some(0)).0), (1, 8));
+    assert_eq!(rules(&bootstrapped_beside(None).0), (2, 9));
+    assert_eq!(rules(&bootstrapped_beside(Some(2)).0), (2, 9));
+    assert_eq!(rules(&bootstrapped_beside(Some(0)).0), (1, 9));
 }
 
 #[test]
 fn hc14_a_new_cluster_is_upgraded_at_once_as_far_as_all_nodes_support() {
-    for (beside, in_force, entries) in
-        [(None, 8, 3), (Some(7), 6, 3), (Some(6), 6, 3), (Some(5), 5, 3), (Some(4), 2, 2)]
-    {
+    for (beside, in_force, entries) in [
+        (None, 9, 3),
+        (Some(8), 8, 3),
+        (Some(7), 6, 3),
+        (Some(6), 6, 3),
+        (Some(5), 5, 3),
+        (Some(4), 2, 2),
+    ] {
         let mut replica = Replica::new(settings(), Duration::from_secs(1));
         replica.bootstrap_with_newest_rules();
         let (replica, _) = bootstrap(replica, beside);
@@ -109,7 +114,7 @@ fn hc14_an_upgrade_entry_keeps_earlier_releases_out_from_when_it_is_appended() {
     hear(&mut replica, now, 20, 6);
     assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Earlier(member(20).id)));
     assert!(replica.understands_rules(member(20)));
-    hear(&mut replica, now, 20, 8);
+    hear(&mut replica, now, 20, 9);
     // Without a free slot in the ring to the application half, no entry is decided.
     replica.settings.commands_max = 0;
     assert_eq!((replica.take_newer_rules(now), rules(&replica).0), (Ok(true), 2));
@@ -141,7 +146,7 @@ fn hc14_newer_rules_come_once_every_member_understands_them() {
     assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Unheard(other)), "another life");
     hear(&mut replica, now, 20, PROTOCOL);
     assert_eq!(replica.take_newer_rules(now), Ok(true));
-    assert_eq!((rules(&replica), replica.limits().copies_within.is_zero()), ((8, 8), false));
+    assert_eq!((rules(&replica), replica.limits().copies_within.is_zero()), ((9, 9), false));
     assert_eq!(replica.take_newer_rules(now), Ok(false));
 }
 
@@ -156,10 +161,10 @@ fn hc14_who_does_not_understand_the_rules_is_not_taken_in() {
 
 #[test]
 fn hc14_an_incarnation_that_was_confirmed_before_an_upgrade_is_checked_again() {
-    for (protocol, joins) in [(8, true), (6, false)] {
+    for (protocol, joins) in [(9, true), (8, false)] {
         let (mut replica, now) = bootstrapped_beside(None);
         add(&mut replica, now, 20);
-        hear(&mut replica, now, 20, 8);
+        hear(&mut replica, now, 20, 9);
         let nonce = replica.membership.roster.asks(now, member(21)).unwrap();
         assert!(replica.membership.roster.answers(now, member(21), nonce));
         assert_eq!(replica.take_newer_rules(now), Ok(true));

@@ -15,6 +15,7 @@ use core::time::Duration;
 
 use hovercraft::snapshot::Beginning;
 use hovercraft_streams::{Listen, Mirror};
+use r2p2::service::change::SIMULATED_START_US;
 use r2p2::service::{Service as _, SnapshotBytes};
 use raft_core::ids::{LogIndex, NodeId};
 
@@ -171,11 +172,17 @@ impl Workload for Services {
         node.courier.process = self.faulty.as_ref().map(|it| it.process(node.id).clone());
         let Node { replica, application, clock, looked, .. } = node;
         application.set_limits(&self.ledger.knobs.limits);
-        if let Some(machine) = application.service().machine_info() {
+        let machine = application.service().machine_info();
+        if let Some(machine) = machine {
+            let elapsed_us = u64::try_from(looked.as_micros()).unwrap_or(u64::MAX);
+            replica
+                .set_wall_clock(clock.own(*looked), SIMULATED_START_US.saturating_add(elapsed_us));
             let oldest = self.releases.iter().copied().fold(self.new, u16::min);
             replica.set_machine(clock.own(*looked), machine, self.simulation.settings_of(oldest));
         }
-        if !crate::ordered::upgrades_late(self.ledger.knobs.seed) {
+        // A typed service may use the date from its first call on.
+        let is_typed = machine.is_some_and(|machine| !machine.support().interfaces.is_empty());
+        if is_typed || !crate::ordered::upgrades_late(self.ledger.knobs.seed) {
             replica.bootstrap_with_newest_rules();
         }
         replica.set_tap(Some(Vec::with_capacity(TAP_BYTES)));

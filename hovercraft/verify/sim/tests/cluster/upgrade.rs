@@ -31,7 +31,7 @@ fn upgraded(seed: u64, mode: Mode, weather: Weather) -> Cluster {
     stop(&mut cluster);
     let case = format!("seed {seed}, {mode:?}");
     for node in &cluster.nodes {
-        assert_eq!(node.replica.rules().map(|rules| rules.in_force), Some(8), "{case}");
+        assert_eq!(node.replica.rules().map(|rules| rules.in_force), Some(9), "{case}");
     }
     // A standard client may give up after a loss.
     let clients = if weather.loss_ppm == 0 { &cluster.clients[..] } else { &cluster.clients[..3] };

@@ -117,6 +117,12 @@ impl Cluster<Services> {
         node.replica.configure_service(now, version, None).is_ok()
     }
 
+    /// Sets a node's wall clock, in microseconds since 1970.
+    pub fn set_wall_clock(&mut self, node: u8, date_us: u64) {
+        let now = self.own_time(node);
+        self.nodes[usize::from(node - 1)].replica.set_wall_clock(now, date_us);
+    }
+
     /// The version in force on a node.
     #[must_use]
     pub fn service_version(&self, node: u8) -> u16 {

@@ -29,6 +29,8 @@ pub enum Input {
     Read(Vec<u8>),
     /// A version, and perhaps settings.
     Configure(u16, Option<String>),
+    /// The description of a version.
+    Described(u16, String),
     /// Any other event.
     Event(Event<'static>),
 }
@@ -96,6 +98,9 @@ impl Recorder {
                     context,
                     Event::Configure { version, settings: settings.as_deref() },
                 );
+            }
+            &Input::Described(version, ref interface) => {
+                self.handle_event(context, Event::Described { version, interface });
             }
             &Input::Event(event) => self.handle_event(context, event),
         }
@@ -193,6 +198,10 @@ impl Service for Recorder {
                 );
                 self.begin(context, Input::Configure(version, settings.map(str::to_owned)), 0);
             }
+            Event::Described { version, interface } => {
+                self.begin(context, Input::Described(version, interface.to_owned()), 0);
+            }
+            Event::Clocks(clocks) => record(Event::Clocks(clocks)),
             Event::Opened { cluster, caller } => record(Event::Opened { cluster, caller }),
             Event::Closed { session } => record(Event::Closed { session }),
             Event::Expired { session } => record(Event::Expired { session }),
@@ -206,8 +215,13 @@ impl Service for Recorder {
 
 impl MachineInfo for Recorder {
     fn support(&self) -> Support {
-        let Support { versions, tracks_clients, .. } = self.machine().support();
-        Support::new(*versions.start()..=self.release.min(*versions.end()), tracks_clients)
+        let Support { versions, tracks_clients, interfaces, reads_date, .. } =
+            self.machine().support();
+        let mut support =
+            Support::new(*versions.start()..=self.release.min(*versions.end()), tracks_clients);
+        support.interfaces = interfaces;
+        support.reads_date = reads_date;
+        support
     }
 
     fn status(&self) -> MachineStatus {
@@ -226,6 +240,14 @@ impl MachineInfo for Recorder {
         self.machine().restore_error()
     }
 
+    fn interface(&self) -> Option<&str> {
+        self.machine().interface()
+    }
+
+    fn date_us(&self, log_time_us: u64) -> Option<u64> {
+        self.machine().date_us(log_time_us)
+    }
+
     fn streams(&self) -> Option<&dyn Any> {
         self.machine().streams()
     }
@@ -238,6 +260,7 @@ impl fmt::Display for Call {
             Input::Write(request) => write!(f, "the write \"{}\"", quote(request))?,
             Input::Read(request) => write!(f, "the read \"{}\"", quote(request))?,
             Input::Configure(version, _) => write!(f, "the configuration for version {version}")?,
+            Input::Described(version, _) => write!(f, "the description of version {version}")?,
             Input::Event(event) => write!(f, "the event {event:?}")?,
         }
         write!(f, " at index {}", self.context.index)?;

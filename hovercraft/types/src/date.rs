@@ -1,43 +1,116 @@
 //! Calendar times, written as in RFC 3339. Log time is not one (HC7e).
 
 use core::fmt;
+use core::ops::{Add, Sub};
 use core::str::FromStr;
 use core::time::Duration;
 use std::time::SystemTime;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 const DAY_MS: u64 = 86_400_000;
 
 /// The last time with a year of four digits.
 const MAX_MS: u64 = 253_402_300_799_999;
 
-/// A time from 1970 to 9999, in whole milliseconds. It is printed in UTC.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+/// A time from 1970 to 9999, in whole milliseconds. It is printed in UTC, and parsed from text such as
+/// `2027-01-04T10:30:00+01:00`.
+#[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Date(u64);
 
 impl Date {
-    pub(crate) fn now() -> Self {
-        SystemTime::now().into()
-    }
-
-    pub(crate) fn from_unix_ms(ms: u64) -> Self {
+    /// The date that is this many milliseconds after the start of 1970, or else the last one.
+    #[must_use]
+    pub fn from_unix_ms(ms: u64) -> Self {
         Self(ms.min(MAX_MS))
     }
 
-    pub(crate) fn unix_ms(self) -> u64 {
+    /// The milliseconds since the start of 1970.
+    #[must_use]
+    pub fn unix_ms(self) -> u64 {
         self.0
     }
 
     /// The time since `earlier`, or zero if that is later.
-    pub(crate) fn since(self, earlier: Self) -> Duration {
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// Rounds the duration up to whole milliseconds, and stops at the last date.
+impl Add<Duration> for Date {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self::from_unix_ms(self.0.saturating_add(whole_ms(duration)))
+    }
+}
+
+/// Rounds the duration up to whole milliseconds, and stops at the first date.
+impl Sub<Duration> for Date {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(whole_ms(duration)))
+    }
+}
+
+fn whole_ms(duration: Duration) -> u64 {
+    duration.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
+}
+
+impl From<Date> for SystemTime {
+    fn from(date: Date) -> Self {
+        Self::UNIX_EPOCH + Duration::from_millis(date.0)
+    }
+}
+
+/// Text in a format for people, such as JSON. Otherwise it is the number of milliseconds.
+impl Serialize for Date {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            serializer.collect_str(self)
+        } else {
+            serializer.serialize_u64(self.0)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Date {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            deserializer.deserialize_str(DateVisitor)
+        } else {
+            deserializer.deserialize_u64(DateVisitor)
+        }
+    }
+}
+
+struct DateVisitor;
+
+impl de::Visitor<'_> for DateVisitor {
+    type Value = Date;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a date from 1970 to 9999")
+    }
+
+    fn visit_u64<E: de::Error>(self, ms: u64) -> Result<Date, E> {
+        let date = (ms <= MAX_MS).then_some(Date(ms));
+        date.ok_or_else(|| E::invalid_value(de::Unexpected::Unsigned(ms), &self))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Date, E> {
+        text.parse()
+            .map_err(|expected: &str| E::invalid_value(de::Unexpected::Str(text), &expected))
     }
 }
 
 /// Rounds up, so that nothing appears to have happened before it did.
 impl From<SystemTime> for Date {
     fn from(time: SystemTime) -> Self {
-        let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Self::from_unix_ms(since.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(MAX_MS))
+        Self(0) + time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }
 }
 
@@ -62,6 +135,12 @@ impl fmt::Display for Date {
             day -= days;
         }
         Err(fmt::Error)
+    }
+}
+
+impl fmt::Debug for Date {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
