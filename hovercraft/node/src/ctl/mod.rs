@@ -40,6 +40,7 @@ mod tests;
 mod top;
 mod trace;
 mod transfer;
+mod typed;
 mod upgrade;
 
 use core::time::Duration;
@@ -67,6 +68,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Maintenance", &["members", "observers", "transfer", "drain", "upgrade"]),
     ("Configuration", &["config", "limits", "settings", "clients", "keys", "reload"]),
     ("Backups and storage", &["snapshot", "storage"]),
+    ("Typed services", &["describe", "call"]),
     ("Redis", &["redis"]),
     ("Unmodified servers", &["server"]),
 ];
@@ -154,6 +156,10 @@ enum Command {
     /// Show or change the settings of the service
     #[command(subcommand)]
     Settings(service::SettingsCommand),
+    /// Show the calls, the types, the timers and the events of a typed service
+    Describe,
+    /// Call a method of a typed service, and print its value as JSON
+    Call(typed::CallArgs),
     /// Inspect, restart, change or export a replicated server, or test whether a server is deterministic (experimental)
     #[cfg(feature = "tools")]
     #[command(subcommand)]
@@ -350,6 +356,8 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Settings(command) => service::run(cli, command),
         #[cfg(feature = "tools")]
         Command::Server(command) => server::run(cli, command),
+        Command::Describe => typed::describe(cli),
+        Command::Call(args) => typed::call(cli, args),
         Command::Redis(command) => redis::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),

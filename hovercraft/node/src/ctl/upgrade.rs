@@ -10,7 +10,7 @@ use hovercraft_engine::admin_client::{ask_each, get_json};
 use serde::Serialize;
 use stdio::eprintln;
 
-use super::{AdminError, Context, REFUSED, fail, no_leader, say, service, span};
+use super::{AdminError, Context, REFUSED, fail, no_leader, say, service, span, typed};
 use crate::report::{Members, NodeStatus, Upgraded};
 
 #[derive(clap::Args, Clone, Copy, Debug)]
@@ -80,6 +80,7 @@ pub(super) fn run(cli: &Context<'_>, args: &UpgradeArgs) -> u8 {
     let changes_service = |(before, highest): (u16, u16)| before != highest || with_settings;
     let plan = check_rules(cli, leader).and_then(|()| {
         let plan = service::plan_upgrade(cli, leader, with_settings)?;
+        typed::check_same_interfaces(cli, leader)?;
         if let Some((_, highest)) = plan.filter(|plan| changes_service(*plan)) {
             check(highest)?;
         }
