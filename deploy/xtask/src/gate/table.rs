@@ -87,6 +87,7 @@ pub(super) const STEPS: &[Step] = &[
         .after("build").only_with(&[X86, CONDA]),
     long("typed-outside", "nextest debug --run-ignored only -E 'test(typed::outside::)'").after("build").programs("git"),
     long("typed-cost", "cargo run --locked --release -p hovercraft-sdk --example typed_cost").programs("valgrind"),
+    long("typed-map", "cargo run --locked --release -p hovercraft-typed --example map_cost"),
     long("full-crates", "package_sdk"),
     long("full-etcd", "cargo clippy --locked -p hovercraft-lab --features etcd --all-targets -- -D warnings; \
         cargo test --locked -p hovercraft-lab --features etcd --lib etcd_client").programs("etcd:etcd-server"),

@@ -74,6 +74,10 @@ fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
         site.cluster.ctl("upgrade").succeeds();
         await_load();
     });
+    if site.service == "orders" {
+        // Only a cluster that has stored its description names the argument.
+        site.cluster.ctl("call cancel 1 -1").exits(1).says("the argument `id` is not a u32");
+    }
     site.compare();
     // The load changes the state of `synthetic`.
     if site.service != "synthetic" {
