@@ -120,7 +120,7 @@ impl<S: TypedService> Typed<S> {
         resume_unwind(panic)
     }
 
-    #[inline]
+    #[inline(always)]
     fn finish(
         &self,
         env: &Env<S::Settings>,
@@ -128,13 +128,11 @@ impl<S: TypedService> Typed<S> {
         result: thread::Result<Handled>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        let rejected = match result {
-            Ok(Ok(outcome)) => return outcome,
-            Ok(Err(rejected)) => rejected,
-            Err(panic) if panic.is::<EventsFull>() => Rejection::EventsFull.into(),
-            Err(_) => Rejection::Panicked.into(),
-        };
-        self.reject(env, request, &rejected, reply)
+        match result {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(rejected)) => self.reject(env, request, rejected, reply),
+            Err(panic) => self.reject(env, request, rejection_after(panic), reply),
+        }
     }
 
     #[cold]
@@ -142,12 +140,12 @@ impl<S: TypedService> Typed<S> {
         &self,
         env: &Env<S::Settings>,
         request: &[u8],
-        rejected: &Rejected,
+        rejected: Rejected,
         reply: &mut Reply<'_>,
     ) -> Outcome {
         let name = Arguments::parse(request, false).map_or(&[][..], |(name, _)| name);
         self.counts
-            .reject(rejected, fault(env, format!("{}: {}", quoted(name), rejected.log_text())));
+            .reject(&rejected, fault(env, format!("{}: {}", quoted(name), rejected.log_text())));
         rejected.write(reply, env.is_described())
     }
 
@@ -158,6 +156,11 @@ impl<S: TypedService> Typed<S> {
         (self.state, self.timers) = (S::load(input)?, Timers::load::<S>(input)?);
         input.end()
     }
+}
+
+#[cold]
+fn rejection_after(panic: Box<dyn Any + Send>) -> Rejected {
+    if panic.is::<EventsFull>() { Rejection::EventsFull } else { Rejection::Panicked }.into()
 }
 
 fn fault<T>(env: &Env<T>, text: String) -> Fault {
@@ -213,7 +216,7 @@ impl<S: TypedService> Machine for Typed<S> {
     ) -> Outcome {
         let Found { position, method, mut arguments } = match find::<S>(env, request) {
             Ok(found) => found,
-            Err(rejected) => return self.reject(env, request, &rejected, reply),
+            Err(rejected) => return self.reject(env, request, rejected, reply),
         };
         let Method::Write(method) = method else {
             return self.query(env, request, reply).unwrap_or(Outcome::Failed);
@@ -243,7 +246,7 @@ impl<S: TypedService> Machine for Typed<S> {
             Err(rejected) => {
                 return Ok(match description::<S>(env, request) {
                     Some(text) => reply_with_value(reply, &text),
-                    None => self.reject(env, request, &rejected, reply),
+                    None => self.reject(env, request, rejected, reply),
                 });
             }
         };

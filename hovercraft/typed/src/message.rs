@@ -119,7 +119,7 @@ impl<'a> Arguments<'a> {
     /// # Errors
     ///
     /// [`Rejection::Argument`]
-    #[inline]
+    #[inline(always)]
     pub fn take<T: Deserialize<'a>>(&mut self, name: &'static str) -> Result<T, Rejected> {
         let Some(left) = self.left.checked_sub(1) else {
             return Err(Rejected::argument(name, &Mismatch::absent()));
