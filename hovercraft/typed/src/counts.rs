@@ -78,6 +78,7 @@ impl Counts {
 impl Tally {
     /// Counts a call, and returns its start if it is timed.
     #[inline]
+    #[expect(clippy::disallowed_methods, reason = "only a metric depends on this time")]
     pub(crate) fn begin(&self) -> Option<Instant> {
         self.calls.update(|calls| calls.wrapping_add(1));
         (self.calls.get() >= self.next_timed.get()).then(Instant::now)

@@ -349,6 +349,12 @@ fn numbers(replica: &Replica, now: Instant) -> impl Iterator<Item = u64> + '_ {
     named.chain(progress::values(replica, now)).chain(peers)
 }
 
+/// In this order, a stall between the two clocks cannot move the date forward.
+fn read_clock(replica: &mut Replica, queue: &impl Queue) {
+    let date_us = wall_clock::date_us();
+    replica.set_wall_clock(queue.now(), date_us);
+}
+
 /// Answers a query. A requester that has gone away is ignored (L3).
 #[cold]
 fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: NetworkQuestion) {
@@ -375,12 +381,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         NetworkQuestion::Configure(version, settings, to) => {
             let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
         }
-        NetworkQuestion::ReadClock(to) => {
-            // In this order, a stall between the two clocks cannot move the date forward.
-            let date_us = wall_clock::date_us();
-            replica.set_wall_clock(queue.now(), date_us);
-            let _ = to.try_send(());
-        }
+        NetworkQuestion::ReadClock => read_clock(replica, queue),
         NetworkQuestion::Restores(to) => _ = to.try_send(RestoreView::of(replica)),
         NetworkQuestion::Upload(to) => _ = to.try_send(replica.restores().1.upload.clone()),
         NetworkQuestion::Restore(it, to) => _ = to.try_send(replica.request_restore(now, &it)),

@@ -62,7 +62,7 @@ pub(crate) enum NetworkQuestion {
     /// Change the service's version, or its settings, or both. Replies with the index of the entry.
     Configure(u16, Option<String>, Sender<Result<LogIndex, ConfigureError>>),
     /// Read the wall clock again, for the date of a typed service.
-    ReadClock(Sender<()>),
+    ReadClock,
     /// The record of restores.
     Restores(Sender<RestoreView>),
     /// The backup that is being uploaded.

@@ -48,13 +48,8 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     ends: Ends<Q>,
 ) -> Result<Halves<S, Q>, StartFailure> {
     let begun = beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone());
-    if let Some(contradiction) = plan.execution.contradiction.get() {
-        return Err(StartError::Contradiction(contradiction.clone()).into());
-    }
-    let (mut replica, mut application, disk) = begun?;
+    let (mut replica, mut application, disk) = begun.map_err(|error| explained(error, &plan))?;
     let service = ServiceView::of(application.service(), 0);
-    let interfaces =
-        application.service().machine_info().map(|machine| machine.support().interfaces);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
     let divergence = divergences(&plan, application.service(), &mut replica);
     let faults = Arc::clone(&plan.execution.snapshots);
@@ -128,12 +123,18 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         migration_trial: ().into(),
         gateway: Arc::default(),
         service_versions: service.machine.as_ref().map(|machine| machine.supports),
-        interfaces: interfaces.unwrap_or_default(),
+        interfaces: service.interfaces,
         service_view: (!service.is_empty()).then(|| LastView::new(service)),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     node.get_or_init(|| handle.clone());
     Ok(Halves { network, application, handle })
+}
+
+/// A program that contradicts a stored description fails to read the log or the snapshot that has it.
+fn explained(failure: StartFailure, plan: &Plan) -> StartFailure {
+    let contradiction = plan.execution.contradiction.get().cloned();
+    contradiction.map_or(failure, |text| StartError::Contradiction(text).into())
 }
 
 fn set_middleboxes<S: Service + 'static>(

@@ -61,10 +61,12 @@ impl SharedStatus {
 }
 
 /// The service's version, settings and metrics, as of the last applied entry.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ServiceView {
     pub(crate) applied: u64,
     pub(crate) machine: Option<MachineReport>,
+    /// The program's description of each version of a typed service.
+    pub(crate) interfaces: &'static [String],
     pub(crate) calls: CallReport,
     metrics: Vec<Metric>,
 }
@@ -76,7 +78,9 @@ impl ServiceView {
         let _ =
             catch_unwind(AssertUnwindSafe(|| service.export_metrics(&mut |it| metrics.push(it))));
         let calls = service.machine_info().map(MachineInfo::calls).unwrap_or_default();
-        let view = Self { applied, machine: None, calls, metrics };
+        let interfaces =
+            service.machine_info().map_or(&[][..], |machine| machine.support().interfaces);
+        let view = Self { applied, machine: None, interfaces, calls, metrics };
         let count = |name| view.count(name).unwrap_or(0);
         let machine = service.machine_info().map(|machine| {
             let mut report = MachineReport::default();
@@ -228,12 +232,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_hangs_is_asked_once_and_its_last_view_is_served() {
-        let at = |applied| ServiceView {
-            applied,
-            machine: None,
-            calls: CallReport::default(),
-            metrics: Vec::new(),
-        };
+        let at = |applied| ServiceView { applied, ..ServiceView::default() };
         let (last, mut mailbox) = (LastView::new(at(0)), Vec::new());
         assert_eq!(last.refresh(|to| to.send(at(1)).unwrap()).applied, 1);
         for _ in 0..3 {
@@ -250,7 +249,7 @@ mod tests {
         let names = ["orders", "orders", "serving", "Orders", "", "a b", "a_total", "b"];
         let mut metrics = names.map(|name| Metric::gauge(name, "Help", 1.0)).to_vec();
         metrics.push(Metric::counter("c", "Two\nlines", 1));
-        let view = ServiceView { applied: 0, machine: None, calls: CallReport::default(), metrics };
+        let view = ServiceView { metrics, ..ServiceView::default() };
         let valid: Vec<_> =
             (0..view.metrics.len()).filter(|&at| view.defect(at).is_none()).collect();
         assert_eq!(valid, [0, 7]);

@@ -135,6 +135,9 @@ impl Replica {
             return false;
         }
         let version = versions.flatten().fold(highest, u16::min).max(lowest);
+        if !self.upgrade_new_cluster(now) {
+            return false;
+        }
         let settings = self.machine.first_settings.clone();
         if version > 0 && self.append_configure(now, version, Some(&settings)).is_none() {
             return false;

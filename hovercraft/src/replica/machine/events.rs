@@ -4,6 +4,7 @@ use r2p2::Instant;
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
 
+use super::Appended;
 use crate::command::{Tell, Told};
 use crate::entry::{Request, ServiceEntry, UNDOABLE};
 use crate::log_time::micros;
@@ -85,7 +86,11 @@ impl Replica {
                 EventKind::Configure { body: body.to_vec(), is_undoable: number & UNDOABLE != 0 }
             }
             ServiceEntry::Restore => match self.dispatch.decide_restore(index, body) {
-                Some(backup) => EventKind::Restore(Box::new(backup)),
+                Some(backup) => {
+                    // The restore keeps the date, but not that it stands still. The next date restores that.
+                    self.machine.dated = Appended::default();
+                    EventKind::Restore(Box::new(backup))
+                }
                 None => return,
             },
         };

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - I1. No description and no date is appended before the upgrade entry of level 9.
-//! - I2. From then on, a leader orders a request only behind a description of the version in force, and behind a date of
+//! - I2. From then on, a leader orders or confirms a request only behind a description of the version in force, and behind a date of
 //!   its own term.
 
 use r2p2::Instant;
@@ -38,14 +38,41 @@ impl Replica {
         (is_dated && self.machine.status.is_described) || self.describe_and_date(now, is_dated)
     }
 
+    /// Whether a read at this leader's commit index gets the date of this term.
+    #[inline]
+    pub(in crate::replica) fn is_date_committed(&self) -> bool {
+        if !self.is_typed() {
+            return true;
+        }
+        match self.machine.dated.in_term(self.core.term()).index {
+            LogIndex::ZERO => self.has_no_date(),
+            dated => dated <= self.core.commit(),
+        }
+    }
+
+    /// Whether this leader knows that its log gets no date.
+    fn has_no_date(&self) -> bool {
+        self.dispatch.is_stopped()
+            || (self.is_status_current() && self.dispatch.table().level() < DESCRIPTIONS)
+    }
+
+    /// Appends the upgrade entry that the first leader of a new cluster has not. Returns false if that must be repeated.
+    pub(super) fn upgrade_new_cluster(&mut self, now: Instant) -> bool {
+        let is_due = self.is_typed()
+            && self.machine.status.version == 0
+            && self.level_in_log() < DESCRIPTIONS
+            && self.all_understand(DESCRIPTIONS).is_ok();
+        !is_due || self.append_own(now, &[], DESCRIPTIONS).is_ok()
+    }
+
     #[cold]
     fn describe_and_date(&mut self, now: Instant, is_dated: bool) -> bool {
+        if self.has_no_date() {
+            return true;
+        }
         // The entries of earlier terms may have the upgrade, or the description.
         if !self.is_status_current() {
-            return self.dispatch.is_stopped();
-        }
-        if self.dispatch.table().level() < DESCRIPTIONS || self.dispatch.is_stopped() {
-            return true;
+            return false;
         }
         let is_in_flight =
             self.machine.configured.in_term(self.core.term()).index > self.dispatch.applied();

@@ -169,7 +169,7 @@ impl Replica {
         let counts_alone =
             self.settings.aggregators.is_empty() || Bug::ReadIgnoresAggregator.is_planted();
         let index = if counts_alone { core.commit() } else { core.last_index() };
-        (self.leads() && has_committed).then(|| Confirmation {
+        (self.leads() && has_committed && self.is_date_committed()).then(|| Confirmation {
             epoch: core.configuration().epoch,
             index,
             log_time_us: if self.machine.exists() { self.log_time_us(now) } else { 0 },

@@ -88,10 +88,11 @@ impl<'a> Comparison<'a> {
         self.differences.len() > before
     }
 
-    /// K3.
+    /// K3. A rollback can meet a description that the later program has stored.
     fn is_extension(&self, stored: &[&str], program: &[&str]) -> bool {
         (has_later_version(self.program) && is_subsequence(stored, program))
-            || (has_later_version(self.stored) && is_subsequence(program, stored))
+            || (self.program.program.newest < self.stored.program.newest
+                && is_subsequence(program, stored))
     }
 
     fn options(&mut self) {
@@ -105,9 +106,8 @@ impl<'a> Comparison<'a> {
             stored.session_closed,
             program.session_closed,
         );
-        // A program that drops a version may also drop the migrations from it.
-        let oldest = stored.program.oldest.max(program.program.oldest);
-        for to in (1..=stored.version).filter(|&to| to > oldest || oldest == 1) {
+        // A cluster that began at this version has run all earlier migrations too, and its replay does.
+        for to in 1..=stored.version {
             let count = |interface: &Interface| {
                 interface.migrations.iter().filter(|&&other| other == to).count()
             };

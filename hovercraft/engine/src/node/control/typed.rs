@@ -32,8 +32,7 @@ impl TypedWatch {
             return;
         }
         self.read_clock_at = now + READ_CLOCK_EVERY;
-        // The control thread logs a network half that does not answer.
-        let _ = handle.ask_network(NetworkQuestion::ReadClock);
+        handle.tell_network(NetworkQuestion::ReadClock);
         if now >= self.log_at {
             self.log_rejections(handle, now);
         }

@@ -104,6 +104,21 @@ fn the_date_includes_the_time_while_all_nodes_are_down() {
     assert_eq!(Vec::from_iter(rung.iter().map(|&(key, _)| key)), [1], "a delay counts log time");
 }
 
+/// The leader waits for the third clock, because the first two disagree.
+#[test]
+fn a_read_waits_for_the_date_of_a_new_leader() {
+    let cluster = TestCluster::simulated(Runtime::<Alarms>::default).start();
+    let mut alarms = AlarmsClient::new(cluster.connect_with(|builder| builder.read_index()));
+    let before = alarms.stamp().wait().unwrap();
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.advance(25 * SECOND);
+    (1..=2).for_each(|node| cluster.start(node));
+    cluster.set_clock(2, start_date() + DAY);
+    cluster.leader();
+    let passed = alarms.date().wait().unwrap().since(before);
+    assert!((25 * SECOND..28 * SECOND).contains(&passed), "{passed:?}");
+}
+
 #[test]
 fn one_wrong_clock_does_not_move_the_date() {
     for wrong in [start_date() + DAY, start_date() - DAY] {

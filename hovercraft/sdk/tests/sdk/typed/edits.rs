@@ -89,6 +89,7 @@ bank!(second_version: versions = [1..=2], more = [#[since(2)] pub fn bonus(&mut 
 bank!(other_second_version: versions = [1..=2], more = [#[since(2)] pub fn malus(&mut self) {}]);
 bank!(removing: versions = [2..=3], more = [#[since(2)] #[removed_in(3)] pub fn bonus(&mut self) {}]);
 bank!(removed: versions = [3..=3]);
+bank!(new_migration: more = [#[migrate(to = 1)] fn seed(&mut self) {}]);
 bank!(renamed_call: deposit = [credit]);
 bank!(renamed_variant: variants = [Card, Coins]);
 bank!(new_variant: versions = [1..=2], variants = [Card, Cash, Coins]);
@@ -136,6 +137,7 @@ edits! {
     swapped_arguments => "`transfer` takes (to, from), and took (from, to)",
     narrower_argument => "the type of `deposit(amount)` is u16, and was u64",
     changed_default => "the initial value of `fee` is 2, and was 1",
+    new_migration => "the number of `#[migrate(to = 1)]` methods is 1, and was 0",
     forgotten_since => "the call `bonus` is new",
 }
 
