@@ -11,8 +11,8 @@ use hovercraft_integrity::comparison::Comparison;
 use crate::check::Check;
 use crate::facts::{Denial, Failure};
 use crate::known_observers::KnownObserver;
-use crate::noticed::TimerPanic;
 use crate::noticed::{Namesake, Problem};
+use crate::noticed::{TimerPanic, Unacknowledged};
 use crate::paths::Ends;
 use crate::probe::ProbeError;
 use crate::progress::ProgressReport;
@@ -187,6 +187,7 @@ pub enum Cause {
         kept: Vec<u8>,
     },
     TimerPanic(TimerPanic),
+    Unacknowledged(Unacknowledged),
     Switch(SwitchFailure),
 }
 
@@ -275,6 +276,7 @@ impl Cause {
             Self::Disk { .. } => Check::DiskRoom,
             Self::WrongAddress { .. } => Check::Address,
             Self::CertificateUnusable { .. } | Self::CertificateExpiry { .. } => Check::Certificate,
+            Self::Unacknowledged(_) => Check::Unacknowledged,
             Self::TimerPanic(_) => Check::TimerPanic,
             Self::UndoneChange { .. } => Check::UndoneChange,
             Self::SplitChange { .. } => Check::SplitChange,

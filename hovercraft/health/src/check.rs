@@ -350,6 +350,10 @@ checks! {
             cause: "A [timer](../guide/typed.md#set-a-timer) of a typed service has panicked in the last ten minutes.",
             remedy: "Make up for its work with a call, and correct its method in a new version.",
         }
+        Unacknowledged = "unacknowledged-events" {
+            cause: "A typed service's [unacknowledged events](typed-services.md#acknowledged-events) fill 80 % of their room.",
+            remedy: "Check that their consumer runs, and that it acknowledges them.",
+        }
         RestoreOrder = "restore-order" {
             cause: "The state of a [trial restore](snapshots.md#trial-restores) gave the same bytes in another order.",
             remedy: "Correct `restore`. If it is correct, sort the snapshot or declare it unordered.",

@@ -16,7 +16,7 @@ mod notes;
 mod remedies;
 #[cfg(test)]
 mod tests;
-mod timers;
+mod typed;
 mod versions;
 
 use std::net::SocketAddr;

@@ -48,6 +48,8 @@ pub struct Noticed {
     pub machine: Option<MachineReport>,
     /// The last timer of a typed service that has panicked on this node.
     pub timer_panic: Option<TimerPanic>,
+    /// The events of a typed service that wait for an acknowledgement.
+    pub unacknowledged: Option<Unacknowledged>,
     /// Its repairs of a diverged state, if its service has an output hash.
     pub repairs: Option<Repairs>,
     /// The state of its server, if it runs the service `server`.
@@ -340,6 +342,14 @@ pub struct MachineReport {
     /// The last change that it has undone since then, or 0.
     #[serde(default)]
     pub undone_index: u64,
+}
+
+/// How full a stream is that keeps its events until they are acknowledged.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Unacknowledged {
+    pub bytes: u64,
+    /// The size at which calls are rejected.
+    pub bytes_max: u64,
 }
 
 /// A timer that has panicked, and was dropped.

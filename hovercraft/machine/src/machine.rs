@@ -176,6 +176,10 @@ pub trait Machine {
             .to_owned())
     }
 
+    /// Reports the metrics that depend on the environment.
+    #[doc(hidden)]
+    fn export_env_metrics(_env: &Env<Self::Settings>, _report: &mut dyn FnMut(Metric)) {}
+
     /// See [`MachineInfo::calls`](r2p2::service::events::MachineInfo::calls).
     #[doc(hidden)]
     fn calls(&self) -> CallReport {

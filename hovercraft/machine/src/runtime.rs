@@ -337,6 +337,7 @@ impl<M: Machine> Service for Runtime<M> {
 
     fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
         self.export_own_metrics(report);
+        M::export_env_metrics(&self.env, report);
         self.machine.export_metrics(report);
     }
 

@@ -210,10 +210,14 @@ impl<'a, S: TypedService> Context<'a, S> {
     }
 }
 
+/// The bytes of an acknowledged stream that calls and timers may fill.
+pub(crate) fn room_for_calls<S: TypedService>() -> u64 {
+    S::EVENT_BYTES - S::EVENT_BYTES / RESERVE_DIVISOR
+}
+
 /// Keeps an event of this size from displacing unacknowledged ones.
 fn check_room<S: TypedService>(retained: u64, size: u64, can_retry: bool) -> Result<(), String> {
-    let reserve = if can_retry { S::EVENT_BYTES / RESERVE_DIVISOR } else { 0 };
-    let capacity = S::EVENT_BYTES - reserve;
+    let capacity = if can_retry { room_for_calls::<S>() } else { S::EVENT_BYTES };
     match retained + size <= capacity {
         true => Ok(()),
         false if size > capacity => {

@@ -204,10 +204,11 @@ impl fmt::Display for Contradiction {
         let next = version.saturating_add(1);
         write!(
             f,
-            ". No data was changed, so start the previous program. Keep version {version} as it is, and make the change \
-             in version {next}: mark a new call with `#[since({next})]`, give a new field the type `Since<{next}, T>`, and \
-             set a value in `#[migrate(to = {next})]` (\"Release a new version\" in docs/guide/typed.md). To discard a \
-             test cluster instead, stop all nodes and delete their data directories"
+            ". The data is intact, so start the previous program. Keep version {version} as it is, and make the change in \
+             version {next}. For another name or other arguments, add a call with `#[since({next})]`, and mark the old one \
+             with `#[removed_in({next})]`. Give a new field the type `Since<{next}, T>`, and set values in \
+             `#[migrate(to = {next})]` (\"Release a new version\" in docs/guide/typed.md). To discard a test cluster \
+             instead, stop all nodes and delete their data directories"
         )
     }
 }

@@ -16,7 +16,7 @@ use r2p2::service::calls::{CallReport, Fault};
 use r2p2::service::{ChangesState, Metric, Outcome, Pieces, Reply, RestoreError, Snapshot};
 use r2p2::signed;
 
-use crate::context::{Effects, EventsFull};
+use crate::context::{Effects, EventsFull, room_for_calls};
 use crate::counts::Counts;
 use crate::message::{Arguments, DESCRIBE, quoted, reply_with_value};
 use crate::rejection::{Rejected, Rejection};
@@ -254,7 +254,12 @@ impl<S: TypedService> Machine for Typed<S> {
         let tally = self.counts.method(position);
         let began = tally.begin();
         let result = catch_unwind(AssertUnwindSafe(|| {
-            method(&self.state, &Context::for_read(env), &mut arguments, reply)
+            let outcome = method(&self.state, &Context::for_read(env), &mut arguments, reply)?;
+            if reply.overflowed() && env.is_described() {
+                Err(Rejection::ReplyTooLong.into())
+            } else {
+                Ok(outcome)
+            }
         }));
         let outcome = self.finish(env, request, result, reply);
         tally.end(began, outcome);
@@ -310,6 +315,20 @@ impl<S: TypedService> Machine for Typed<S> {
 
     fn check_interface(stored: &str) -> Result<(), String> {
         interface::check_stored::<S>(stored)
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "a stream has at most 512 MiB")]
+    fn export_env_metrics(env: &Env<S::Settings>, report: &mut dyn FnMut(Metric)) {
+        if S::ACKNOWLEDGED_FROM.is_some_and(|first| env.version() >= first) {
+            let bytes = env.retained_bytes(EVENT_STREAM) as f64;
+            report(Metric::gauge(
+                "unacknowledged_bytes",
+                "The size of the events that wait for their consumer",
+                bytes,
+            ));
+            let help = "The size at which calls that emit an event are rejected";
+            report(Metric::gauge("unacknowledged_bytes_max", help, room_for_calls::<S>() as f64));
+        }
     }
 
     fn calls(&self) -> CallReport {

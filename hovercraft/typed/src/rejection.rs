@@ -31,9 +31,9 @@ pub enum Rejection {
     /// The method has panicked.
     #[error("the method has panicked, and changed nothing. The nodes' logs have the message")]
     Panicked,
-    /// The write's reply would exceed `limits.reply_max`.
+    /// The reply would exceed `limits.reply_max`.
     #[error(
-        "the reply would be longer than limits.reply_max, so the write was undone. Ask for less at a time"
+        "the reply would be longer than limits.reply_max, and the call has changed nothing. Ask for less at a time"
     )]
     ReplyTooLong,
     /// The write has emitted an event, and unacknowledged ones leave no room for it.

@@ -34,7 +34,7 @@ fn ctl_describes_the_service_and_calls_it() {
     assert_eq!(cluster.ctl("call offer 007 19.90").succeeds().json(), json!(null));
     cluster.ctl("call offer 007 5").exits(1).says(r#"the error "Taken""#);
     cluster.ctl("call offer B cheap").exits(2).says("the argument `price` is not a decimal number");
-    cluster.ctl("call cheapest 70000").exits(1).says("the argument `count` is not a u16");
+    cluster.ctl("call cheapest 70000").exits(2).says("the argument `count` is not of the type u16");
     cluster.ctl("call hold 007 ann 60").exits(2).says("`customer` is not a UUID").says(hold);
     cluster.ctl("call sell").exits(2).says("Its calls are: billed, cheapest, hold");
     assert_eq!(cluster.ctl("call cheapest 9").succeeds().json(), json!([["19.90", "007"]]));

@@ -15,7 +15,7 @@ use crossbeam_channel::{self as channel, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use hovercraft::snapshot::Beginning;
 use hovercraft_health::known_observers::KnownObserver;
-use hovercraft_health::noticed::TimerPanic;
+use hovercraft_health::noticed::{TimerPanic, Unacknowledged};
 use hovercraft_health::of_replica;
 use hovercraft_integrity::schedule::Schedule;
 use raft_core::ids::NodeId;
@@ -146,6 +146,11 @@ impl Notices {
         noticed.reordered_replay = handle.plan().execution.reordered_replay.get().copied();
         noticed.trial_obstacle = handle.plan().execution.trials.obstacle();
         if let Some(service) = service {
+            let unacknowledged = service
+                .count("unacknowledged_bytes")
+                .zip(service.count("unacknowledged_bytes_max"));
+            noticed.unacknowledged =
+                unacknowledged.map(|(bytes, bytes_max)| Unacknowledged { bytes, bytes_max });
             (handle.plan().profile.report)(&|name| service.count(name), &mut noticed);
         }
         noticed

@@ -1,6 +1,7 @@
 //! Builds the network half and the application half of a node, before they are assigned to threads.
 
 use core::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use dataplane::backend::Queue;
@@ -184,6 +185,7 @@ fn beginning<S: Service + Send + 'static>(
     now: &dyn Fn() -> Duration,
     wake: Option<Waker>,
 ) -> Result<(Replica, Application<S>, Option<DiskPort>), StartFailure> {
+    plan.execution.ends_at_contradiction.store(true, Relaxed);
     let service = make();
     let invalid = |why| StartFailure::Service { file: plan.cluster.file.clone(), why };
     plan.group.settings = plan.group.load_settings().map_err(invalid)?;

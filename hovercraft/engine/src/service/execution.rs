@@ -59,6 +59,8 @@ pub(crate) struct Execution {
     pub(crate) trials: TrialRecord,
     /// How the program contradicts a description in its log or in a snapshot. The node then ends (HC23d).
     pub(crate) contradiction: OnceLock<String>,
+    /// Set in a member, which reports that when it ends. An observer or a recovery needs a line in its log.
+    pub(crate) ends_at_contradiction: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -205,10 +207,14 @@ impl Watched {
     /// Publishes the service's contradiction, if it has one.
     #[cold]
     fn note_contradiction(&self) -> bool {
-        let contradiction = self.service.machine_info().and_then(MachineInfo::contradiction);
-        contradiction
-            .inspect(|&text| _ = self.execution.contradiction.set(text.to_owned()))
-            .is_some()
+        let Some(text) = self.service.machine_info().and_then(MachineInfo::contradiction) else {
+            return false;
+        };
+        let is_first = self.execution.contradiction.set(text.to_owned()).is_ok();
+        if is_first && !self.execution.ends_at_contradiction.load(Relaxed) {
+            tracing::error!("{text}");
+        }
+        true
     }
 
     /// Only a state machine learns of a skip.

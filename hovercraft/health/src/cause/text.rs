@@ -201,6 +201,12 @@ impl Cause {
                     "node {node} has no snapshot yet that covers the undone change at index {index}"
                 )
             }
+            Self::Unacknowledged(events) => write!(
+                f,
+                "unacknowledged events fill {} of the service's {} bytes. When they are full, calls that emit an event \
+                 are rejected, and such timers wait",
+                events.bytes, events.bytes_max
+            ),
             Self::TimerPanic(panic) => write!(
                 f,
                 "the timer `{}` of the service panicked at index {}, {} s ago. Its work was undone, and it does not fire \

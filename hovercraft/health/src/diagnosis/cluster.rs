@@ -53,7 +53,7 @@ pub(super) fn causes(analysis: &Analysis<'_>, of_service: Vec<Problem>) -> Vec<C
     causes.extend(certificates(facts));
     causes.extend(snapshots(facts));
     causes.extend(versions::incomplete_changes(facts));
-    causes.extend(super::timers::recent_panic(facts));
+    causes.extend(super::typed::causes(facts));
     causes.extend(of_service.into_iter().map(Cause::Reported));
     let switches = switch_failures::ALL.into_iter().filter(|_| serves);
     causes.extend(switches.filter(|it| facts.statuses().any(|s| it.is_in(s))).map(Cause::Switch));

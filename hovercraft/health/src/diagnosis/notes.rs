@@ -16,7 +16,7 @@ pub(super) fn all(analysis: &Analysis<'_>) -> Vec<String> {
     let facts = analysis.facts;
     let mut notes = Vec::from_iter(bootstrap(facts));
     notes.extend(versions::notes(analysis));
-    notes.extend(super::timers::note(analysis.facts));
+    notes.extend(super::typed::note(analysis.facts));
     notes.extend(
         [other_cluster(facts), unicast(facts), rerouted_hosts(facts)].into_iter().flatten(),
     );

@@ -296,6 +296,9 @@ fn standard_of_cluster(check: Check) -> &'static str {
         Check::UndoneChange => {
             "Wait, and keep its program until then. Another program could apply that change on this node alone"
         }
+        Check::Unacknowledged => {
+            "Check that the events' consumer runs, and that it acknowledges them"
+        }
         Check::TimerPanic => {
             "The nodes' logs have the panic. Make up for the timer's work with a call, and correct its method in a new \
              version of the service. The nodes can be restarted despite this finding, which ends after ten minutes"

@@ -1,5 +1,7 @@
 //! Stores a typed service's description and its date (design HC23d, HC23e).
 
+use std::panic::resume_unwind;
+
 use r2p2::service::Context;
 use r2p2::service::events::Clocks;
 
@@ -32,7 +34,8 @@ impl<M: Machine> Runtime<M> {
     ) {
         if let Some(contradiction) = &self.contradiction {
             self.has_survived = false;
-            panic!("{contradiction}");
+            // The node reports it. A panic's message would suggest a fault in a method.
+            resume_unwind(Box::new(contradiction.clone()));
         }
         self.configure(context, version, settings);
         if let Some(offered) =

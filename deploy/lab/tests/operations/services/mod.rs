@@ -76,7 +76,7 @@ fn roll_under_load(site: &mut Site, earlier: &Path, new: &Path) {
     });
     if site.service == "orders" {
         // Only a cluster that has stored its description names the argument.
-        site.cluster.ctl("call cancel 1 -1").exits(1).says("the argument `id` is not a u32");
+        site.cluster.ctl("call place {}").exits(1).says("the argument `order` lacks the field");
     }
     site.compare();
     // The load changes the state of `synthetic`.

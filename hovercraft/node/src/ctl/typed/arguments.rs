@@ -19,6 +19,14 @@ pub(super) fn request(
     let arguments = match (each, words) {
         (Err(why), [word]) => match all_in_one(call, word) {
             Some(values) => converted(interface, call, values)?,
+            None if word.starts_with('{') && !call.arguments.is_empty() => {
+                let names =
+                    Vec::from_iter(call.arguments.iter().map(|argument| argument.name.as_str()));
+                return Err(format!(
+                    "{why}. An object with all arguments needs the keys {}",
+                    names.join(", ")
+                ));
+            }
             None => return Err(why),
         },
         (each, _) => each?,
@@ -44,7 +52,7 @@ fn one_for_each(interface: &Interface, call: &Call, words: &[String]) -> Result<
             return Ok(Json::String(word.clone()));
         }
         serde_json::from_str(word)
-            .map_err(|error| format!("the argument `{}` is not JSON: {error}", argument.name))
+            .map_err(|error| format!("the argument `{}` is not JSON: {error}. Text that begins with [, {{ or \" needs JSON's quotes", argument.name))
     };
     call.arguments.iter().zip(words).map(value).collect()
 }

@@ -1,8 +1,10 @@
 //! Converts an argument from JSON to the encoding of its type (docs/reference/typed-interfaces.md).
 //!
-//! The service checks ranges and missing fields. This refuses only what it cannot convert without a loss.
+//! The service checks for missing fields, because only it knows their aliases.
 
-use hovercraft_typed::interface::{Field, Shape, Variant};
+use core::str::FromStr;
+
+use hovercraft_typed::interface::{Field, Integer, Shape, Variant};
 use hovercraft_typed::{Date, Interface};
 use serde_json::Value as Json;
 
@@ -56,12 +58,8 @@ fn simple(shape: &Shape, json: Json) -> Option<Value> {
     Some(match (shape, json) {
         (Shape::Unit, Json::Null) => Value::Array(Vec::new()),
         (Shape::Bool, Json::Bool(value)) => Value::Bool(value),
-        (Shape::Integer(_), Json::Number(number)) => Value::Signed(number.as_i128()?),
-        (Shape::Integer(_), Json::String(digits)) => digits
-            .parse()
-            .map(Value::Signed)
-            .or_else(|_| digits.parse().map(Value::Unsigned))
-            .ok()?,
+        (Shape::Integer(kind), Json::Number(number)) => integer(*kind, &number.to_string())?,
+        (Shape::Integer(kind), Json::String(digits)) => integer(*kind, &digits)?,
         (Shape::F32, json) => Value::F32(json.as_f64()? as f32),
         (Shape::F64, json) => Value::F64(json.as_f64()?),
         (Shape::Text | Shape::Char, Json::String(text)) => Value::Text(text),
@@ -81,6 +79,24 @@ fn simple(shape: &Shape, json: Json) -> Option<Value> {
         }
         _ => return None,
     })
+}
+
+fn integer(kind: Integer, digits: &str) -> Option<Value> {
+    fn signed<T: FromStr + Into<i128>>(digits: &str) -> Option<Value> {
+        digits.parse::<T>().ok().map(|number| Value::Signed(number.into()))
+    }
+    match kind {
+        Integer::U8 => signed::<u8>(digits),
+        Integer::U16 => signed::<u16>(digits),
+        Integer::U32 => signed::<u32>(digits),
+        Integer::U64 => signed::<u64>(digits),
+        Integer::U128 => digits.parse().ok().map(Value::Unsigned),
+        Integer::I8 => signed::<i8>(digits),
+        Integer::I16 => signed::<i16>(digits),
+        Integer::I32 => signed::<i32>(digits),
+        Integer::I64 => signed::<i64>(digits),
+        Integer::I128 => signed::<i128>(digits),
+    }
 }
 
 /// The keys and the values of an object, or of an array of pairs.

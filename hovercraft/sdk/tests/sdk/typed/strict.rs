@@ -5,6 +5,7 @@ use hovercraft_sdk::service::{Context as Entry, Outcome, Reply, Service as _, Se
 use hovercraft_sdk::testing::{Encryption, TestCluster};
 use hovercraft_sdk::typed::*;
 use hovercraft_testkit::Program;
+use hovercraft_testkit::os::Output;
 use hovercraft_testkit::processes::{patient, run_as_node};
 use r2p2::service::change::Change;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ struct Job {
     len: usize,
 }
 
-#[service(name = "queue")]
+#[service(name = "queue", events = String, event_bytes = 1_024, acknowledged_from = 1)]
 impl Queue {
     pub fn push(&mut self, job: Job) -> usize {
         self.jobs.insert(
@@ -40,6 +41,18 @@ impl Queue {
     pub fn arm(&mut self, context: &mut Context<Self>, count: u32) -> u32 {
         (0..count).for_each(|key| context.set_timer(key, core::time::Duration::ZERO));
         self.fired
+    }
+
+    pub fn list(&self) -> Vec<String> {
+        self.jobs.values().cloned().collect()
+    }
+
+    pub fn announce(&mut self, context: &mut Context<Self>, len: usize) {
+        context.emit("x".repeat(len));
+    }
+
+    pub fn acknowledge(&mut self, context: &mut Context<Self>, number: u64) {
+        context.acknowledge(number);
     }
 
     pub fn arm_broken(&mut self, context: &mut Context<Self>) {
@@ -98,6 +111,7 @@ fn a2_earlier_entries_keep_their_rules_and_later_ones_are_strict() {
     assert_eq!(queue.execute(WITH_UNKNOWN_FIELD), (Outcome::Failed, reason.to_vec()));
     assert_eq!(queue.call(QueueRequest::push(Job { len: 200 })).1, [1]);
     assert_eq!(queue.call(QueueRequest::take_all()).1, b"\x82\x68rejected\x6ereply-too-long");
+    assert_eq!(queue.call(QueueRequest::list()).1, b"\x82\x68rejected\x6ereply-too-long");
     assert_eq!(queue.runtime.machine().jobs.len(), 1);
     queue.call(QueueRequest::arm(200));
     assert_eq!(queue.call(QueueRequest::arm(0)).1, [0x19, 1, 8], "64 more have fired");
@@ -130,7 +144,7 @@ fn node() {
 }
 
 #[test]
-fn an_operator_sees_rejections_and_a_timer_that_has_panicked() {
+fn an_operator_sees_rejections_a_full_stream_and_a_timer_that_has_panicked() {
     let cluster =
         TestCluster::processes(Program::test("typed::strict::node")).service("queue").on_disk();
     let cluster = cluster.encryption(Encryption::Required).steady().start();
@@ -161,11 +175,12 @@ fn an_operator_sees_rejections_and_a_timer_that_has_panicked() {
         Subscription::<Ledger>::new().listen(&patient(&cluster.config())).map(drop).unwrap_err();
     assert!(error.to_string().contains("a client of the service ledger"), "{error}");
 
-    cluster.ctl_until("health", |output| output.is_success());
+    queue.announce(800).wait().unwrap();
+    let is_nearly_full =
+        |output: &Output| output.text().contains("fill 823 of the service's 896 bytes");
+    cluster.ctl_until("health", is_nearly_full).exits(1);
+    queue.acknowledge(1).wait().unwrap();
+    cluster.ctl_until("health", Output::is_success);
     queue.arm_broken().wait().unwrap();
-    cluster
-        .ctl_until("health", |output| {
-            output.text().contains("timer-panic") || output.text().contains("`broken`")
-        })
-        .exits(1);
+    cluster.ctl_until("health", |output| output.text().contains("`broken`")).exits(1);
 }
