@@ -14,7 +14,8 @@ use crate::{Date, OnTimer, State, TypedService};
 /// The ID of the stream that has a typed service's events.
 pub const EVENT_STREAM: u64 = 1;
 
-/// The payload that unwinds a method whose event finds no room. It prints nothing, because it is no fault of the method.
+/// The payload that unwinds a method whose event finds no room. It prints nothing, because it is no fault of the
+/// method.
 pub(crate) struct EventsFull;
 
 /// Calls and timers leave this fraction of an acknowledged stream free. The end of a session or a migration cannot be
@@ -156,8 +157,8 @@ impl<'a, S: TypedService> Context<'a, S> {
 
     /// Sends an event to all listeners.
     ///
-    /// With `acknowledged_from`, a full stream undoes the method. A call then gets [`Rejection::EventsFull`], and a timer
-    /// fires again a second later.
+    /// With `acknowledged_from`, a full stream undoes the method. A call then gets [`Rejection::EventsFull`], and a
+    /// timer fires again a second later.
     ///
     /// # Panics
     ///

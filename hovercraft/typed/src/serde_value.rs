@@ -12,8 +12,8 @@ use crate::state::{Decoder, Encoder, LoadError, State};
 
 /// A value of another crate's type in a state, such as `Serde<url::Url>`. It dereferences to the value.
 ///
-/// It is stored through serde, and compares and sorts like the value, so it can be the key of a [`Map`](crate::Map). In a
-/// message it is the value itself.
+/// It is stored through serde, and compares and sorts like the value, so it can be the key of a [`Map`](crate::Map). In
+/// a message it is the value itself.
 ///
 /// The compiler cannot check the rules of a state for `T`. Equal values must serialize to equal bytes, and deserialize
 /// to the same value. A clone must share nothing that can change. So `T` must have no `HashMap`, cell or lock.

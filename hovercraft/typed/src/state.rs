@@ -25,11 +25,12 @@ use crate::interface::{Shape, Types};
 /// - `bool`, `char`, integers and their `NonZero`, floating-point numbers, `String`, `Box<str>` and `Arc<str>`,
 /// - `Duration`, [`Date`](crate::Date), IP addresses and socket addresses,
 /// - `Uuid` and `Decimal`, with the SDK's features `uuid` and `rust_decimal`,
-/// - [`Map`](crate::Map), [`Set`](crate::Set) and [`Since`](crate::Since), and [`Serde`](crate::Serde) for any other type,
+/// - [`Map`](crate::Map), [`Set`](crate::Set) and [`Since`](crate::Since), and [`Serde`](crate::Serde) for any other
+///   type,
 /// - `Option`, `Result`, `Box`, `Arc`, `Arc<[T]>`, `Reverse`, `Wrapping`, `Saturating`, `Range`, arrays,
 ///   and tuples of up to six such values,
-/// - `Vec`, `Box<[T]>`, `VecDeque`, `BTreeMap` and `BTreeSet`. These must be inside a `Map` or an `Arc`, because each write copies
-///   all other fields of the service.
+/// - `Vec`, `Box<[T]>`, `VecDeque`, `BTreeMap` and `BTreeSet`. These must be inside a `Map` or an `Arc`, because each
+///   write copies all other fields of the service.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of a replicated state",
     label = "does not implement `State`",

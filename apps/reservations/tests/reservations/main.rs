@@ -82,6 +82,6 @@ fn a_restore_keeps_the_date_of_the_cluster() {
         .hold("A".into(), ANN, Duration::ZERO)
         .wait()
         .unwrap();
-    assert!(before < after && after < before + PATIENCE, "{before} {after}");
+    assert!(before <= after && after < before + PATIENCE, "{before} {after}");
     cluster.ctl_until("compare", |output| output.is_success());
 }

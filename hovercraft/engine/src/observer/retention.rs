@@ -98,8 +98,8 @@ impl Retention {
         RetentionStatus {
             first_index: first,
             seconds: first
-                .and_then(|it| self.age(it, wall_clock::date()))
-                .map_or(0, |it| it.as_secs()),
+                .and_then(|first| self.age(first, wall_clock::date()))
+                .map_or(0, |age| age.as_secs()),
             bytes: self.bytes(),
             problem: self.failure.clone().or_else(|| self.is_shortened.then(shortened)),
         }

@@ -21,10 +21,12 @@ pub(crate) fn new_halves<S: Service + 'static>(
     service: S,
     now: Duration,
 ) -> (Replica, Application<S>) {
+    // It belongs to `now`, and the replica takes a while to allocate.
+    let date_us = wall_clock::date_us();
     let mut replica = Replica::new(plan.replica.clone(), now);
     if let Some(machine) = service.machine_info() {
         replica.undo_failed_changes();
-        replica.set_wall_clock(now, wall_clock::date_us());
+        replica.set_wall_clock(now, date_us);
         replica.set_machine(now, machine, plan.group.settings.as_deref().unwrap_or_default());
     }
     plan.execution.steps.first_version.get().inspect(|&&version| replica.enable_steps(version));

@@ -18,7 +18,8 @@ impl<M: Machine> Runtime<M> {
         report(Metric::gauge("version", "The version in force", self.env.version.into()));
         report(Metric::gauge("timers", "Pending timers", timers));
         report(Metric::counter("timers_fired", "Timers that fired", self.timers_fired));
-        let (streams, reserved) = (self.env.streams.count(), self.env.streams.reserved());
+        let streams = self.env.streams.count();
+        let reserved = self.env.streams.reserved();
         report(Metric::gauge("streams", "Open event streams", streams as f64));
         report(Metric::gauge("stream_bytes", "Bytes that they have reserved", reserved as f64));
         report(Metric::counter("callback_panics", "Panics in callbacks that it survived", panics));

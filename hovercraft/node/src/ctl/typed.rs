@@ -10,6 +10,7 @@ mod to_json;
 mod value;
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
 use hovercraft_client::{Answer, CallError, Client, Kind};
 use hovercraft_engine::admin_client::{ask_each, get_json};
@@ -164,16 +165,24 @@ pub(super) fn check_same_interfaces(cli: &Context<'_>, leader: &Members) -> Resu
             .collect::<Result<Vec<_>, _>>()
             .map_err(|_| AdminError::Strange("a description has an unknown format"))
     });
-    // The other checks of the upgrade refuse a member that is silent, or that runs an earlier release.
-    let described = || {
-        leader
-            .members
-            .iter()
-            .zip(&answers)
-            .filter_map(|(member, answer)| Some((member.id, answer.as_ref().ok()?)))
-    };
-    let Some((_, leaders)) = described().find(|&(id, _)| id == leader.node) else { return Ok(()) };
-    for (id, interfaces) in described() {
+    if answers.iter().flatten().all(Vec::is_empty) {
+        return Ok(());
+    }
+    let mut described = BTreeMap::new();
+    for (member, answer) in leader.members.iter().zip(answers) {
+        match answer {
+            Ok(interfaces) => _ = described.insert(member.id, interfaces),
+            // It runs an earlier release, which the leader refuses.
+            Err(AdminError::Refused { status: 404, .. }) => {}
+            Err(error) => {
+                let advice =
+                    "The upgrade must know every member's program. Start this one, or remove it";
+                return Err((REFUSED, format!("node {}: {error}. {advice}", member.id)));
+            }
+        }
+    }
+    let Some(leaders) = described.get(&leader.node) else { return Ok(()) };
+    for (id, interfaces) in &described {
         for own in interfaces {
             let stored = leaders.iter().find(|stored| stored.version == own.version);
             if let Some(Err(contradiction)) = stored.map(|stored| stored.admits(own)) {

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - I1. No description and no date is appended before the upgrade entry of level 9.
-//! - I2. From then on, a leader orders or confirms a request only behind a description of the version in force, and behind a date of
-//!   its own term.
+//! - I2. From then on, a leader orders or confirms a request only behind a description of the version in force, and
+//!   behind a date of its own term.
 
 use r2p2::Instant;
 use raft_core::ids::LogIndex;
@@ -56,7 +56,8 @@ impl Replica {
             || (self.is_status_current() && self.dispatch.table().level() < DESCRIPTIONS)
     }
 
-    /// Appends the upgrade entry that the first leader of a new cluster has not. Returns false if that must be repeated.
+    /// Appends the upgrade entry that the first leader of a new cluster has not. Returns false if that must be
+    /// repeated.
     pub(super) fn upgrade_new_cluster(&mut self, now: Instant) -> bool {
         let is_due = self.is_typed()
             && self.machine.status.version == 0

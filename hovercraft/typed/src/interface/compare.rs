@@ -3,8 +3,8 @@
 //! Invariants:
 //! - K1. The names of Rust types never matter.
 //! - K2. The order of fields matters only where it decides the order of keys, or the bytes of a reply or an event.
-//! - K3. A program with a later version may have more timers and variants, because only that version uses them. That does
-//!   not hold for an argument, since any client can send the new variant.
+//! - K3. A program with a later version may have more timers and variants, because only that version uses them. That
+//!   does not hold for an argument, since any client can send the new variant.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! A deserializer that follows one path into a type, and reports what the type asks for at its end.
 //!
-//! A path has one step for each level: the position of a field, a variant or an element, 0 for a map's key, and 1 for its
-//! value. The probe gives a struct only the field on the path, and stops at the end. It therefore needs no valid value of
-//! a type that checks its input. Only the earlier elements of a tuple need one, and get a *sample*.
+//! A path has one step for each level: the position of a field, a variant or an element, 0 for a map's key, and 1 for
+//! its value. The probe gives a struct only the field on the path, and stops at the end. It therefore needs no valid
+//! value of a type that checks its input. Only the earlier elements of a tuple need one, and get a *sample*.
 
 use core::any::type_name;
 use core::cell::Cell;

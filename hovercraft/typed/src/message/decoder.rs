@@ -1,7 +1,7 @@
 //! Reads serde's data model from CBOR.
 //!
-//! The deserializer of `cbor4ii` cannot report a skipped field, and its errors cannot be replies. This one uses only that
-//! library's primitives.
+//! The deserializer of `cbor4ii` cannot report a skipped field, and its errors cannot be replies. This one uses only
+//! that library's primitives.
 //!
 //! Invariants:
 //! - R1. Unless it is strict, it accepts exactly what that deserializer accepts, with the same value. Stored entries of

@@ -52,7 +52,10 @@ fn one_for_each(interface: &Interface, call: &Call, words: &[String]) -> Result<
             return Ok(Json::String(word.clone()));
         }
         serde_json::from_str(word)
-            .map_err(|error| format!("the argument `{}` is not JSON: {error}. Text that begins with [, {{ or \" needs JSON's quotes", argument.name))
+            .map_err(|error| {
+                let name = &argument.name;
+                format!("the argument `{name}` is not JSON: {error}. Text that begins with [, {{ or \" needs quotes")
+            })
     };
     call.arguments.iter().zip(words).map(value).collect()
 }

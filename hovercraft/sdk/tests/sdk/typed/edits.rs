@@ -273,6 +273,9 @@ fn an_upgrade_stores_the_new_description_once_all_members_agree_on_it() {
     cluster.ctl("describe").succeeds().prints("service bank, version 2").prints("bonus()");
 
     cluster.kill(3);
+    cluster
+        .ctl_until("upgrade", |output| output.text().contains("must know every member's program"))
+        .exits(1);
     run_node(&cluster, 3, "other_second_version", "").exits(2).says("the call `bonus` is missing");
     start(&cluster, 3, "second_version");
     assert_whole(&cluster);

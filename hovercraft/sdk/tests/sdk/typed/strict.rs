@@ -175,12 +175,13 @@ fn an_operator_sees_rejections_a_full_stream_and_a_timer_that_has_panicked() {
         Subscription::<Ledger>::new().listen(&patient(&cluster.config())).map(drop).unwrap_err();
     assert!(error.to_string().contains("a client of the service ledger"), "{error}");
 
+    let wait_for_finding = |text| {
+        cluster.ctl_until("health", |output| !output.is_success() && output.text().contains(text));
+    };
     queue.announce(800).wait().unwrap();
-    let is_nearly_full =
-        |output: &Output| output.text().contains("fill 823 of the service's 896 bytes");
-    cluster.ctl_until("health", is_nearly_full).exits(1);
+    wait_for_finding("fill 823 of the service's 896 bytes");
     queue.acknowledge(1).wait().unwrap();
     cluster.ctl_until("health", Output::is_success);
     queue.arm_broken().wait().unwrap();
-    cluster.ctl_until("health", |output| output.text().contains("`broken`")).exits(1);
+    wait_for_finding("the timer `broken` of the service panicked");
 }

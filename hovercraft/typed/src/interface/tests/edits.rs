@@ -9,8 +9,8 @@ use super::model::{History, Method, Part, Program, Type};
 struct Author {
     random: Random,
     last_name: u32,
-    /// An argument that replaces another one of its type is a renamed one with another body, which no description shows.
-    /// So one program's edits either add arguments or remove them.
+    /// An argument that replaces another one of its type is a renamed one with another body, which no description
+    /// shows. So one program's edits either add arguments or remove them.
     adds_arguments: bool,
 }
 

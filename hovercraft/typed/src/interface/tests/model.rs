@@ -1,7 +1,7 @@
 //! A model of a program and of its replay, which shares no code with the comparison.
 //!
-//! Each call, argument, field and variant has a *role*, which stands for what the methods do with it. An edit changes names,
-//! positions and types, and no role. A description has no roles.
+//! Each call, argument, field and variant has a *role*, which stands for what the methods do with it. An edit changes
+//! names, positions and types, and no role. A description has no roles.
 
 use std::collections::BTreeMap;
 
