@@ -162,8 +162,14 @@ fn snapshot_time() -> Result<Duration, RestoreError> {
             len += more;
         }
         let read = began.elapsed();
+        let began = Instant::now();
+        drop(snapshot);
+        // glibc defers a part of `free` to the next allocation of a new size, which would be that of the next snapshot.
+        drop(black_box(Vec::<u8>::with_capacity(4 << 10)));
+        let dropped = began.elapsed();
         println!(
-            "snapshot of {len} bytes: taken in {taken:?}, read in {read:.2?}. A write meanwhile: {write:?}"
+            "snapshot of {len} bytes: taken in {taken:?}, read in {read:.2?}, dropped in {dropped:.2?}. A write \
+             meanwhile: {write:?}"
         );
         longest = longest.max(taken);
     }
